@@ -1,6 +1,6 @@
 //! Which replica answers for which shard: a pure choice over the shard map.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use tricord_model::{Epoch, NodeId, ShardId};
 use tricord_routing::ShardMap;
@@ -32,8 +32,8 @@ pub(crate) fn assign(
     spread: Spread,
     turn: u64,
 ) -> Assignment {
-    let alive: HashSet<NodeId> = map.nodes.iter().filter(|node| node.alive).map(|node| node.id).collect();
-    let mut load: HashMap<NodeId, usize> = HashMap::new();
+    let alive: BTreeSet<NodeId> = map.nodes.iter().filter(|node| node.alive).map(|node| node.id).collect();
+    let mut load: BTreeMap<NodeId, usize> = BTreeMap::new();
     if spread == Spread::Few {
         load = coverage(map, shards, tried);
     }
@@ -70,8 +70,8 @@ fn coverage(
     map: &ShardMap,
     shards: &[ShardId],
     tried: &HashSet<(ShardId, NodeId)>,
-) -> HashMap<NodeId, usize> {
-    let mut load = HashMap::new();
+) -> BTreeMap<NodeId, usize> {
+    let mut load = BTreeMap::new();
     for config in shards.iter().filter_map(|shard| map.shard(*shard)) {
         for node in config.in_sync.iter().filter(|node| !tried.contains(&(config.shard, **node))) {
             *load.entry(*node).or_default() += 1;

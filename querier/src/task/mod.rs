@@ -9,7 +9,7 @@ mod workers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tricord_fragment::{Fragment, FragmentBody, FragmentStats, Partial, PartialBody};
@@ -136,6 +136,7 @@ impl Task {
         let mut joined: Option<Joined> = None;
         let mut progress = Progress::Done;
         let mut last = None;
+        let clock = Clock::start();
         loop {
             if joined.is_some()
                 && self.next.load(Ordering::Relaxed) < self.shards.len()
@@ -146,7 +147,7 @@ impl Task {
             }
             fair::let_others_pass();
             let Some((shards, left)) = self.next_batch(last) else { break };
-            let clock = Clock::start();
+            let began = Instant::now();
             if self.cancelled.load(Ordering::Relaxed) {
                 return Err(Error::new(tricord_wire::ErrorKind::Cancelled, "the query was cancelled"));
             }
@@ -160,10 +161,11 @@ impl Task {
                 self.reached.fold(&self.fragment, body)?;
                 self.keep_first(body);
             }
-            let (took, computed) = clock.read();
+            let took = began.elapsed();
             last = Some((shards.len(), took));
             if took * left as u32 > WORTH_HELP * shards.len().max(1) as u32 {
-                call_helpers(if computed < took / 2 { Help::ToWait } else { Help::ToCompute });
+                let (passed, computed) = clock.read();
+                call_helpers(if computed < passed / 2 { Help::ToWait } else { Help::ToCompute });
             }
         }
         let Some(mut mine) = joined else { return Ok(progress) };

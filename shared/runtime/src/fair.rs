@@ -43,6 +43,8 @@ struct AtWork {
     /// Its processor time that was counted so far, and that at the end of its last pause.
     counted: Duration,
     paused: Duration,
+    /// When it was last counted.
+    counted_at: Instant,
     /// Whether it has one of the few threads for work that is behind.
     is_behind: bool,
     /// Whether it lets others pass.
@@ -130,7 +132,10 @@ pub fn asker() -> Option<Arc<str>> {
 /// should go on behind others, on another thread.
 #[must_use]
 pub fn should_step_back() -> bool {
-    AT_WORK.with_borrow_mut(|at| at.as_mut().is_some_and(|at| at.count() && !at.is_behind))
+    AT_WORK.with_borrow_mut(|at| {
+        let at = at.as_mut().filter(|at| at.counted_at.elapsed() >= WORTH_PAUSE);
+        at.is_some_and(|at| at.count() && !at.is_behind)
+    })
 }
 
 /// Pauses while others work, if this thread works for somebody greedy. Long work calls it often, and only where it holds no lock.
@@ -147,8 +152,16 @@ impl AtWork {
         if !is_behind {
             AHEAD.fetch_add(1, Ordering::Relaxed);
         }
-        let now = cpu();
-        Self { asker, counted: now, paused: now, is_behind, is_polite: is_behind, looked: Instant::now() }
+        let (cpu, now) = (cpu(), Instant::now());
+        Self {
+            asker,
+            counted: cpu,
+            paused: cpu,
+            counted_at: now,
+            is_behind,
+            is_polite: is_behind,
+            looked: now,
+        }
     }
 
     /// Answers whether its asker is greedy now.
@@ -156,7 +169,7 @@ impl AtWork {
         let (cpu, now) = (cpu(), Instant::now());
         let mut account = ACCOUNT.lock();
         account.add(&self.asker, cpu.saturating_sub(self.counted), now);
-        self.counted = cpu;
+        (self.counted, self.counted_at) = (cpu, now);
         account.is_greedy(&self.asker, now)
     }
 

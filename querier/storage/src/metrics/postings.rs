@@ -121,7 +121,7 @@ mod tests {
             let value = |n: u8| if n == 0 { String::new() } else { n.to_string() };
             let all: Vec<Labels> = series
                 .iter()
-                .map(|(a, b)| Labels::from_pairs([("a", value(*a)), ("b", value(*b))]))
+                .map(|(a, b)| Labels::from_pairs([("a", &*value(*a)), ("b", &*value(*b))]))
                 .collect();
             let mut postings = Postings::default();
             (0..).zip(&all).for_each(|(id, labels)| postings.add(id, labels));
