@@ -62,7 +62,7 @@ impl<'a> Turns<'a> {
             let count = self.recipes.len();
             // Whoever comes first is another one each time.
             for recipe in self.recipes.iter().cycle().skip(round % count.max(1)).take(count) {
-                crate::wait_for_quiet().await;
+                crate::quiet::wait_for_quiet().await;
                 let data = self.folder(recipe);
                 peer::empty(&data)?;
                 let written = write(Peer::start(recipe, data).await?, load).await?;

@@ -10,6 +10,7 @@ use crate::ingest::{self, Acked, CONNECTIONS};
 use crate::load::{Part, Scenario, Wire};
 use crate::pods::Renewed;
 use crate::proc;
+use crate::programs::Programs;
 use crate::queries::{self, Query};
 use crate::server::{Kind, Server};
 
@@ -61,7 +62,7 @@ pub(crate) const fn span_ms() -> i64 {
 /// When the server does not start, does not take a request, or does not answer.
 pub(crate) async fn run(
     kind: Kind,
-    tricord: &Path,
+    programs: &Programs,
     data: &Path,
     start_ms: i64,
     asks: usize,
@@ -69,7 +70,7 @@ pub(crate) async fn run(
     if data.exists() {
         std::fs::remove_dir_all(data).with_context(|| format!("cannot remove {}", data.display()))?;
     }
-    let server = Server::start(kind, tricord, data).await?;
+    let server = Server::start(kind, programs, data).await?;
     let part = |number| Part::new(QUIET, Wire::V1, start_ms, (number, CONNECTIONS));
     let mut hosts: Vec<Part> = (0..CONNECTIONS).map(part).collect();
     let (mut hours, mut quiet, mut acked) = (Vec::new(), Vec::new(), Acked::default());

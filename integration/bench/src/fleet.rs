@@ -79,10 +79,9 @@ impl Host {
     }
 
     fn add(&mut self, name: &str, number: usize, labels: &[(&str, &str)], course: Course) {
-        let instance = format!("host-{number:05}:9100");
         let mut all = vec![
             ("__name__".to_owned(), name.to_owned()),
-            ("instance".to_owned(), instance),
+            ("instance".to_owned(), instance(number)),
             ("job".to_owned(), "node".to_owned()),
         ];
         all.extend(labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
@@ -222,6 +221,11 @@ impl Host {
         let lines = &self.lines[range.start..range.end.min(self.lines.len())];
         lines.iter().map(|line| (line.labels.as_slice(), line.value))
     }
+}
+
+/// The label `instance` of a host.
+pub(crate) fn instance(number: usize) -> String {
+    format!("host-{number:05}:9100")
 }
 
 fn hundredths(value: f64) -> f64 {

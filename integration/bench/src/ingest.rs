@@ -10,6 +10,7 @@ use tricord_testkit::Client;
 
 use crate::load::{Part, Request, Scenario, Wire};
 use crate::proc;
+use crate::programs::Programs;
 use crate::server::{Kind, Server};
 
 /// Connections that send at the same time.
@@ -139,7 +140,7 @@ pub(crate) async fn send_to(client: &Client, wire: Wire, stretch: Stretch, acked
 /// When the server does not start, or does not take a request.
 pub(crate) async fn round(
     kind: Kind,
-    tricord: &Path,
+    programs: &Programs,
     data: &Path,
     (scenario, wire): (Scenario, Wire),
     start_ms: i64,
@@ -149,7 +150,7 @@ pub(crate) async fn round(
         std::fs::remove_dir_all(data).with_context(|| format!("cannot remove {}", data.display()))?;
     }
     let requests = tokio::task::spawn_blocking(move || requests(scenario, wire, start_ms)).await??;
-    let server = Server::start(kind, tricord, data).await?;
+    let server = Server::start(kind, programs, data).await?;
     let pid = server.pid();
     let (started, cpu, machine) = (Instant::now(), proc::cpu_s(pid)?, proc::machine_s());
     let (mut acked, mut first_s) = (Acked::default(), None);

@@ -9,6 +9,7 @@ use crate::ingest::{self, Acked, CONNECTIONS};
 use crate::load::Wire;
 use crate::pods::{self, Renewed, SERIES_PER_POD};
 use crate::proc;
+use crate::programs::Programs;
 use crate::queries::{self, Query};
 use crate::server::{Kind, Server};
 
@@ -67,7 +68,7 @@ fn renewed(series: usize) -> Renewed {
 /// When the server does not start, or does not take a request.
 pub(crate) async fn write(
     kind: Kind,
-    tricord: &Path,
+    programs: &Programs,
     data: &Path,
     series: usize,
     start_ms: i64,
@@ -76,7 +77,7 @@ pub(crate) async fn write(
         std::fs::remove_dir_all(data).with_context(|| format!("cannot remove {}", data.display()))?;
     }
     let renewed = renewed(series);
-    let server = Server::start(kind, tricord, data).await?;
+    let server = Server::start(kind, programs, data).await?;
     let mut acked = Acked::default();
     for tick in 0..TICKS {
         let t_ms = start_ms + tick * INTERVAL_MS;

@@ -15,7 +15,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use tricord_model::{Labels, Points, Sample};
 use tricord_testkit::{prompb, remote_write_v2_body};
 
-use crate::fleet::{Host, SERIES_PER_HOST};
+use crate::fleet::{Host, SERIES_PER_HOST, instance};
 
 /// Samples in a request, as Prometheus sends them by default.
 pub(crate) const SAMPLES_PER_REQUEST: usize = 2_000;
@@ -37,6 +37,19 @@ impl Wire {
             Self::V1 => "v1",
             Self::V2 => "v2",
             Self::Otlp => "otlp",
+        }
+    }
+
+    /// The path that its requests are posted to, and their headers.
+    pub(crate) fn endpoint(self) -> (&'static str, Vec<(&'static str, &'static str)>) {
+        let remote_write = |version, content| {
+            let version = ("X-Prometheus-Remote-Write-Version", version);
+            ("/api/v1/write", vec![version, ("Content-Encoding", "snappy"), ("Content-Type", content)])
+        };
+        match self {
+            Self::V1 => remote_write("0.1.0", "application/x-protobuf"),
+            Self::V2 => remote_write("2.0.0", "application/x-protobuf;proto=io.prometheus.write.v2.Request"),
+            Self::Otlp => ("/v1/metrics", vec![("Content-Type", "application/x-protobuf")]),
         }
     }
 }
@@ -179,6 +192,22 @@ pub(crate) fn push(request: &mut Vec<u8>, labels: &[u8], t_ms: i64, value: f64) 
     encode_varint((labels.len() + rest.len()) as u64, request);
     request.extend_from_slice(labels);
     request.extend_from_slice(&rest);
+}
+
+/// A full request of remote write 1.0 with `up` of as many hosts. It reaches every shard, which all series of a few hosts do not.
+///
+/// # Errors
+/// When the body cannot be made.
+pub(crate) fn hosts_up(t_ms: i64) -> Result<Vec<u8>> {
+    let mut request = Vec::new();
+    for number in 0..SAMPLES_PER_REQUEST {
+        let instance = instance(number);
+        let labels = [("__name__", "up"), ("instance", instance.as_str()), ("job", "node")];
+        let labels = labels.iter().map(|(name, value)| prompb::Label::new(name, value)).collect();
+        let labels = prompb::TimeSeries { labels, ..prompb::TimeSeries::default() }.encode_to_vec();
+        push(&mut request, &labels, t_ms, 1.0);
+    }
+    prompb::compressed(&request)
 }
 
 fn text(key: &str, value: &str) -> KeyValue {

@@ -1,6 +1,6 @@
 //! A set of queries as dashboards ask them, over scenario A and over thirty days of history; warm by turns, and cold.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
@@ -9,6 +9,7 @@ use tricord_testkit::Client;
 
 use crate::load::Scenario;
 use crate::proc;
+use crate::programs::Programs;
 use crate::server::{Kind, Server};
 
 /// Questions before those that count.
@@ -177,7 +178,7 @@ pub(crate) async fn warm(servers: &[Server], query: &Query, asks: usize) -> Resu
 /// When one does not start or answer.
 pub(crate) async fn cold(
     servers: &[(Kind, PathBuf)],
-    tricord: &Path,
+    programs: &Programs,
     query: &Query,
     asks: usize,
 ) -> Result<Vec<Timing>> {
@@ -193,7 +194,7 @@ pub(crate) async fn cold(
     for _ in 0..asks {
         for ((kind, data), timing) in servers.iter().zip(&mut timings) {
             proc::forget_files(data);
-            let server = Server::start(*kind, tricord, data).await?;
+            let server = Server::start(*kind, programs, data).await?;
             let (taken, items) = ask(&server.client(), *kind, query).await?;
             timing.wall_ms.push(taken);
             timing.items = items;

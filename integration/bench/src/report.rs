@@ -7,7 +7,7 @@ use crate::copies::Copies;
 use crate::ingest::Round;
 use crate::lists::{Asked, Day};
 use crate::queries::Timing;
-use crate::restart::Restart;
+use crate::restart::{Answer, Restart};
 use crate::server::Kind;
 
 /// The median; `None` of nothing.
@@ -127,24 +127,39 @@ pub(crate) fn asking(timings: &[Timing], kind: &str) -> String {
 /// Restarts after `kill -9`.
 pub(crate) fn restarts(restarts: &[Restart]) -> String {
     let mut out = format!(
-        "| restart after kill -9 | series | samples in memory | anonymous B/series | memory high MiB | ready after s | memory high until then MiB |\n|{}\n",
-        "---|".repeat(7)
+        "| restart after kill -9 | series | samples in memory | anonymous B/series | memory high MiB | ready after s | first write s | first complete answer s | acknowledged samples | memory high until then MiB |\n|{}\n",
+        "---|".repeat(10)
     );
     for restart in restarts {
         let mib = |bytes: u64| number(Some(bytes as f64 / 1_048_576.0));
         let _ = writeln!(
             out,
-            "| {} | {} | {} | {} | {} | {} | {} |",
+            "| {} | {} | {} | {} | {} | {:.3} | {:.3} | {:.3} | {} | {} |",
             restart.server,
             restart.series,
             restart.samples,
             number(Some(restart.anonymous_bytes as f64 / restart.series as f64)),
             mib(restart.highest_before_bytes),
-            number(Some(restart.ready_s)),
+            restart.ready_s,
+            restart.first_write_s,
+            restart.answer.after_s,
+            survivors(restart.answer),
             mib(restart.highest_memory_bytes)
         );
     }
     out
+}
+
+/// What has become of the samples that were acknowledged before a kill.
+fn survivors(Answer { acknowledged, found, incomplete_before, .. }: Answer) -> String {
+    let state = match acknowledged.saturating_sub(found) {
+        0 => "all there".to_owned(),
+        lost => format!("lost {lost} of the {acknowledged} asked for"),
+    };
+    match incomplete_before {
+        0 => state,
+        answers => format!("{state}, after {answers} incomplete answers"),
+    }
 }
 
 /// Medians of what a cluster costs with one and with three copies.

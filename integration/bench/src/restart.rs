@@ -1,15 +1,23 @@
 //! What a start after `kill -9` takes, with everything in memory and in the log.
 
 use std::path::Path;
-use std::time::Instant;
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde::Serialize;
+use tricord_testkit::START_LIMIT;
 
+use crate::fleet::SERIES_PER_HOST;
 use crate::ingest::{self, Acked, Load};
-use crate::load::{Scenario, Wire};
+use crate::load::{Scenario, Wire, hosts_up};
 use crate::proc;
+use crate::programs::Programs;
 use crate::server::{Kind, Server};
+
+/// How often a server that starts is asked whether it is ready.
+const POLL: Duration = Duration::from_millis(2);
+/// What a peer's answer lacks for so many seconds is lost.
+const LOST_AFTER_S: f64 = 5.0;
 
 /// What a restart has shown.
 #[derive(Clone, Debug, Serialize)]
@@ -22,10 +30,26 @@ pub(crate) struct Restart {
     pub(crate) anonymous_bytes: u64,
     /// The most that was resident before it was killed.
     pub(crate) highest_before_bytes: u64,
-    /// Until it says that it is ready.
+    /// From the start of the process until it says that it is ready.
     pub(crate) ready_s: f64,
-    /// The most that was resident from the start until it was ready.
+    /// The same until it has acknowledged a write.
+    pub(crate) first_write_s: f64,
+    pub(crate) answer: Answer,
+    /// The most that was resident from the start until it had done all three.
     pub(crate) highest_memory_bytes: u64,
+}
+
+/// The first answer with all that a server still has of one metric of all hosts.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Answer {
+    /// Since the start of the process.
+    pub(crate) after_s: f64,
+    /// Samples of that metric that were acknowledged before the kill.
+    pub(crate) acknowledged: u64,
+    /// Those that it counts.
+    pub(crate) found: u64,
+    /// Earlier answers that counted another number.
+    pub(crate) incomplete_before: usize,
 }
 
 /// Writes a scenario to a fresh server as fast as it takes it, each scrape being made while the one before is sent: it may
@@ -35,7 +59,7 @@ pub(crate) struct Restart {
 /// When the server does not start, or does not take a request.
 pub(crate) async fn fill(
     kind: Kind,
-    tricord: &Path,
+    programs: &Programs,
     data: &Path,
     scenario: Scenario,
     start_ms: i64,
@@ -43,7 +67,7 @@ pub(crate) async fn fill(
     if data.exists() {
         std::fs::remove_dir_all(data).with_context(|| format!("cannot remove {}", data.display()))?;
     }
-    let server = Server::start(kind, tricord, data).await?;
+    let server = Server::start(kind, programs, data).await?;
     let make = |mut load: Load| {
         tokio::task::spawn_blocking(move || {
             load.next(1).map(|stretch| stretch.map(|stretch| (load, stretch)))
@@ -55,27 +79,34 @@ pub(crate) async fn fill(
         let sent = ingest::send(&server, Wire::V1, stretch, &mut acked).await;
         sent.with_context(|| server.process.log())?;
     }
-    anyhow::ensure!(acked.samples == scenario.samples(), "{} samples were acknowledged", acked.samples);
+    ensure!(acked.samples == scenario.samples(), "{} samples were acknowledged", acked.samples);
     Ok(server)
 }
 
 /// Kills a server without warning, and starts it again on the same data; with `again` it is killed once more, so that its
-/// folder stays as it was found.
+/// folder stays as it was found, but for one request. The scenario ended at `end_ms`.
 ///
 /// # Errors
-/// When it does not come back.
+/// When it does not come back, or Tricord has lost samples.
 pub(crate) async fn measure(
     mut server: Server,
-    tricord: &Path,
+    programs: &Programs,
     scenario: Scenario,
+    end_ms: i64,
     again: bool,
 ) -> Result<Restart> {
     let (kind, data) = (server.kind, server.data.clone());
     let before = proc::memory(server.pid())?;
     server.process.kill().await?;
-    let started = Instant::now();
-    let mut server = Server::start(kind, tricord, &data).await?;
-    let ready_s = started.elapsed().as_secs_f64();
+    let body = hosts_up(end_ms)?;
+    let mut server = Server::spawn(kind, programs, &data, None)?;
+    let probes = tokio::try_join!(
+        first_ready(&server),
+        first_write(&server, &body),
+        first_answer(&server, scenario, end_ms)
+    );
+    let (ready_s, first_write_s, answer) =
+        probes.with_context(|| format!("{} did not come back:\n{}", kind.name(), server.process.log()))?;
     let highest_memory_bytes = proc::memory(server.pid())?.highest;
     if again {
         server.process.kill().await?;
@@ -90,6 +121,68 @@ pub(crate) async fn measure(
         anonymous_bytes: before.anonymous,
         highest_before_bytes: before.highest,
         ready_s,
+        first_write_s,
+        answer,
         highest_memory_bytes,
     })
+}
+
+/// The pause between writes or queries. Refusing them takes processor from the start that is measured, so it grows to a
+/// hundredth of the time so far.
+fn pause(server: &Server) -> Duration {
+    POLL.max(server.started.elapsed() / 100)
+}
+
+/// Tries until it succeeds; answers that, and the seconds since the start of the process.
+async fn first<T>(
+    server: &Server,
+    pause: fn(&Server) -> Duration,
+    attempt: impl AsyncFn() -> Result<T>,
+) -> Result<(T, f64)> {
+    loop {
+        match attempt().await {
+            Ok(done) => return Ok((done, server.started.elapsed().as_secs_f64())),
+            Err(error) if server.started.elapsed() > START_LIMIT => return Err(error),
+            Err(_) => tokio::time::sleep(pause(server)).await,
+        }
+    }
+}
+
+async fn first_ready(server: &Server) -> Result<f64> {
+    Ok(first(server, |_| POLL, async || server.ready().await).await?.1)
+}
+
+async fn first_write(server: &Server, body: &[u8]) -> Result<f64> {
+    let (path, headers) = Wire::V1.endpoint();
+    let write = async || server.probe.post(path, &headers, body.to_vec()).await?.success();
+    Ok(first(server, pause, write).await?.1)
+}
+
+async fn first_answer(server: &Server, scenario: Scenario, end_ms: i64) -> Result<Answer> {
+    let acknowledged = scenario.samples() / SERIES_PER_HOST as u64;
+    let query = format!("sum(count_over_time(node_load1[{}s]))", scenario.span_ms() / 1000 + 60);
+    let time = (end_ms / 1000).to_string();
+    let mut parameters = vec![("query", query.as_str()), ("time", time.as_str())];
+    parameters.extend(server.kind.uncached());
+    let count = async || {
+        let data = server.probe.api("/api/v1/query", &parameters).await?;
+        anyhow::Ok(data["result"][0]["value"][1].as_str().unwrap_or("0").parse::<f64>()? as u64)
+    };
+    let (found, after_s) = first(server, pause, &count).await?;
+    let (mut answer, mut answers) = (Answer { after_s, acknowledged, found, incomplete_before: 0 }, 1);
+    while answer.found != acknowledged {
+        ensure!(server.started.elapsed() < START_LIMIT, "{query} is {}, not {acknowledged}", answer.found);
+        tokio::time::sleep(pause(server)).await;
+        let (found, after_s) = first(server, pause, &count).await?;
+        if found != answer.found {
+            answer = Answer { after_s, acknowledged, found, incomplete_before: answers };
+        } else if server.kind != Kind::Tricord
+            && found < acknowledged
+            && after_s - answer.after_s > LOST_AFTER_S
+        {
+            break;
+        }
+        answers += 1;
+    }
+    Ok(answer)
 }

@@ -8,6 +8,7 @@ use serde::Serialize;
 use tricord_testkit::{Client, RemoteSeries};
 
 use crate::proc;
+use crate::programs::Programs;
 use crate::server::{Kind, Server};
 
 const GROUPS: usize = 100;
@@ -57,13 +58,13 @@ fn file() -> String {
 ///
 /// # Errors
 /// When it does not start, or does not take the data.
-pub(crate) async fn run(kind: Kind, tricord: &Path, data: &Path) -> Result<Cost> {
+pub(crate) async fn run(kind: Kind, programs: &Programs, data: &Path) -> Result<Cost> {
     if data.exists() {
         std::fs::remove_dir_all(data).with_context(|| format!("cannot remove {}", data.display()))?;
     }
     let rules = data.with_extension("rules.yml");
     std::fs::write(&rules, file())?;
-    let server = Server::start_with_rules(kind, tricord, data, Some(&rules)).await?;
+    let server = Server::start_with_rules(kind, programs, data, Some(&rules)).await?;
     let client = server.client();
     let began = Instant::now();
     let mut before = None;

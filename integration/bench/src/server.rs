@@ -3,18 +3,19 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use serde_json::Value;
 use tricord_testkit::{Client, Process, START_LIMIT, eventually, free_base_port};
 
 use crate::load::Wire;
-use crate::proc;
+use crate::programs::Programs;
+use crate::{proc, victoria};
 
 /// How long a server may have no room for what is written.
 const NO_ROOM_LIMIT: Duration = Duration::from_secs(300);
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(500);
 /// How long putting data in order may take.
-const SETTLE_LIMIT: Duration = Duration::from_secs(600);
+pub(crate) const SETTLE_LIMIT: Duration = Duration::from_secs(600);
 
 /// Which server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,17 +57,21 @@ pub(crate) struct Server {
     pub(crate) kind: Kind,
     pub(crate) process: Process,
     pub(crate) data: PathBuf,
+    /// When its process was started.
+    pub(crate) started: Instant,
+    /// A client that was made before that.
+    pub(crate) probe: Client,
     http: String,
     otlp: String,
 }
 
 impl Server {
-    /// Starts a server on a folder, and waits until it is ready. `tricord` is the path of that binary.
+    /// Starts a server on a folder, and waits until it is ready.
     ///
     /// # Errors
     /// When it does not start.
-    pub(crate) async fn start(kind: Kind, tricord: &Path, data: &Path) -> Result<Self> {
-        Self::start_with_rules(kind, tricord, data, None).await
+    pub(crate) async fn start(kind: Kind, programs: &Programs, data: &Path) -> Result<Self> {
+        Self::start_with_rules(kind, programs, data, None).await
     }
 
     /// The same, with a file of rules to evaluate; VictoriaMetrics has another program for that.
@@ -75,10 +80,22 @@ impl Server {
     /// When it does not start.
     pub(crate) async fn start_with_rules(
         kind: Kind,
-        tricord: &Path,
+        programs: &Programs,
         data: &Path,
         rules: Option<&Path>,
     ) -> Result<Self> {
+        let server = Self::spawn(kind, programs, data, rules)?;
+        eventually(START_LIMIT, || server.ready())
+            .await
+            .with_context(|| format!("{} is not ready:\n{}", kind.name(), server.process.log()))?;
+        Ok(server)
+    }
+
+    /// Starts the process, and does not wait for it.
+    ///
+    /// # Errors
+    /// When the program cannot be run.
+    pub(crate) fn spawn(kind: Kind, programs: &Programs, data: &Path, rules: Option<&Path>) -> Result<Self> {
         std::fs::create_dir_all(data).with_context(|| format!("cannot make {}", data.display()))?;
         let port = free_base_port(10)?;
         let (http, otlp) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 3));
@@ -119,19 +136,24 @@ impl Server {
         if let Some(rules) = rules.filter(|_| kind == Kind::Tricord) {
             args.push(format!("--rule-files={}", rules.display()));
         }
-        let binary = if kind == Kind::Tricord { tricord.to_owned() } else { PathBuf::from(kind.name()) };
-        let process = Process::start_as_given(kind.name(), &binary, &args, &data.with_extension("log"))?;
-        let server = Self { kind, process, data: data.to_owned(), http, otlp };
-        let ready = match kind {
+        // Making a client takes time that is not the server's.
+        let (probe, started) = (Client::new(&http), Instant::now());
+        let process =
+            Process::start_as_given(kind.name(), programs.of(kind), &args, &data.with_extension("log"))?;
+        Ok(Self { kind, process, data: data.to_owned(), started, probe, http, otlp })
+    }
+
+    /// Asks once whether it is ready.
+    ///
+    /// # Errors
+    /// When it is not.
+    pub(crate) async fn ready(&self) -> Result<()> {
+        let path = match self.kind {
             Kind::Tricord => "/health/ready",
             Kind::Victoria => "/health",
             Kind::Prometheus => "/-/ready",
         };
-        let client = server.client();
-        eventually(START_LIMIT, || async { client.get(ready, &[]).await?.success() })
-            .await
-            .with_context(|| format!("{} is not ready:\n{}", kind.name(), server.process.log()))?;
-        Ok(server)
+        self.probe.get(path, &[]).await?.success().map(drop)
     }
 
     pub(crate) fn client(&self) -> Client {
@@ -148,16 +170,7 @@ impl Server {
     /// # Errors
     /// When it is not acknowledged.
     pub(crate) async fn write(client: &Client, wire: Wire, body: Vec<u8>) -> Result<()> {
-        let v2 = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
-        let remote_write = |version, content| {
-            let headers = [("X-Prometheus-Remote-Write-Version", version), ("Content-Encoding", "snappy")];
-            ("/api/v1/write", headers.into_iter().chain([("Content-Type", content)]).collect::<Vec<_>>())
-        };
-        let (path, headers) = match wire {
-            Wire::V1 => remote_write("0.1.0", "application/x-protobuf"),
-            Wire::V2 => remote_write("2.0.0", v2),
-            Wire::Otlp => ("/v1/metrics", vec![("Content-Type", "application/x-protobuf")]),
-        };
+        let (path, headers) = wire.endpoint();
         post(client, path, &headers, body).await
     }
 
@@ -192,22 +205,7 @@ impl Server {
                 client.post("/api/v1/admin/merge", &[], vec![]).await?.success()?;
                 Ok(proc::bytes_below(&self.data))
             }
-            Kind::Victoria => {
-                client.get("/internal/force_flush", &[]).await?.success()?;
-                client.get("/internal/force_merge", &[]).await?.success()?;
-                eventually(SETTLE_LIMIT, || async {
-                    let metrics = client.get("/metrics", &[]).await?.success()?.text();
-                    let active = |line: &&str| line.starts_with("vm_active_") && !line.ends_with(" 0");
-                    match metrics.lines().find(active) {
-                        Some(line) => bail!("still merging: {line}"),
-                        None => Ok(()),
-                    }
-                })
-                .await?;
-                // Beside them lie caches, which can be made again.
-                let kept = ["data", "indexdb"].map(|folder| proc::bytes_below(&self.data.join(folder)));
-                Ok(kept.iter().sum())
-            }
+            Kind::Victoria => victoria::settle(self, &client).await,
             Kind::Prometheus => {
                 // Its head cannot be flushed; a snapshot writes all of it as blocks.
                 let answer =

@@ -2,28 +2,61 @@
 
 use std::fmt::Write as _;
 
-use crate::Measured;
 use crate::ingest::Round;
 use crate::load::Scenario;
+use crate::parts::Measured;
 use crate::queries::Timing;
-use crate::report::{median, number};
+use crate::report::{median, number, ratio};
+use crate::restart::Restart;
 use crate::server::Kind;
 
-/// Queries that take less are as good as any, in milliseconds.
-const SHORT_MS: f64 = 2.0;
 /// Those of the query set that are told by themselves too.
 const ALONE: [&str; 3] = ["one series, 30 d", "one metric of all hosts, 6 h", "all metrics of one host, 6 h"];
 
-/// A line: what, in which unit, what it must be at most, and what it was.
+/// The most that a figure may be.
+#[derive(Clone, Copy)]
+enum Target {
+    /// Anything.
+    Open,
+    /// So much, in the unit of its line.
+    Value(f64),
+    /// So many times VictoriaMetrics' figure.
+    Times(f64),
+}
+
+use Target::{Open, Times, Value};
+
+/// A line: what, in which unit, what it was, and what it must and should be at most.
 struct Line {
     what: String,
-    must: &'static str,
-    aim: &'static str,
     own: Option<f64>,
     victoria: Option<f64>,
     prometheus: Option<f64>,
-    /// Whether it is what it must be, where that can be told.
-    is_met: Option<bool>,
+    must: Target,
+    aim: Target,
+}
+
+impl Line {
+    fn new(what: String, (must, aim): (Target, Target), by: impl Fn(Kind) -> Option<f64>) -> Self {
+        let [own, victoria, prometheus] = Kind::ALL.map(by);
+        Self { what, own, victoria, prometheus, must, aim }
+    }
+
+    /// Of a figure that Tricord alone has.
+    fn alone(what: String, (must, aim): (Target, Target), own: Option<f64>) -> Self {
+        Self { what, own, victoria: None, prometheus: None, must, aim }
+    }
+
+    /// Two cells: a target, and whether it is met where that can be told.
+    fn cells(&self, target: Target) -> String {
+        let (text, bound) = match target {
+            Open => (String::new(), None),
+            Value(most) => (most.to_string(), Some(most)),
+            Times(times) => (format!("{times} ×"), self.victoria.map(|victoria| victoria * times)),
+        };
+        let met = self.own.zip(bound).map_or("", |(own, bound)| if own <= bound { "yes" } else { "no" });
+        format!("{text} | {met}")
+    }
 }
 
 /// The median of a figure over the rounds of a scenario, wire and server.
@@ -38,25 +71,32 @@ fn of_rounds(
     median(measured.rounds.iter().filter(is_it).filter_map(figure))
 }
 
-/// A line of writing; `bound` is the most it may be, given VictoriaMetrics' figure.
-fn writing(
-    measured: &Measured,
-    of: (Scenario, &str),
-    (what, must, aim): (&str, &'static str, &'static str),
-    figure: impl Fn(&Round) -> Option<f64> + Copy,
-    bound: impl Fn(Option<f64>) -> Option<f64>,
-) -> Line {
-    let by = |server| of_rounds(measured, of, server, figure);
-    let (own, victoria) = (by(Kind::Tricord), by(Kind::Victoria));
-    Line {
-        what: format!("{what}, {} {}", of.0.name, of.1),
-        must,
-        aim,
-        own,
-        victoria,
-        prometheus: by(Kind::Prometheus),
-        is_met: own.zip(bound(victoria)).map(|(own, bound)| own <= bound),
+fn writing(measured: &Measured) -> Vec<Line> {
+    let line = |what: &str, of: (Scenario, &str), targets, figure: fn(&Round) -> Option<f64>| {
+        let what = format!("{what}, {} {}", of.0.name, of.1);
+        Line::new(what, targets, |server| of_rounds(measured, of, server, figure))
+    };
+    let cpu = |round: &Round| Some(round.cpu_s_per_million);
+    let ack = |round: &Round| Some(round.ack_p50_ms);
+    let disk = |round: &Round| round.disk_bytes_per_sample;
+    let new = |round: &Round| Some(round.new_series_us);
+    let mut lines = Vec::new();
+    for (scenario, must, aim) in [(Scenario::A, 0.45, 0.3), (Scenario::B, 0.32, 0.25)] {
+        let [v1, otlp] = ["v1", "otlp"].map(|wire| of_rounds(measured, (scenario, wire), Kind::Tricord, cpu));
+        let otlp = otlp.zip(v1).map(|(otlp, v1)| otlp / v1);
+        lines.extend([
+            line("CPU-s per M samples", (scenario, "v1"), (Times(must), Times(aim)), cpu),
+            line("CPU-s per M samples", (scenario, "v2"), (Open, Open), cpu),
+            line("CPU-s per M samples", (scenario, "otlp"), (Open, Open), cpu),
+            Line::alone(format!("CPU of otlp over that of v1, {}", scenario.name), (Value(2.0), Open), otlp),
+            line("bytes per sample on disk", (scenario, "v1"), (Times(0.8), Times(0.65)), disk),
+        ]);
     }
+    lines.extend([
+        line("acknowledgement p50, ms", (Scenario::A, "v1"), (Times(1.0), Open), ack),
+        line("CPU of a new series, µs", (Scenario::MILLION, "v1"), (Value(20.0), Value(5.0)), new),
+    ]);
+    lines
 }
 
 /// The median of a query, in milliseconds.
@@ -66,92 +106,54 @@ fn wall(measured: &Measured, (query, kind): (&str, &str), server: Kind) -> Optio
 }
 
 /// The query set as two lines: the median of its ratios to VictoriaMetrics, and the worst of them.
-fn asking(measured: &Measured, kind: &'static str) -> [Line; 2] {
-    let month = "30 d";
+fn asking(measured: &Measured, kind: &str, of_median: (Target, Target), of_worst: Target) -> [Line; 2] {
     let mut names: Vec<&str> = measured.timings.iter().map(|timing| timing.query).collect();
     names.sort_unstable();
     names.dedup();
-    names.retain(|name| !name.ends_with(month));
-    let (mut ratios, mut worst) = (Vec::new(), None::<(f64, &str)>);
-    for name in names {
+    names.retain(|name| !name.ends_with("30 d"));
+    let of = |name| {
         let by = |server| wall(measured, (name, kind), server);
-        let Some((own, victoria)) = by(Kind::Tricord).zip(by(Kind::Victoria)) else { continue };
-        let ratio = own / victoria;
-        ratios.push(ratio);
-        if own >= SHORT_MS && worst.is_none_or(|(most, _)| ratio > most) {
-            worst = Some((ratio, name));
-        }
-    }
-    let middle = Line {
-        what: format!("queries, {kind}: median ratio"),
-        must: "",
-        aim: "0.5 ×",
-        own: median(ratios),
-        victoria: None,
-        prometheus: None,
-        is_met: None,
+        Some((by(Kind::Tricord)? / by(Kind::Victoria)?, name))
     };
-    let (own, slowest) = worst.map_or((None, ""), |(ratio, name)| (Some(ratio), name));
-    let what = format!("queries, {kind}: worst ratio of those above 2 ms ({slowest})");
-    let is_met = own.map(|own| own <= 1.1);
-    [middle, Line { what, must: "1.1 ×", aim: "", own, victoria: None, prometheus: None, is_met }]
+    let ratios: Vec<(f64, &str)> = names.into_iter().filter_map(of).collect();
+    let middle = median(ratios.iter().map(|(ratio, _)| *ratio));
+    let (worst, name) = ratios.into_iter().max_by(|a, b| a.0.total_cmp(&b.0)).unzip();
+    let name = name.unwrap_or_default();
+    [
+        Line::alone(format!("queries, {kind}: median ratio"), of_median, middle),
+        Line::alone(format!("queries, {kind}: worst ratio ({name})"), (of_worst, Open), worst),
+    ]
+}
+
+/// Memory before a kill, and the start after it.
+fn restarting(measured: &Measured, scenario: Scenario) -> [Line; 5] {
+    let line = |what: &str, targets, figure: fn(&Restart) -> f64| {
+        Line::new(format!("{what}, {}", scenario.name), targets, |server| {
+            let is_it = |of: &&Restart| (of.server, of.scenario) == (server.name(), scenario.name);
+            median(measured.restarts.iter().filter(is_it).map(figure))
+        })
+    };
+    let memory = |of: &Restart| of.anonymous_bytes as f64 / of.series as f64;
+    let lost = |of: &Restart| 100.0 * (1.0 - of.answer.found as f64 / of.answer.acknowledged as f64);
+    [
+        line("anonymous bytes per series", (Times(1.0), Times(0.7)), memory),
+        line("ready after kill -9, s", (Value(1.0), Value(0.3)), |of| of.ready_s),
+        line("first write after kill -9, s", (Open, Open), |of| of.first_write_s),
+        line("first complete answer after kill -9, s", (Open, Open), |of| of.answer.after_s),
+        line("acknowledged samples lost, %", (Value(0.0), Open), lost),
+    ]
 }
 
 fn lines(measured: &Measured) -> Vec<Line> {
-    let half = |victoria: Option<f64>| victoria.map(|victoria| victoria / 2.0);
-    let same = |victoria| victoria;
-    let cpu = |round: &Round| Some(round.cpu_s_per_million);
-    let mut lines = Vec::new();
-    for scenario in [Scenario::A, Scenario::B] {
-        let texts = ("CPU-s per M samples", "0.5 × VictoriaMetrics", "0.45");
-        lines.push(writing(measured, (scenario, "v1"), texts, cpu, half));
-        let texts = ("CPU-s per M samples", "", "");
-        lines.push(writing(measured, (scenario, "v2"), texts, cpu, |_| None));
-        let v1 = of_rounds(measured, (scenario, "v1"), Kind::Tricord, cpu);
-        let texts = ("CPU-s per M samples", "2 × v1", "");
-        lines.push(writing(measured, (scenario, "otlp"), texts, cpu, |_| v1.map(|v1| v1 * 2.0)));
-        let texts = ("bytes per sample on disk", "VictoriaMetrics", "0.8 ×");
-        lines.push(writing(measured, (scenario, "v1"), texts, |round| round.disk_bytes_per_sample, same));
-    }
-    let million = (Scenario::MILLION, "v1");
-    let texts = ("anonymous bytes per series", "1024", "512");
-    let memory = |round: &Round| Some(round.anonymous_bytes_per_series);
-    lines.push(writing(measured, million, texts, memory, |_| Some(1024.0)));
-    let texts = ("CPU of a new series, µs", "20", "5");
-    lines.push(writing(measured, million, texts, |round| Some(round.new_series_us), |_| Some(20.0)));
-    lines.extend(["warm", "cold"].into_iter().flat_map(|kind| asking(measured, kind)));
+    let mut lines = writing(measured);
+    lines.extend(asking(measured, "warm", (Value(0.45), Value(0.3)), Value(0.9)));
+    lines.extend(asking(measured, "cold", (Open, Value(0.5)), Value(1.1)));
     for query in ALONE {
         let by = |server| wall(measured, (query, "warm"), server);
-        let (own, victoria) = (by(Kind::Tricord), by(Kind::Victoria));
-        lines.push(Line {
-            what: format!("{query}, ms"),
-            must: "VictoriaMetrics",
-            aim: "",
-            own,
-            victoria,
-            prometheus: by(Kind::Prometheus),
-            is_met: own.zip(victoria).map(|(own, victoria)| own <= victoria),
-        });
+        lines.push(Line::new(format!("{query}, ms"), (Times(1.0), Open), by));
     }
-    for scenario in [Scenario::MILLION, Scenario::WINDOW] {
-        let by = |server: Kind| {
-            let found = measured
-                .restarts
-                .iter()
-                .find(|restart| (restart.server, restart.scenario) == (server.name(), scenario.name));
-            found.map(|restart| restart.ready_s)
-        };
-        let own = by(Kind::Tricord);
-        lines.push(Line {
-            what: format!("ready after kill -9, s, {}", scenario.name),
-            must: "10",
-            aim: "3",
-            own,
-            victoria: by(Kind::Victoria),
-            prometheus: by(Kind::Prometheus),
-            is_met: own.map(|own| own <= 10.0),
-        });
-    }
+    lines.extend(restarting(measured, Scenario::MILLION));
+    lines.extend(restarting(measured, Scenario::WINDOW));
     lines.retain(|line| line.own.is_some());
     lines
 }
@@ -163,18 +165,14 @@ pub(crate) fn table(measured: &Measured) -> String {
         return String::new();
     }
     let mut out = String::from(
-        "| what | Tricord | VictoriaMetrics | Prometheus | × VictoriaMetrics | must be at most | met | aim |\n|",
+        "| what | Tricord | VictoriaMetrics | Prometheus | × VictoriaMetrics | must be at most | met | aim | met |\n|",
     );
-    let _ = writeln!(out, "{}", "---|".repeat(8));
-    for Line { what, must, aim, own, victoria, prometheus, is_met } in lines {
-        let ratio = own.zip(victoria).filter(|(_, victoria)| *victoria > 0.0);
-        let ratio = number(ratio.map(|(own, victoria)| own / victoria));
-        let met = is_met.map_or("", |is_met| if is_met { "yes" } else { "no" });
-        let (own, victoria, prometheus) = (number(own), number(victoria), number(prometheus));
-        let _ = writeln!(
-            out,
-            "| {what} | {own} | {victoria} | {prometheus} | {ratio} | {must} | {met} | {aim} |"
-        );
+    let _ = writeln!(out, "{}", "---|".repeat(9));
+    for line in lines {
+        let figures = [line.own, line.victoria, line.prometheus].map(number).join(" | ");
+        let (ratio, must, aim) =
+            (ratio(line.own, line.victoria), line.cells(line.must), line.cells(line.aim));
+        let _ = writeln!(out, "| {} | {figures} | {ratio} | {must} | {aim} |", line.what);
     }
     out
 }
@@ -189,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_of_those_that_take_long_is_told() {
+    fn the_worst_ratio_is_told_however_short_the_query() {
         let timings = [("quick", 1.0, 0.1), ("slow", 6.0, 5.0), ("good", 4.0, 8.0), ("long, 30 d", 9.0, 1.0)];
         let mut measured = Measured::default();
         for (query, own, victoria) in timings {
@@ -197,8 +195,8 @@ mod tests {
             measured.timings.push(timing(query, Kind::Victoria, victoria));
         }
         let text = table(&measured);
-        assert!(text.contains("worst ratio of those above 2 ms (slow) | 1.20 |"), "{text}");
-        assert!(text.contains("| 1.1 × | no |"), "{text}");
+        assert!(text.contains("worst ratio (quick) | 10.0 |"), "{text}");
+        assert!(text.contains("| 0.9 | no |"), "{text}");
         assert!(text.contains("median ratio | 1.20 |"), "{text}");
         assert!(!text.contains("30 d"), "only the one that is told by itself: {text}");
     }
