@@ -235,9 +235,13 @@ impl Bench {
 
     /// One tenant beside the flood of another.
     pub(crate) async fn tenants(&mut self) -> Result<String> {
-        let seen = tenants::run(&self.programs.tricord).await?;
+        wait_for_quiet().await;
+        let (seen, floods) = tenants::run(&self.programs.tricord, self.rounds).await?;
         seen.iter().try_for_each(|seen| self.note(seen))?;
-        Ok(tenants::table(&seen))
+        floods.iter().try_for_each(|sent| self.note(sent))?;
+        let table = tenants::table(&seen, &floods);
+        tenants::check(&floods).inspect_err(|_| say(&table))?;
+        Ok(table)
     }
 
     /// What many rules cost.

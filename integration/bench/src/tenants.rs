@@ -7,20 +7,27 @@ use anyhow::{Result, ensure};
 use serde::Serialize;
 use tricord_testkit::{Client, RemoteSeries, Single};
 
-use crate::flood::Flood;
+use crate::flood::{Flood, Sent};
+use crate::report::{median, number};
 
 /// The data that both have before: series with a point each 15 s over three hours.
 const POINTS: i64 = 720;
 const STEP_MS: i64 = 15_000;
 const SERIES: [(&str, usize); 2] = [("modest", 1_000), ("greedy", 4_000)];
-/// How long is measured, with and without the other one.
-const MEASURED: Duration = Duration::from_secs(20);
+/// Looks at the dashboard, and writes, in each phase: with and without the other one.
+const LOOKS: usize = 200;
+/// Looks before a quiet phase that do not count: caches fill, and what a flood has left behind ends.
+const UNCOUNTED: usize = 50;
 /// The other one is there for so long before that counts.
 const WARM_UP: Duration = Duration::from_secs(10);
 /// How often the modest one looks at its dashboard.
 const EVERY: Duration = Duration::from_millis(100);
-/// What the greedy one may send per second; it sends as fast as it can.
+/// What the greedy one may send per second.
 const RATE: u64 = 20_000;
+/// How many times that it has to offer at least.
+const TIMES_LIMIT: f64 = 10.0;
+/// What it sends per second: a little more, as only what is answered within a phase counts.
+const SENT: f64 = 1.1 * TIMES_LIMIT * RATE as f64;
 
 const DASHBOARD: [&str; 6] = [
     "sum(rate(load[5m]))",
@@ -35,17 +42,26 @@ const DASHBOARD: [&str; 6] = [
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Seen {
     what: &'static str,
+    /// How many there were alone, and as many beside the flood.
+    requests: usize,
     quiet_p50: f64,
     quiet_p99: f64,
     flood_p50: f64,
     flood_p99: f64,
 }
 
-/// Measures it.
+/// How long each request of all phases of one kind took, in milliseconds.
+#[derive(Default)]
+struct Times {
+    panels: Vec<f64>,
+    writes: Vec<f64>,
+}
+
+/// Measures quiet phases and floods by turns, so many of each; answers what each flood has sent too.
 ///
 /// # Errors
 /// When the server does not start, or the modest one is refused anything.
-pub(crate) async fn run(tricord: &Path) -> Result<Vec<Seen>> {
+pub(crate) async fn run(tricord: &Path, rounds: usize) -> Result<(Vec<Seen>, Vec<Sent>)> {
     let flags = ["--own-telemetry=false", "--retention=0"];
     let mut server = Single::builder(tricord).flags(flags).start().await?;
     let now_ms = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis() as i64;
@@ -61,23 +77,47 @@ pub(crate) async fn run(tricord: &Path) -> Result<Vec<Seen>> {
         .restart_with(&[&format!("--ingester-limits-tenants={{greedy: {{rate: {RATE}, burst: {RATE}}}}}")])
         .await?;
     let modest = server.client().tenant("modest");
-    // Whatever is cached is so in both halves.
-    look(&modest, Duration::from_secs(3)).await?;
-    let quiet = look(&modest, MEASURED).await?;
-    let flood = Flood::begin(server.http(), "greedy")?;
-    tokio::time::sleep(WARM_UP).await;
-    let beside = look(&modest, MEASURED).await?;
-    let sent = flood.end().await?;
-    ensure!(sent.refused > 0, "the greedy one never sent too much");
-    crate::say(&format!("the greedy one: {sent:?} in {} s", (WARM_UP + MEASURED).as_secs()));
+    let (mut quiet, mut beside, mut floods) = (Times::default(), Times::default(), Vec::new());
+    for _ in 0..rounds {
+        look(&modest, UNCOUNTED, &mut Times::default()).await?;
+        look(&modest, LOOKS, &mut quiet).await?;
+        let mut flood = Flood::begin(server.http(), "greedy", SENT)?;
+        tokio::time::sleep(WARM_UP).await;
+        flood.count_from_now().await?;
+        look(&modest, LOOKS, &mut beside).await?;
+        let sent = flood.end().await?;
+        crate::say(&format!("the greedy one: {sent:?}"));
+        floods.push(sent);
+    }
     let seen = |what, quiet: &[f64], beside: &[f64]| Seen {
         what,
+        requests: quiet.len(),
         quiet_p50: part(quiet, 0.5),
         quiet_p99: part(quiet, 0.99),
         flood_p50: part(beside, 0.5),
         flood_p99: part(beside, 0.99),
     };
-    Ok(vec![seen("six panels", &quiet.0, &beside.0), seen("a write of 500 samples", &quiet.1, &beside.1)])
+    let panels = seen("six panels", &quiet.panels, &beside.panels);
+    Ok((vec![panels, seen("a write of 500 samples", &quiet.writes, &beside.writes)], floods))
+}
+
+/// How many times its limit the greedy one offered in its weakest round.
+fn least_offered(floods: &[Sent]) -> f64 {
+    floods.iter().map(Sent::offered_per_s).fold(f64::INFINITY, f64::min) / RATE as f64
+}
+
+/// Checks that every round had a flood.
+///
+/// # Errors
+/// When the greedy one offered too little, or was never refused.
+pub(crate) fn check(floods: &[Sent]) -> Result<()> {
+    let least = least_offered(floods);
+    ensure!(
+        least >= TIMES_LIMIT,
+        "the flood offered {least:.1} times its limit, not {TIMES_LIMIT}: run it on a quiet machine"
+    );
+    ensure!(floods.iter().all(|sent| sent.refused > 0), "the greedy one was never refused");
+    Ok(())
 }
 
 async fn fill(client: &Client, series: std::ops::Range<usize>, now_ms: i64) -> Result<()> {
@@ -95,11 +135,10 @@ async fn fill(client: &Client, series: std::ops::Range<usize>, now_ms: i64) -> R
     }
 }
 
-/// Looks at the dashboard and writes for some time; answers how long each took.
-async fn look(client: &Client, time: Duration) -> Result<(Vec<f64>, Vec<f64>)> {
-    let (began, mut panels, mut writes) = (Instant::now(), Vec::new(), Vec::new());
+/// Looks at the dashboard and writes so many times, and adds how long each took.
+async fn look(client: &Client, looks: usize, Times { panels, writes }: &mut Times) -> Result<()> {
     let body: String = (0..500).map(|n| format!("seen{{n=\"{n}\"}} 1\n")).collect();
-    while began.elapsed() < time {
+    for _ in 0..looks {
         let asked = Instant::now();
         let now_s = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
         let (start, end) = ((now_s - 3_600).to_string(), now_s.to_string());
@@ -114,7 +153,7 @@ async fn look(client: &Client, time: Duration) -> Result<(Vec<f64>, Vec<f64>)> {
         writes.push(wrote.elapsed().as_secs_f64() * 1e3);
         tokio::time::sleep(EVERY.saturating_sub(asked.elapsed())).await;
     }
-    Ok((panels, writes))
+    Ok(())
 }
 
 fn part(times: &[f64], part: f64) -> f64 {
@@ -127,11 +166,12 @@ fn part(times: &[f64], part: f64) -> f64 {
 }
 
 /// The table.
-pub(crate) fn table(seen: &[Seen]) -> String {
+pub(crate) fn table(seen: &[Seen], floods: &[Sent]) -> String {
     let row = |of: &Seen| {
         format!(
-            "| {} | {:.1}, {:.1} | {:.1}, {:.1} | {:.2} × |",
+            "| {} | {} | {:.1}, {:.1} | {:.1}, {:.1} | {:.2} × |",
             of.what,
+            of.requests,
             of.quiet_p50,
             of.quiet_p99,
             of.flood_p50,
@@ -140,5 +180,14 @@ pub(crate) fn table(seen: &[Seen]) -> String {
         )
     };
     let rows: Vec<String> = seen.iter().map(row).collect();
-    format!("| ms, p50 and p99 | alone | beside a flood | p99 |\n|---|---|---|---|\n{}", rows.join("\n"))
+    let times_limit =
+        |rate: fn(&Sent) -> f64| number(median(floods.iter().map(|sent| rate(sent) / RATE as f64)));
+    format!(
+        "| ms, p50 and p99 | requests of each | alone | beside a flood | p99 |\n|---|---|---|---|---|\n{}\n\n\
+         The greedy tenant offered {} × its limit ({:.1} × in its weakest round), and {} × was taken.",
+        rows.join("\n"),
+        times_limit(Sent::offered_per_s),
+        least_offered(floods),
+        times_limit(Sent::taken_per_s)
+    )
 }
