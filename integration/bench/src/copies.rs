@@ -36,11 +36,11 @@ fn cpu_s(cluster: &LocalCluster, role: &str) -> Result<f64> {
     members.map(|member| proc::cpu_s(member.pid)).sum()
 }
 
-/// Writes a scenario to a cluster of three data nodes that keeps so many copies.
+/// Starts a cluster of three data nodes that keeps so many copies.
 ///
 /// # Errors
-/// When the cluster does not start, or does not take a request.
-pub(crate) async fn round(tricord: &Path, copies: u32, scenario: Scenario, start_ms: i64) -> Result<Copies> {
+/// When it does not start.
+pub(crate) async fn start(tricord: &Path, copies: u32) -> Result<LocalCluster> {
     let shape = Shape {
         data_nodes: DATA_NODES,
         shards: 64,
@@ -49,7 +49,15 @@ pub(crate) async fn round(tricord: &Path, copies: u32, scenario: Scenario, start
         flags: vec!["--own-telemetry=false".to_owned(), "--retention=0".to_owned()],
         ..Shape::default()
     };
-    let cluster = LocalCluster::start(tricord, &shape).await?;
+    LocalCluster::start(tricord, &shape).await
+}
+
+/// Writes a scenario to a cluster of three data nodes that keeps so many copies.
+///
+/// # Errors
+/// When the cluster does not start, or does not take a request.
+pub(crate) async fn round(tricord: &Path, copies: u32, scenario: Scenario, start_ms: i64) -> Result<Copies> {
+    let cluster = start(tricord, copies).await?;
     let ingester: Client = cluster.ingester()?;
     let mut load = Load::new(scenario, Wire::V1, start_ms);
     let mut stretches = Vec::new();

@@ -34,7 +34,11 @@ pub(crate) fn command() -> Command {
         .arg(path("tricord", "the binary to measure"))
         .arg(path("dir", "where data and results go; folders of servers in it are replaced"))
         .arg(list("servers", "tricord,victoria-metrics,prometheus", "which servers, by turns"))
-        .arg(list("parts", "ingest,query,cold,month,million,window,copies,lists,churn", "what is measured"))
+        .arg(list(
+            "parts",
+            "ingest,query,cold,month,million,window,copies,cluster,lists,churn",
+            "what is measured",
+        ))
         .arg(list("scenarios", "A,B", "loads of part ingest"))
         .arg(list("wires", "v1,v2,otlp", "how they are sent; the peers take v1 only"))
         .arg(count("rounds", "5", "rounds of writing per server, and of quiet and flood in part tenants"))

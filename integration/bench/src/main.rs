@@ -3,6 +3,7 @@
 
 mod beside;
 mod churn;
+mod cluster;
 mod copies;
 mod flags;
 mod fleet;
@@ -41,7 +42,8 @@ use crate::parts::{Bench, Measured};
 use crate::programs::Programs;
 use crate::server::Kind;
 
-const PARTS: &str = "ingest, query, cold, month, million, window, copies, lists, churn, logs, tenants, rules";
+const PARTS: &str =
+    "ingest, query, cold, month, million, window, copies, cluster, lists, churn, logs, tenants, rules";
 
 fn main() -> Result<()> {
     let matches = command().get_matches();
@@ -93,6 +95,7 @@ async fn run(matches: &ArgMatches) -> Result<()> {
             "million" => bench.million().await?,
             "window" => bench.window().await?,
             "copies" => bench.copies().await?,
+            "cluster" => cluster::run(&mut bench).await?,
             "lists" => bench.lists(number("series")).await?,
             "churn" => bench.churn().await?,
             "logs" => {

@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use serde::Serialize;
 
 use crate::beside::Results;
+use crate::cluster::Traffic;
 use crate::ingest::Round;
 use crate::load::{Scenario, Wire};
 use crate::programs::Programs;
@@ -36,6 +37,7 @@ pub(crate) struct Measured {
     pub(crate) rounds: Vec<Round>,
     pub(crate) timings: Vec<Timing>,
     pub(crate) restarts: Vec<Restart>,
+    pub(crate) traffic: Vec<Traffic>,
 }
 
 impl Bench {

@@ -142,32 +142,63 @@ pub(crate) async fn ask(client: &Client, kind: Kind, query: &Query) -> Result<(f
     Ok((taken, items))
 }
 
+/// A server or a cluster that is asked.
+pub(crate) struct Answerer {
+    pub(crate) name: &'static str,
+    pub(crate) kind: Kind,
+    pub(crate) client: Client,
+    /// The processes whose processor time counts.
+    pub(crate) pids: Vec<u32>,
+}
+
+impl Answerer {
+    pub(crate) fn of(server: &Server) -> Self {
+        Self {
+            name: server.kind.name(),
+            kind: server.kind,
+            client: server.client(),
+            pids: vec![server.pid()],
+        }
+    }
+
+    fn cpu_s(&self) -> Result<f64> {
+        self.pids.iter().copied().map(proc::cpu_s).sum()
+    }
+}
+
 /// Asks the servers by turns.
 ///
 /// # Errors
 /// When one does not answer, or they answer different numbers of items.
 pub(crate) async fn warm(servers: &[Server], query: &Query, asks: usize) -> Result<Vec<Timing>> {
-    let clients: Vec<Client> = servers.iter().map(Server::client).collect();
+    by_turns(&servers.iter().map(Answerer::of).collect::<Vec<_>>(), query, asks).await
+}
+
+/// As [`warm`], of whoever answers.
+///
+/// # Errors
+/// When one does not answer.
+pub(crate) async fn by_turns(servers: &[Answerer], query: &Query, asks: usize) -> Result<Vec<Timing>> {
     let mut timings = Vec::new();
-    for (server, client) in servers.iter().zip(&clients) {
+    for server in servers {
         let mut items = 0;
         for _ in 0..UNCOUNTED {
-            items = ask(client, server.kind, query).await?.1;
+            items = ask(&server.client, server.kind, query).await?.1;
         }
-        let (query, server) = (query.name, server.kind.name());
+        let (query, server) = (query.name, server.name);
         timings.push(Timing { query, server, kind: "warm", wall_ms: vec![], cpu_ms: None, items });
     }
     for _ in 0..asks {
-        for ((server, client), timing) in servers.iter().zip(&clients).zip(&mut timings) {
-            timing.wall_ms.push(ask(client, server.kind, query).await?.0);
+        for (server, timing) in servers.iter().zip(&mut timings) {
+            timing.wall_ms.push(ask(&server.client, server.kind, query).await?.0);
         }
     }
-    for ((server, client), timing) in servers.iter().zip(&clients).zip(&mut timings) {
-        let before = proc::cpu_s(server.pid())?;
+    for (server, timing) in servers.iter().zip(&mut timings) {
+        let before = server.cpu_s()?;
         for _ in 0..IN_A_ROW {
-            ask(client, server.kind, query).await?;
+            ask(&server.client, server.kind, query).await?;
         }
-        timing.cpu_ms = Some((proc::cpu_s(server.pid())? - before) * 1e3 / IN_A_ROW as f64);
+        timing.cpu_ms = Some((server.cpu_s()? - before) * 1e3 / IN_A_ROW as f64);
     }
     Ok(timings)
 }

@@ -229,6 +229,15 @@ impl Server {
     }
 }
 
+/// The value of one of a server's own metrics that has no labels; `None` where it has no such metric.
+///
+/// # Errors
+/// When it does not answer.
+pub(crate) async fn metric(client: &Client, name: &str) -> Result<Option<f64>> {
+    let metrics = client.get("/metrics", &[]).await?.success()?.text();
+    Ok(metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok()))
+}
+
 /// Posts a request until it is taken: a server that has no room is asked again, as senders do.
 ///
 /// # Errors

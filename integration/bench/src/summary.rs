@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use crate::cluster::Traffic;
 use crate::ingest::Round;
 use crate::load::Scenario;
 use crate::parts::Measured;
@@ -154,6 +155,9 @@ fn lines(measured: &Measured) -> Vec<Line> {
     }
     lines.extend(restarting(measured, Scenario::MILLION));
     lines.extend(restarting(measured, Scenario::WINDOW));
+    let what = "bytes between proxy and data nodes, median % of raw samples".to_owned();
+    let moved = median(measured.traffic.iter().filter_map(Traffic::socket_percent));
+    lines.push(Line::alone(what, (Value(5.0), Open), moved));
     lines.retain(|line| line.own.is_some());
     lines
 }

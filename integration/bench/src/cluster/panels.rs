@@ -1,0 +1,173 @@
+//! Forty queries of three dashboards over the fleet, with the ranges and steps that Grafana would send. `traffic` asks them.
+
+use crate::queries::Query;
+
+use Shown::{Graph, Now, Stat};
+
+/// How a panel shows its query, which decides the step.
+#[derive(Clone, Copy)]
+enum Shown {
+    /// A graph half a screen wide: about 1,000 points, and no step below the scrape interval.
+    Graph,
+    /// A number with a sparkline, of about 100 points.
+    Stat,
+    /// A gauge or a table: an instant query.
+    Now,
+}
+
+/// A title, how it is shown, and a query. `$host` stands for a matcher, `$rate` for Grafana's `$__rate_interval`.
+type Panel = (&'static str, Shown, &'static str);
+
+/// The range of a dashboard and the steps that Grafana rounds to, in seconds.
+struct Range {
+    length: i64,
+    graph_step: i64,
+    stat_step: i64,
+}
+
+const HOUR: Range = Range { length: 3_600, graph_step: 15, stat_step: 30 };
+const SIX_HOURS: Range = Range { length: 21_600, graph_step: 20, stat_step: 300 };
+const SCRAPE_S: i64 = 15;
+
+const HOST: [Panel; 16] = [
+    ("host: processors", Now, "count(count by (cpu) (node_cpu_seconds_total{$host}))"),
+    ("host: uptime", Now, "time() - node_boot_time_seconds{$host}"),
+    ("host: busy", Now, r#"1 - avg(rate(node_cpu_seconds_total{$host,mode="idle"}[$rate]))"#),
+    (
+        "host: memory in use",
+        Stat,
+        "1 - node_memory_MemAvailable_bytes{$host} / node_memory_MemTotal_bytes{$host}",
+    ),
+    ("host: processors by mode", Graph, "avg by (mode) (rate(node_cpu_seconds_total{$host}[$rate]))"),
+    ("host: waiting for disks", Graph, r#"avg(irate(node_cpu_seconds_total{$host,mode="iowait"}[$rate]))"#),
+    ("host: load", Graph, "node_load1{$host}"),
+    (
+        "host: memory of programs",
+        Graph,
+        "node_memory_MemTotal_bytes{$host} - node_memory_MemFree_bytes{$host} - node_memory_Cached_bytes{$host}",
+    ),
+    ("host: page cache", Graph, "node_memory_Cached_bytes{$host} + node_memory_Buffers_bytes{$host}"),
+    (
+        "host: bits received",
+        Graph,
+        r#"8 * rate(node_network_receive_bytes_total{$host,device!="lo"}[$rate])"#,
+    ),
+    ("host: network errors", Graph, "rate(node_network_receive_errs_total{$host}[$rate])"),
+    ("host: disk reads", Graph, "irate(node_disk_reads_completed_total{$host}[$rate])"),
+    (
+        "host: bytes written",
+        Graph,
+        r#"rate(node_disk_written_bytes_total{$host,device=~"nvme.+|sd.+"}[$rate])"#,
+    ),
+    ("host: disks busy", Graph, "rate(node_disk_io_time_seconds_total{$host}[$rate])"),
+    (
+        "host: file systems",
+        Graph,
+        r#"1 - node_filesystem_avail_bytes{$host,fstype!="tmpfs"} / node_filesystem_size_bytes{$host}"#,
+    ),
+    ("host: context switches", Graph, "rate(node_context_switches_total{$host}[$rate])"),
+];
+
+const FLEET: [Panel; 12] = [
+    ("fleet: hosts up", Now, r#"count(up{job="node"} > 0)"#),
+    ("fleet: memory", Now, "sum(node_memory_MemTotal_bytes)"),
+    (
+        "fleet: fullest file systems",
+        Now,
+        "bottomk(10, node_filesystem_avail_bytes / node_filesystem_size_bytes)",
+    ),
+    (
+        "fleet: space in a day",
+        Now,
+        r#"predict_linear(node_filesystem_avail_bytes{mountpoint="/"}[$range], 86400)"#,
+    ),
+    ("fleet: busy", Stat, r#"1 - avg(rate(node_cpu_seconds_total{mode="idle"}[$rate]))"#),
+    ("fleet: processors by mode", Graph, "sum by (mode) (rate(node_cpu_seconds_total[$rate]))"),
+    (
+        "fleet: busy by host",
+        Graph,
+        r#"1 - avg by (instance) (rate(node_cpu_seconds_total{mode="idle"}[$rate]))"#,
+    ),
+    (
+        "fleet: load per processor",
+        Graph,
+        r#"node_load5 / on (instance) count by (instance) (node_cpu_seconds_total{mode="idle"})"#,
+    ),
+    ("fleet: memory by host", Graph, "1 - node_memory_MemAvailable_bytes / node_memory_MemTotal_bytes"),
+    ("fleet: bytes sent", Graph, r#"sum(rate(node_network_transmit_bytes_total{device!="lo"}[$rate]))"#),
+    (
+        "fleet: bytes received by host",
+        Graph,
+        r#"sum by (instance) (rate(node_network_receive_bytes_total{device!="lo"}[$rate]))"#,
+    ),
+    ("fleet: busiest disks", Graph, "topk(10, rate(node_disk_io_time_seconds_total[$rate]))"),
+];
+
+/// `$http` stands for the name of the histogram. The fleet has no status codes, so slow requests stand for errors.
+const SERVICE: [Panel; 12] = [
+    ("service: requests in all", Now, "sum by (handler) (increase($http_count[$range]))"),
+    ("service: requests", Stat, "sum(rate($http_count[$rate]))"),
+    (
+        "service: within objective",
+        Stat,
+        r#"sum(rate($http_bucket{le="0.5"}[$rate])) / sum(rate($http_count[$rate]))"#,
+    ),
+    ("service: requests by handler", Graph, "sum by (handler) (rate($http_count[$rate]))"),
+    (
+        "service: requests by host",
+        Graph,
+        r#"sum by (instance) (rate($http_count{handler!="/healthz"}[$rate]))"#,
+    ),
+    (
+        "service: too slow by handler",
+        Graph,
+        r#"1 - sum by (handler) (rate($http_bucket{le="2.5"}[$rate])) / sum by (handler) (rate($http_count[$rate]))"#,
+    ),
+    (
+        "service: mean by handler",
+        Graph,
+        "sum by (handler) (rate($http_sum[$rate])) / sum by (handler) (rate($http_count[$rate]))",
+    ),
+    ("service: p50", Graph, "histogram_quantile(0.5, sum by (le) (rate($http_bucket[$rate])))"),
+    (
+        "service: p99 by handler",
+        Graph,
+        "histogram_quantile(0.99, sum by (le, handler) (rate($http_bucket[$rate])))",
+    ),
+    (
+        "service: p90 by host",
+        Graph,
+        "histogram_quantile(0.9, sum by (le, instance) (rate($http_bucket[$rate])))",
+    ),
+    ("service: heat map", Graph, r#"sum by (le) (increase($http_bucket{handler=~"/api/.*"}[$rate]))"#),
+    ("service: processor by host", Graph, "rate(process_cpu_seconds_total[$rate])"),
+];
+
+/// All of them, as they are sent at a time in seconds.
+pub(super) fn queries(end: i64) -> Vec<Query> {
+    let dashboards: [(&[Panel], &Range); 3] = [(&HOST, &SIX_HOURS), (&FLEET, &SIX_HOURS), (&SERVICE, &HOUR)];
+    dashboards
+        .into_iter()
+        .flat_map(|(panels, range)| panels.iter().map(move |panel| query(*panel, range, end)))
+        .collect()
+}
+
+fn query((name, shown, text): Panel, range: &Range, end: i64) -> Query {
+    let step = if matches!(shown, Stat) { range.stat_step } else { range.graph_step };
+    let text = text
+        .replace("$host", r#"job="node",instance="host-00003:9100""#)
+        .replace("$http", "http_request_duration_seconds")
+        .replace("$rate", &format!("{}s", (step + SCRAPE_S).max(4 * SCRAPE_S)))
+        .replace("$range", &format!("{}s", range.length));
+    // Grafana aligns a range to its step.
+    let aligned = end / step * step;
+    let (path, times) = match shown {
+        Now => ("/api/v1/query", vec![("time", end)]),
+        Graph | Stat => {
+            ("/api/v1/query_range", vec![("start", aligned - range.length), ("end", aligned), ("step", step)])
+        }
+    };
+    let mut parameters = vec![("query", text)];
+    parameters.extend(times.into_iter().map(|(name, seconds)| (name, seconds.to_string())));
+    Query { name, path, parameters }
+}

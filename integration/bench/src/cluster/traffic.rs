@@ -1,0 +1,82 @@
+//! The bytes that a query moves between the proxy and the data nodes, beside the samples that it reads.
+
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use serde::Serialize;
+use tricord_testkit::{Client, LocalCluster};
+
+use crate::queries::{self, Query};
+use crate::report::median;
+use crate::server::{Kind, metric};
+
+/// A time and a value.
+const RAW_SAMPLE_BYTES: f64 = 16.0;
+/// The median of so many leaves out a fragment that was sent twice, or a call that is not the query's.
+const ASKS: usize = 3;
+
+/// What a query has moved.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Traffic {
+    pub(super) query: &'static str,
+    pub(super) samples: f64,
+    /// The data nodes' partials, as the proxy counts them.
+    pub(super) partial_bytes: f64,
+    /// TCP payload in both directions, as the kernel counts it; not known without `ss`.
+    pub(super) socket_bytes: Option<f64>,
+}
+
+impl Traffic {
+    /// The partials, in per cent of the raw samples.
+    pub(super) fn partial_percent(&self) -> f64 {
+        100.0 * self.partial_bytes / (self.samples * RAW_SAMPLE_BYTES)
+    }
+
+    /// All bytes, in per cent of the raw samples.
+    pub(crate) fn socket_percent(&self) -> Option<f64> {
+        Some(100.0 * self.socket_bytes? / (self.samples * RAW_SAMPLE_BYTES))
+    }
+}
+
+/// Asks a query of a cluster that nobody else asks.
+///
+/// # Errors
+/// When the proxy does not answer, or lacks its counters.
+pub(super) async fn measure(cluster: &LocalCluster, proxy: &Client, query: &Query) -> Result<Traffic> {
+    let counters = async || {
+        let counter =
+            async |name| metric(proxy, name).await?.with_context(|| format!("the proxy has no {name}"));
+        let samples = counter("tricord_proxy_samples_read_total").await?;
+        anyhow::Ok((samples, counter("tricord_proxy_partial_bytes_total").await?, socket_bytes(cluster)))
+    };
+    let (mut samples, mut partials, mut sockets) = (Vec::new(), Vec::new(), Vec::new());
+    let mut before = counters().await?;
+    for _ in 0..ASKS {
+        queries::ask(proxy, Kind::Tricord, query).await?;
+        let after = counters().await?;
+        samples.push(after.0 - before.0);
+        partials.push(after.1 - before.1);
+        sockets.extend(after.2.zip(before.2).map(|(after, before)| after - before));
+        before = after;
+    }
+    Ok(Traffic {
+        query: query.name,
+        samples: median(samples).unwrap_or_default(),
+        partial_bytes: median(partials).unwrap_or_default(),
+        socket_bytes: median(sockets),
+    })
+}
+
+/// Bytes sent and received so far on the proxy's connections to data nodes.
+fn socket_bytes(cluster: &LocalCluster) -> Option<f64> {
+    let owner = format!("pid={},", cluster.member("proxy-1").ok()?.pid);
+    let nodes = cluster.members().filter(|member| member.role == "querier");
+    let filter: Vec<String> = nodes.filter_map(|node| Some(format!("dst {}", node.rpc.as_ref()?))).collect();
+    let flags = ["--tcp", "--info", "--numeric", "--processes", "--oneline"];
+    let output = Command::new("ss").args(flags).arg(filter.join(" or ")).output().ok()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let fields = text.lines().filter(|line| line.contains(&owner)).flat_map(str::split_whitespace);
+    let counts = fields
+        .filter_map(|field| field.strip_prefix("bytes_sent:").or(field.strip_prefix("bytes_received:")));
+    counts.filter_map(|count| count.parse::<f64>().ok()).reduce(|sum, count| sum + count)
+}
