@@ -36,14 +36,18 @@ pub(crate) fn command() -> Command {
         .arg(list("servers", "tricord,victoria-metrics,prometheus", "which servers, by turns"))
         .arg(list(
             "parts",
-            "ingest,query,cold,month,million,window,copies,cluster,lists,churn",
+            "ingest,query,cold,month,million,window,copies,cluster,growth,lists,churn",
             "what is measured",
         ))
         .arg(list("scenarios", "A,B", "loads of part ingest"))
         .arg(list("wires", "v1,v2,otlp", "how they are sent; the peers take v1 only"))
         .arg(count("rounds", "5", "rounds of writing per server, and of quiet and flood in part tenants"))
         .arg(count("asks", "11", "questions per query and server"))
-        .arg(count("series", "1000000", "series of the day of part lists"))
+        .arg(count(
+            "series",
+            "1000000",
+            "series of the day of part lists, and of the last step of part growth",
+        ))
         .arg(program("victoria-metrics", "the peers for metrics: a path, or a name on PATH"))
         .arg(program("prometheus", "the same"))
         .arg(program("victoria-logs", "the peers of part logs, which are left out where they are missing"))

@@ -1,10 +1,14 @@
 //! A made-up fleet of hosts whose metrics look like those of a node exporter and a web service: counters, gauges,
 //! constants and classic histograms. The same seed gives the same samples.
 
+mod crowd;
+
 use std::ops::Range;
 
 use prost::Message;
 use tricord_testkit::prompb::{Label, TimeSeries};
+
+pub(crate) use self::crowd::Crowd;
 
 /// Series of one host.
 pub(crate) const SERIES_PER_HOST: usize = 200;
@@ -62,12 +66,8 @@ pub(crate) fn mix(seed: u64) -> u64 {
 impl Host {
     /// A host by its number.
     pub(crate) fn new(number: usize) -> Self {
-        let random = mix(number as u64 + 1);
-        let mut host = Self {
-            lines: Vec::with_capacity(SERIES_PER_HOST),
-            random,
-            shift: (random % 1000) as f64 / 1000.0,
-        };
+        let mut host = Self::bare(number);
+        host.lines.reserve_exact(SERIES_PER_HOST);
         host.processors(number);
         host.disks(number);
         host.links(number);
@@ -78,6 +78,19 @@ impl Host {
         host
     }
 
+    /// The same without series.
+    fn bare(number: usize) -> Self {
+        let random = mix(number as u64 + 1);
+        Self { lines: Vec::new(), random, shift: (random % 1000) as f64 / 1000.0 }
+    }
+
+    fn first_value(&mut self, course: Course) -> f64 {
+        match course {
+            Course::Bucket(_) => 0.0,
+            _ => (self.next() % 1_000_000) as f64,
+        }
+    }
+
     fn add(&mut self, name: &str, number: usize, labels: &[(&str, &str)], course: Course) {
         let mut all = vec![
             ("__name__".to_owned(), name.to_owned()),
@@ -86,10 +99,7 @@ impl Host {
         ];
         all.extend(labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())));
         all.sort();
-        let value = match course {
-            Course::Bucket(_) => 0.0,
-            _ => (self.next() % 1_000_000) as f64,
-        };
+        let value = self.first_value(course);
         let labels = all.iter().map(|(name, value)| Label::new(name, value)).collect();
         let encoded = TimeSeries { labels, ..TimeSeries::default() }.encode_to_vec();
         self.lines.push(Line { labels: all, encoded, course, value });

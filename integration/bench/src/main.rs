@@ -8,6 +8,7 @@ mod copies;
 mod flags;
 mod fleet;
 mod flood;
+mod growth;
 mod ingest;
 mod lists;
 mod load;
@@ -42,8 +43,7 @@ use crate::parts::{Bench, Measured};
 use crate::programs::Programs;
 use crate::server::Kind;
 
-const PARTS: &str =
-    "ingest, query, cold, month, million, window, copies, cluster, lists, churn, logs, tenants, rules";
+const PARTS: &str = "ingest, query, cold, month, million, window, copies, cluster, growth, lists, churn, logs, tenants, rules";
 
 fn main() -> Result<()> {
     let matches = command().get_matches();
@@ -96,6 +96,7 @@ async fn run(matches: &ArgMatches) -> Result<()> {
             "window" => bench.window().await?,
             "copies" => bench.copies().await?,
             "cluster" => cluster::run(&mut bench).await?,
+            "growth" => growth::run(&mut bench, number("series")).await?,
             "lists" => bench.lists(number("series")).await?,
             "churn" => bench.churn().await?,
             "logs" => {

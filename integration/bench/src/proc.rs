@@ -32,6 +32,16 @@ pub(crate) fn machine_s() -> f64 {
     [0, 1, 2, 5, 6, 7].iter().filter_map(|at| ticks.get(*at)).sum::<f64>() / TICKS
 }
 
+/// Bytes of memory that the machine has.
+///
+/// # Errors
+/// When the kernel does not say.
+pub(crate) fn machine_bytes() -> Result<u64> {
+    let info = fs::read_to_string("/proc/meminfo").context("cannot read /proc/meminfo")?;
+    let kib = info.lines().find_map(|line| line.strip_prefix("MemTotal:")?.split_whitespace().next());
+    Ok(kib.context("/proc/meminfo has no MemTotal")?.parse::<u64>()? * 1024)
+}
+
 /// Memory of a process, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Memory {

@@ -99,7 +99,7 @@ pub(crate) async fn measure(
     let before = proc::memory(server.pid())?;
     server.process.kill().await?;
     let body = hosts_up(end_ms)?;
-    let mut server = Server::spawn(kind, programs, &data, None)?;
+    let mut server = Server::spawn(kind, programs, &data, None, &[])?;
     let probes = tokio::try_join!(
         first_ready(&server),
         first_write(&server, &body),

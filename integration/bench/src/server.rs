@@ -84,18 +84,31 @@ impl Server {
         data: &Path,
         rules: Option<&Path>,
     ) -> Result<Self> {
-        let server = Self::spawn(kind, programs, data, rules)?;
-        eventually(START_LIMIT, || server.ready())
-            .await
-            .with_context(|| format!("{} is not ready:\n{}", kind.name(), server.process.log()))?;
-        Ok(server)
+        Self::spawn(kind, programs, data, rules, &[])?.once_ready().await
     }
 
-    /// Starts the process, and does not wait for it.
+    /// Waits until it is ready.
+    ///
+    /// # Errors
+    /// When it is not in time.
+    pub(crate) async fn once_ready(self) -> Result<Self> {
+        eventually(START_LIMIT, || self.ready())
+            .await
+            .with_context(|| format!("{} is not ready:\n{}", self.kind.name(), self.process.log()))?;
+        Ok(self)
+    }
+
+    /// Starts the process with further flags, and does not wait for it.
     ///
     /// # Errors
     /// When the program cannot be run.
-    pub(crate) fn spawn(kind: Kind, programs: &Programs, data: &Path, rules: Option<&Path>) -> Result<Self> {
+    pub(crate) fn spawn(
+        kind: Kind,
+        programs: &Programs,
+        data: &Path,
+        rules: Option<&Path>,
+        flags: &[String],
+    ) -> Result<Self> {
         std::fs::create_dir_all(data).with_context(|| format!("cannot make {}", data.display()))?;
         let port = free_base_port(10)?;
         let (http, otlp) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 3));
@@ -136,6 +149,7 @@ impl Server {
         if let Some(rules) = rules.filter(|_| kind == Kind::Tricord) {
             args.push(format!("--rule-files={}", rules.display()));
         }
+        args.extend_from_slice(flags);
         // Making a client takes time that is not the server's.
         let (probe, started) = (Client::new(&http), Instant::now());
         let process =
