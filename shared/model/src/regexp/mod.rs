@@ -7,6 +7,10 @@ mod class;
 mod escape;
 mod translate;
 
+use std::sync::LazyLock;
+
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
 use regex_automata::meta::Regex;
 use regex_automata::util::syntax;
 
@@ -14,6 +18,20 @@ use crate::MatcherError;
 
 /// The memory that one compiled expression may take; beyond it the expression is refused.
 const SIZE_LIMIT_BYTES: usize = 4 << 20;
+
+/// Dashboards and rules bring the same patterns over and over, and compiling one takes longer than a small query.
+static COMPILED: LazyLock<Cache<String, Regex, Memory>> =
+    LazyLock::new(|| Cache::with_weighter(1024, 16 << 20, Memory));
+
+#[derive(Clone)]
+struct Memory;
+
+impl Weighter<String, Regex> for Memory {
+    fn weight(&self, pattern: &String, regex: &Regex) -> u64 {
+        // What a search needs is not in it: each clone has that for itself.
+        (pattern.len() + regex.memory_usage() + 4096) as u64
+    }
+}
 
 /// Compiles a pattern in Go's syntax, anchored at both ends; `.` matches newlines.
 ///
@@ -46,6 +64,9 @@ pub fn escape_regexp(text: &str) -> String {
 }
 
 fn compile(translated: &str) -> Result<Regex, MatcherError> {
+    if let Some(known) = COMPILED.get(translated) {
+        return Ok(known);
+    }
     let refused = |error: regex_automata::meta::BuildError| {
         let message = match (error.syntax_error(), error.size_limit()) {
             (Some(regex_syntax::Error::Parse(error)), _) => error.kind().to_string(),
@@ -60,6 +81,7 @@ fn compile(translated: &str) -> Result<Regex, MatcherError> {
         // `\B` in ASCII's sense may hold within a character; texts are whole ones, so nothing else is matched by that.
         .syntax(syntax::Config::new().dot_matches_new_line(true).utf8(false))
         .build(translated)
+        .inspect(|regex| COMPILED.insert(translated.to_owned(), regex.clone()))
         .map_err(refused)
 }
 
