@@ -3,6 +3,9 @@
 //!
 //! What is remembered is bounded: what was not seen for long is forgotten, and then read once more.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
 use hashbrown::HashTable;
 use parking_lot::{RwLock, RwLockReadGuard};
 use tricord_model::{MetricMetadata, SeriesData, ShardId, Tenant};
@@ -11,8 +14,12 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::decode::{Rejected, Sink};
 use crate::route::Router;
 
-/// How many label sets of each of two generations are remembered: with a table of 2^20 places they take about 40 MiB.
-const MAX_SEEN: usize = (1 << 20) / 8 * 7;
+/// About what a label set takes here.
+const SEEN_BYTES: u64 = 52;
+/// They may take this part of what the process may hold.
+const PART_OF_MEMORY: u64 = 8;
+/// How often those are forgotten that were not sent since the last time: longer than between scrapes.
+const SWEEP_EVERY: Duration = Duration::from_secs(6 * 60);
 /// Labels learnt from one request at most.
 const MAX_LEARNT: usize = 1 << 16;
 
@@ -20,11 +27,13 @@ const MAX_LEARNT: usize = 1 << 16;
 type Key = [u64; 2];
 
 /// Labels that were checked: where they belong. Halves keep the alignment small, and so the lists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 struct Seen {
     key: Key,
     fingerprint: [u64; 2],
     shard: ShardId,
+    /// Whether they were sent since the last sweep.
+    is_used: AtomicBool,
 }
 
 fn halves(whole: u128) -> [u64; 2] {
@@ -33,13 +42,13 @@ fn halves(whole: u128) -> [u64; 2] {
 
 /// Label sets in the order in which they were learnt, which is mostly that in which they are sent again: behind the one
 /// that was found last the next one lies, and the table need not be asked.
-#[derive(Default)]
-struct Generation {
+struct Known {
     list: Vec<Seen>,
     places: HashTable<u32>,
+    swept: Instant,
 }
 
-impl Generation {
+impl Known {
     /// A label set's place, if it is there; `guess` is looked at first.
     #[inline]
     fn find(&self, key: Key, guess: usize) -> Option<usize> {
@@ -57,43 +66,42 @@ impl Generation {
     }
 
     fn push(&mut self, seen: Seen) {
-        let Self { list, places } = self;
+        let Self { list, places, .. } = self;
         places.insert_unique(seen.key[0], list.len() as u32, |place| {
             list.get(*place as usize).map_or(0, |seen| seen.key[0])
         });
         list.push(seen);
     }
-}
 
-/// The label sets of two generations; the older one is forgotten when the younger one is full.
-#[derive(Default)]
-struct Generations {
-    young: Generation,
-    old: Generation,
-}
+    fn is_to_sweep(&self, now: Instant) -> bool {
+        now.duration_since(self.swept) >= SWEEP_EVERY
+    }
 
-impl Generations {
-    fn learn(&mut self, seen: Seen, max: usize) {
-        // Several requests may have learnt the same.
-        if self.young.find(seen.key, usize::MAX).is_some() {
-            return;
+    /// Forgets what is not sent any more, where that is enough to be worth a new table.
+    fn sweep(&mut self, now: Instant) {
+        self.swept = now;
+        let is_used = |seen: &Seen| seen.is_used.load(Ordering::Relaxed);
+        let used = self.list.iter().filter(|seen| is_used(seen)).count();
+        if used < self.list.len() - self.list.len() / 8 {
+            self.places = HashTable::with_capacity(used);
+            let all = std::mem::replace(&mut self.list, Vec::with_capacity(used));
+            all.into_iter().filter(is_used).for_each(|seen| self.push(seen));
         }
-        if self.young.list.len() >= max {
-            self.old = std::mem::take(&mut self.young);
-        }
-        self.young.push(seen);
+        self.list.iter_mut().for_each(|seen| *seen.is_used.get_mut() = false);
     }
 }
 
-/// The memory of an ingester.
+/// The memory of an ingester. When it is full it keeps what it has: senders go round, so whatever made room for others would
+/// be gone before it comes again.
 pub(crate) struct LabelCache {
-    seen: RwLock<Generations>,
+    seen: RwLock<Known>,
     max: usize,
 }
 
+#[cfg(test)]
 impl Default for LabelCache {
     fn default() -> Self {
-        Self { seen: RwLock::default(), max: MAX_SEEN }
+        Self::new(1 << 30)
     }
 }
 
@@ -107,6 +115,13 @@ pub(crate) enum Naming {
 }
 
 impl LabelCache {
+    /// For a process that may hold so many bytes.
+    pub(crate) fn new(memory_bytes: u64) -> Self {
+        let seen = Known { list: Vec::new(), places: HashTable::new(), swept: Instant::now() };
+        let max = (memory_bytes / PART_OF_MEMORY / SEEN_BYTES).clamp(1 << 20, u32::MAX.into());
+        Self { seen: RwLock::new(seen), max: max as usize }
+    }
+
     /// Hands `work` a sink that routes a tenant's request and remembers.
     pub(crate) fn with<R>(
         &self,
@@ -119,11 +134,19 @@ impl LabelCache {
         let seen = self.seen.read();
         let mut sink = Recalling { router, seen, tenant, naming, next: 0, learnt: Vec::new() };
         let result = work(&mut sink);
-        let learnt = std::mem::take(&mut sink.learnt);
-        drop(sink);
-        if !learnt.is_empty() {
+        let (Recalling { seen, learnt, .. }, now) = (sink, Instant::now());
+        if seen.is_to_sweep(now) || !learnt.is_empty() && seen.list.len() < self.max {
+            drop(seen);
             let mut seen = self.seen.write();
-            learnt.into_iter().for_each(|one| seen.learn(one, self.max));
+            if seen.is_to_sweep(now) {
+                seen.sweep(now);
+            }
+            for one in learnt {
+                // Several requests may have learnt the same.
+                if seen.list.len() < self.max && seen.find(one.key, usize::MAX).is_none() {
+                    seen.push(one);
+                }
+            }
         }
         result
     }
@@ -132,7 +155,7 @@ impl LabelCache {
 /// A router with a memory.
 pub(crate) struct Recalling<'a> {
     router: &'a mut Router,
-    seen: RwLockReadGuard<'a, Generations>,
+    seen: RwLockReadGuard<'a, Known>,
     /// A hash of the tenant's name.
     tenant: u128,
     naming: Naming,
@@ -155,17 +178,15 @@ impl Recalling<'_> {
 
     /// What is remembered under a key.
     #[inline]
-    fn find(&mut self, key: Key) -> Option<Seen> {
-        let Generations { young, old } = &*self.seen;
-        if let Some(place) = young.find(key, self.next) {
-            self.next = place + 1;
-            return young.list.get(place).copied();
+    fn find(&mut self, key: Key) -> Option<(u128, ShardId)> {
+        let place = self.seen.find(key, self.next)?;
+        self.next = place + 1;
+        let Seen { fingerprint: [low, high], shard, is_used, .. } = self.seen.list.get(place)?;
+        // Mostly not written, so that processors can share it.
+        if !is_used.load(Ordering::Relaxed) {
+            is_used.store(true, Ordering::Relaxed);
         }
-        let seen = old.find(key, usize::MAX).and_then(|place| old.list.get(place)).copied();
-        if let Some(seen) = seen {
-            self.learn(seen);
-        }
-        seen
+        Some((u128::from(*low) | u128::from(*high) << 64, *shard))
     }
 }
 
@@ -175,15 +196,19 @@ impl Sink for Recalling<'_> {
         // Only what is read as a whole the same way on the other side.
         let is_whole = |sent: &&[u8]| tricord_model::read_sent_labels(sent, &mut Vec::new()) == sent.len();
         if let (Some((fingerprint, shard)), Some(sent)) = (placed, sent.filter(is_whole)) {
-            self.learn(Seen { key: self.key(sent), fingerprint: halves(fingerprint), shard });
+            self.learn(Seen {
+                key: self.key(sent),
+                fingerprint: halves(fingerprint),
+                shard,
+                is_used: true.into(),
+            });
         }
     }
 
     fn recall(&mut self, sent: &[u8], data: &SeriesData<'_>) -> bool {
-        let Some(seen) = self.find(self.key(sent)) else { return false };
-        let [low, high] = seen.fingerprint;
+        let Some((fingerprint, shard)) = self.find(self.key(sent)) else { return false };
         let labels = (self.naming == Naming::ByLabels).then_some(sent);
-        self.router.place_known(u128::from(low) | u128::from(high) << 64, seen.shard, labels, data)
+        self.router.place_known(fingerprint, shard, labels, data)
     }
 
     fn sides(&mut self, follow: bool) {
@@ -265,7 +290,7 @@ mod tests {
                 prop_assert_eq!(again.items, fresh.items);
                 prop_assert_eq!(&again.invalid, &fresh.invalid);
                 prop_assert_eq!(&again.misshapen, &fresh.misshapen);
-                prop_assert!(memory.seen.read().young.list.len() <= max);
+                prop_assert!(memory.seen.read().list.len() <= max);
             }
         }
 
@@ -311,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn tenants_do_not_share_what_is_remembered() {
+    fn tenants_share_nothing_and_what_is_not_sent_is_forgotten() {
         let label = |name: &str, value: &str| pb::Label { name: name.into(), value: value.into() };
         let labels = vec![label("__name__", "up"), label("instance", "i"), label("job", "j")];
         let samples = vec![pb::Sample { value: 1.0, timestamp: 5, start_timestamp: 0 }];
@@ -323,6 +348,13 @@ mod tests {
             let fresh = content(&routed(&LabelCache::default(), &tenant, &request));
             assert_eq!(content(&routed(&memory, &tenant, &request)), fresh);
         }
-        assert_eq!(memory.seen.read().young.list.len(), 4);
+        assert_eq!(memory.seen.read().list.len(), 4);
+        let tenant = Tenant::new("c").unwrap();
+        let fresh = content(&routed(&LabelCache::default(), &tenant, &request));
+        for left in [4, 1, 1] {
+            memory.seen.write().sweep(Instant::now());
+            assert_eq!(memory.seen.read().list.len(), left);
+            assert_eq!(content(&routed(&memory, &tenant, &request)), fresh);
+        }
     }
 }

@@ -98,6 +98,7 @@ impl Ingester {
     #[must_use]
     pub fn new(config: Config, deps: Deps) -> Arc<Self> {
         let metrics = metrics::Metrics::new(&deps.metrics);
+        let memory = Arc::new(label_cache::LabelCache::new(deps.memory.limit()));
         let in_flight = in_flight::InFlight::new(
             config.max_in_flight_bytes.as_u64(),
             deps.memory,
@@ -109,7 +110,7 @@ impl Ingester {
             limiter: limits::Limiter::new(config.limits.clone()),
             forwarder,
             in_flight,
-            memory: Arc::default(),
+            memory,
             spread: Spread::new(config.spread_streams_above.as_u64(), metrics.spread_records.clone()),
             log_rules: RwLock::default(),
             metrics,
