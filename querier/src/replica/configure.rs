@@ -69,6 +69,7 @@ impl Replicas {
         let mut sweep = tokio::time::interval(SWEEP_EVERY);
         loop {
             let map = maps.borrow_and_update().clone();
+            self.follow_format_level(map.format_level);
             self.adopt(&map).await;
             tokio::select! {
                 () = self.shutdown.cancelled() => return,

@@ -1,10 +1,11 @@
-//! What other data nodes store: while a cluster is upgraded, some are of a build that has no log records.
+//! What other data nodes store: while a cluster is upgraded, some are of a build that cannot read all that this one writes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use tricord_model::{NodeId, ShardId};
 use tricord_storage as storage;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind};
@@ -16,8 +17,34 @@ use super::{ReplicaHandle, Replicas};
 const LIMIT: Duration = Duration::from_secs(3);
 /// When those should come back who wait for a node to be upgraded.
 const COME_BACK: Duration = Duration::from_secs(5);
+/// The cluster's format level from which all data nodes read dense columns.
+const DENSE_LEVEL: u32 = 3;
+
+/// Asks a node what it stores.
+pub(super) async fn ask_format(node: &dyn DataNode) -> Result<u32, Error> {
+    let late = |_| Error::new(ErrorKind::Timeout, "the data node does not say which format it stores");
+    Ok(timeout(LIMIT, node.status(pb::NodeStatusRequest::default())).await.map_err(late)??.format)
+}
 
 impl Replicas {
+    /// Lets the store write what the whole cluster can read.
+    pub(super) fn follow_format_level(&self, level: u32) {
+        if level >= DENSE_LEVEL {
+            self.store.allow_dense_columns();
+        }
+    }
+
+    /// Refuses a snapshot for a node that stores an older format than it has: that copy would count as in sync, and could
+    /// not be read.
+    pub(super) fn check_reads(&self, shard: ShardId, (node, format): (NodeId, u32)) -> Result<(), Error> {
+        if format >= self.store.format_of(shard)? {
+            return Ok(());
+        }
+        let text =
+            format!("data node {node} is of an older build that cannot read shard {shard}: upgrade it");
+        Err(Error::new(ErrorKind::Unavailable, text))
+    }
+
     /// Asks a process once what it stores, beside the lease heartbeats, which must not wait for that.
     pub(super) fn learn_format(&self, peer: &Arc<Peer>, node: Arc<dyn DataNode>, session: u64) {
         if peer.asked.swap(session, Ordering::AcqRel) == session {
@@ -25,11 +52,11 @@ impl Replicas {
         }
         let peer = Arc::clone(peer);
         tokio::spawn(async move {
-            let answer = timeout(LIMIT, node.status(pb::NodeStatusRequest::default())).await;
+            let answer = ask_format(&*node).await;
             let is_current = || peer.asked.load(Ordering::Acquire) == session;
             match answer {
-                Ok(Ok(status)) if is_current() => *peer.format.lock() = Some(status.format),
-                Ok(Ok(_)) => {}
+                Ok(format) if is_current() => *peer.format.lock() = Some(format),
+                Ok(_) => {}
                 // The next lease heartbeat asks again.
                 _ => drop(peer.asked.compare_exchange(session, 0, Ordering::AcqRel, Ordering::Relaxed)),
             }

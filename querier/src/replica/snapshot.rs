@@ -14,6 +14,7 @@ use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
 use super::chunks::{CHUNKS_AHEAD, invalid, next_chunk, take_chunks};
+use super::formats::ask_format;
 use super::{ReplicaHandle, Replicas, not_here};
 use tricord_storage as storage;
 
@@ -44,11 +45,12 @@ impl Replicas {
 
     async fn try_snapshot(self: &Arc<Self>, handle: &Arc<ReplicaHandle>, to: NodeId) -> Result<Seq, Error> {
         let epoch = handle.peek(|machine| machine.view().epoch);
+        let node = self.cluster.data_node(to)?;
+        let to = (to, ask_format(&*node).await?);
         let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
         let (replicas, shard) = (self.clone(), handle.id);
         // Reading follows the receiver's pace: a full channel blocks this thread. A receiver that goes away ends it.
         let reading = tokio::task::spawn_blocking(move || replicas.read_snapshot(shard, epoch, to, &sender));
-        let node = self.cluster.data_node(to)?;
         let sent = timeout(LIMIT, node.install_snapshot(ReceiverStream::new(receiver).boxed())).await;
         let sent = sent.map_err(|_| Error::new(ErrorKind::Timeout, "the snapshot took too long"))?;
         match sent {
@@ -65,10 +67,13 @@ impl Replicas {
         &self,
         shard: ShardId,
         epoch: Epoch,
-        to: NodeId,
+        (to, format): (NodeId, u32),
         sender: &mpsc::Sender<Result<pb::SnapshotChunk, Error>>,
     ) -> Result<(), Error> {
+        self.check_reads(shard, (to, format))?;
         let (end, chunks) = self.store.snapshot(shard)?;
+        // Again: a window may have been written out meanwhile.
+        self.check_reads(shard, (to, format))?;
         let header = pb::SnapshotHeader {
             cluster_id: self.cluster_id.clone(),
             from_node: self.node.0,

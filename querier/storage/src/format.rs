@@ -7,11 +7,15 @@ use crate::recovery::manifest_copy::ManifestCopy;
 use crate::{Error, StoreConfig, durable, wal};
 
 /// The format of the directory that this build writes.
-pub(crate) const FORMAT: u32 = 5;
+pub(crate) const FORMAT: u32 = 6;
 /// There are log records since this format.
 pub const LOGS_SINCE: u32 = 5;
 /// Entries may sample traces since this format.
 pub const SAMPLES_SINCE: u32 = 5;
+/// Spans lie in columns since this format.
+pub(crate) const SPAN_COLUMNS_SINCE: u32 = 5;
+/// Merged windows may have dense columns since this format.
+pub(crate) const DENSE_SINCE: u32 = 6;
 /// Directories have a manifest copy since this format.
 pub(crate) const MANIFEST_COPY_SINCE: u32 = 3;
 /// Where the format stands.

@@ -208,6 +208,7 @@ impl Inner {
             let quiet_before_ms = now_ms.saturating_sub(QUIET_MS);
             shard.idle = Idle { used_before_ms, left_before_ms, quiet_before_ms };
             let idle = shard.idle;
+            shard.registry.compact();
             shard.evictable = shard.registry.idle(idle, now_ms);
         }
     }

@@ -72,6 +72,7 @@ impl Store {
             bookkeeping: Bookkeeping::default(),
             rows_health: RowsHealth::default(),
             damages: Damages::default(),
+            writes_dense: false.into(),
             log: OnceLock::new(),
         });
         inner.clear_staging()?;

@@ -47,7 +47,7 @@ impl Tables {
     /// An estimate of the memory that they take, in bytes.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
-        self.metrics.bytes + self.traces.bytes + self.logs.bytes
+        self.metrics.bytes() + self.traces.bytes + self.logs.bytes
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -75,6 +75,8 @@ pub(crate) struct Inner {
     pub(crate) bookkeeping: Bookkeeping,
     pub(crate) rows_health: RowsHealth,
     pub(crate) damages: Damages,
+    /// Whether merges write dense columns.
+    pub(crate) writes_dense: AtomicBool,
     pub(crate) log: OnceLock<Arc<Log>>,
 }
 
@@ -171,6 +173,11 @@ impl Store {
     #[must_use]
     pub fn database(&self) -> &Rocks {
         &self.inner.rocks
+    }
+
+    /// Lets merges write dense columns from now on: whoever may get a copy of a shard reads them.
+    pub fn allow_dense_columns(&self) {
+        self.inner.writes_dense.store(true, Ordering::Relaxed);
     }
 
     /// Shards with local state, ascending.

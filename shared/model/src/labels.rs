@@ -53,7 +53,9 @@ impl Labels {
         (ascending && filled).then(|| Self::from_sorted(pairs))
     }
 
-    fn from_sorted<N: AsRef<str>, V: AsRef<str>>(pairs: &[(N, V)]) -> Self {
+    /// As [`Labels::from_ascending`] without its checks, for the pairs of another label set in their order.
+    #[must_use]
+    pub fn from_sorted<N: AsRef<str>, V: AsRef<str>>(pairs: &[(N, V)]) -> Self {
         let size = pairs.iter().map(|(n, v)| n.as_ref().len() + v.as_ref().len()).sum();
         let mut text = String::with_capacity(size);
         let mut ends = Vec::with_capacity(pairs.len() * 2);
@@ -140,7 +142,16 @@ impl Labels {
 
     /// Writes the pairs as a count and length-prefixed strings.
     pub fn encode(&self, out: &mut Writer<'_>) {
-        encode_pairs(self.iter(), out);
+        Self::encode_pairs(self.iter(), out);
+    }
+
+    /// Writes pairs that are sorted by name as [`Labels::encode`] does.
+    pub fn encode_pairs<'a>(pairs: impl ExactSizeIterator<Item = (&'a str, &'a str)>, out: &mut Writer<'_>) {
+        out.u64(pairs.len() as u64);
+        for (name, value) in pairs {
+            out.str(name);
+            out.str(value);
+        }
     }
 
     /// Reads what [`Labels::encode`] wrote.
@@ -181,18 +192,6 @@ impl Labels {
         let input = &mut Reader::new(bytes);
         let labels = Self::decode(input)?;
         if input.is_empty() { Ok(labels) } else { Err(CodecError::Invalid("bytes after the end of labels")) }
-    }
-}
-
-/// Writes pairs that are sorted by name as [`Labels::encode`] does.
-pub(crate) fn encode_pairs<'a>(
-    pairs: impl ExactSizeIterator<Item = (&'a str, &'a str)>,
-    out: &mut Writer<'_>,
-) {
-    out.u64(pairs.len() as u64);
-    for (name, value) in pairs {
-        out.str(name);
-        out.str(value);
     }
 }
 

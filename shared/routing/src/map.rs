@@ -60,7 +60,8 @@ impl NodeRole {
 /// | level | brought |
 /// |---|---|
 /// | 2 | tokens, limits beside rate and labels, and groups of rules |
-pub const FORMAT_LEVEL: u32 = 2;
+/// | 3 | dense columns in merged windows |
+pub const FORMAT_LEVEL: u32 = 3;
 
 /// A registered process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

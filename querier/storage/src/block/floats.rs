@@ -4,6 +4,8 @@
 //! as differences or differences of differences. What does not fit that exactly is kept as XORs of neighbours, byte
 //! planes apart, which zstd shrinks. The number of values is the caller's to know.
 
+use std::borrow::Cow;
+
 use tricord_model::STALE_NAN;
 use tricord_model::codec::{Reader, Writer};
 
@@ -36,16 +38,26 @@ const STALES: u8 = 0x80;
 
 /// Decimal digits tried behind the point.
 const MAX_SCALE: usize = 9;
-const POWERS: [f64; MAX_SCALE + 1] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
+pub(crate) const POWERS: [f64; MAX_SCALE + 1] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
 /// Integers up to this are exact as floats.
 const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
 
 /// Appends a column.
 pub fn encode(values: &[f64], out: &mut Vec<u8>) {
+    let (plain, stales) = without_stales(values);
+    if stales.is_empty() {
+        return encode_plain(values, 0, out);
+    }
+    encode_plain(&plain, STALES, out);
+    write_stales(&stales, &mut Writer::new(out));
+}
+
+/// The values with the one before in the place of each stale marker, and these places; as they are where all are markers.
+pub(crate) fn without_stales(values: &[f64]) -> (Cow<'_, [f64]>, Vec<usize>) {
     let stale_bits = STALE_NAN.to_bits();
     let stales: Vec<usize> = (0..values.len()).filter(|at| values[*at].to_bits() == stale_bits).collect();
     if stales.is_empty() || stales.len() == values.len() {
-        return encode_plain(values, 0, out);
+        return (values.into(), Vec::new());
     }
     let mut plain = values.to_vec();
     // A marker at the start repeats the first value behind it.
@@ -56,14 +68,30 @@ pub fn encode(values: &[f64], out: &mut Vec<u8>) {
         }
         previous = *value;
     }
-    encode_plain(&plain, STALES, out);
-    let mut writer = Writer::new(out);
-    writer.u64(stales.len() as u64);
+    (plain.into(), stales)
+}
+
+/// Appends the places of stale markers.
+pub(crate) fn write_stales(stales: &[usize], out: &mut Writer<'_>) {
+    out.u64(stales.len() as u64);
     let mut before = 0;
     for at in stales {
-        writer.u64((at - before) as u64);
-        before = at;
+        out.u64((at - before) as u64);
+        before = *at;
     }
+}
+
+/// Reads what [`write_stales`] wrote of a column of so many values.
+pub(crate) fn read_stales(input: &mut Reader<'_>, count: usize) -> Result<Vec<usize>, Error> {
+    let (mut stales, mut at) = (Vec::new(), 0usize);
+    for _ in 0..input.count(1)? {
+        at = at.saturating_add(input.u64()? as usize);
+        if at >= count {
+            return Err(Error::corrupt("a stale marker lies outside its column"));
+        }
+        stales.push(at);
+    }
+    Ok(stales)
 }
 
 fn encode_plain(values: &[f64], flags: u8, out: &mut Vec<u8>) {
@@ -79,7 +107,7 @@ fn encode_plain(values: &[f64], flags: u8, out: &mut Vec<u8>) {
 }
 
 /// The values as integers under a power of ten, where that is exact to the bit.
-fn decimals(values: &[f64]) -> Option<(u8, Vec<i64>)> {
+pub(crate) fn decimals(values: &[f64]) -> Option<(u8, Vec<i64>)> {
     let mut scale = 0;
     for value in values {
         while to_integer(*value, scale).is_none() {
@@ -94,7 +122,7 @@ fn decimals(values: &[f64]) -> Option<(u8, Vec<i64>)> {
 }
 
 fn to_integer(value: f64, scale: usize) -> Option<i64> {
-    let integer = (value * POWERS[scale]).round();
+    let integer = (value * POWERS[scale]).round_ties_even();
     if integer.is_nan() || integer.abs() > MAX_EXACT {
         return None;
     }
@@ -135,8 +163,8 @@ fn encode_column(integers: &[i64], start: usize, flags: u8, out: &mut Vec<u8>) {
     out[start] = codec | flags;
 }
 
-/// The greatest common factor of the distances from the first of some integers, which are at most [`MAX_EXACT`].
-fn common_factor(integers: &[i64]) -> i64 {
+/// The greatest common factor of the distances from the first of some integers, of at most 56 bits.
+pub(super) fn common_factor(integers: &[i64]) -> i64 {
     let first = integers.first().copied().unwrap_or(0);
     let mut factor = 0i64;
     for integer in integers {
@@ -186,13 +214,9 @@ pub fn decode(input: &mut Reader<'_>, count: usize, wanted: usize, out: &mut Vec
         },
     }
     if codec & STALES != 0 {
-        let mut at = 0usize;
-        for _ in 0..input.count(1)? {
-            at = at.saturating_add(input.u64()? as usize);
-            match out.get_mut(first..).and_then(|column| column.get_mut(at)) {
-                Some(value) => *value = STALE_NAN,
-                None if at < count => {}
-                None => return Err(Error::corrupt("a stale marker lies outside its column")),
+        for at in read_stales(input, count)? {
+            if let Some(value) = out.get_mut(first + at) {
+                *value = STALE_NAN;
             }
         }
     }

@@ -3,9 +3,11 @@
 //! Every block begins with a version, and every column with the number of its codec, so that new codecs can be added
 //! beside the old ones. Reading never trusts a count or a length. Checksums are RocksDB's, which verifies each read.
 
+pub(crate) mod bits;
 pub mod floats;
 pub(crate) mod integers;
 pub mod postings;
+pub(crate) mod radix;
 pub mod times;
 
 use tricord_model::logs::frame::inflate;

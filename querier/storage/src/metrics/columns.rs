@@ -1,27 +1,44 @@
-//! The columns of a part, in the order in which their series first came.
+//! The columns of a memtable, in the order in which their series first came.
 
 use hashbrown::HashTable;
+use tricord_model::{Exemplar, Sample, Value};
 
-use super::column::Column;
+use super::chunks::Chunks;
+use super::column::{Column, Rest};
+use super::paged::Paged;
 use super::registry::hash_id;
+use super::stream::Stream;
+
+/// Memory of a column before its first sample: itself, and its place among the others.
+const COLUMN_BYTES: usize = size_of::<(u32, Stream)>() + 8;
 
 /// Columns by series id.
 #[derive(Clone, Default)]
 pub(crate) struct Columns {
-    entries: Vec<(u32, Column)>,
+    entries: Paged<(u32, Stream)>,
     /// Places in `entries`.
     by_id: HashTable<u32>,
+    chunks: Chunks,
+    /// By place, up to the last column that has more than floats.
+    rests: Paged<Option<Box<Rest>>>,
+    rest_bytes: usize,
 }
 
 impl Columns {
     /// How many series there are.
     pub(crate) fn len(&self) -> usize {
-        self.entries.len()
+        self.by_id.len()
     }
 
     /// Whether there is no series.
     pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.by_id.is_empty()
+    }
+
+    /// An estimate of the memory that they take, in bytes.
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        self.len() * COLUMN_BYTES + self.chunks.bytes() + self.rest_bytes
     }
 
     fn find(&self, id: u32) -> Option<usize> {
@@ -34,9 +51,19 @@ impl Columns {
         self.entries.get(place).is_some_and(|(known, _)| *known == id)
     }
 
+    #[inline]
+    fn rest(&self, place: usize) -> Option<&Rest> {
+        self.rests.get(place)?.as_deref()
+    }
+
+    fn at(&self, place: usize) -> Option<Column<'_>> {
+        let (_, floats) = self.entries.get(place)?;
+        Some(Column { floats, chunks: &self.chunks, rest: self.rest(place) })
+    }
+
     /// The column of a series.
-    pub(crate) fn get(&self, id: &u32) -> Option<&Column> {
-        self.entries.get(self.find(*id)?).map(|(_, column)| column)
+    pub(crate) fn get(&self, id: &u32) -> Option<Column<'_>> {
+        self.at(self.find(*id)?)
     }
 
     /// Whether a series has a column.
@@ -44,67 +71,116 @@ impl Columns {
         self.find(*id).is_some()
     }
 
-    /// Where a series is; `guess` is where it is looked for first.
-    #[inline]
-    fn place(&self, id: u32, guess: usize) -> Option<usize> {
-        if self.is_at(guess, id) { Some(guess) } else { self.find(id) }
-    }
-
-    /// The column of a series, where there is one; `guess` is as in [`Columns::entry`].
-    #[inline]
-    pub(crate) fn get_mut(&mut self, id: u32, guess: &mut usize) -> Option<&mut Column> {
-        let place = self.place(id, *guess)?;
-        *guess = place + 1;
-        self.entries.get_mut(place).map(|(_, column)| column)
-    }
-
-    /// The column of a series, made where there is none, and whether that was so. `guess` is where it is looked for
-    /// first; it is left behind the column, since senders mostly keep an order.
-    #[inline]
-    pub(crate) fn entry(&mut self, id: u32, guess: &mut usize) -> (&mut Column, bool) {
-        let found = self.place(id, *guess);
-        let place = found.unwrap_or_else(|| {
-            let place = self.entries.len();
-            self.entries.push((id, Column::default()));
-            let entries = &self.entries;
-            let hash = |place: &u32| entries.get(*place as usize).map_or(0, |(id, _)| hash_id(*id));
-            self.by_id.insert_unique(hash_id(id), place as u32, hash);
-            place
-        });
-        *guess = place + 1;
-        (&mut self.entries[place].1, found.is_none())
-    }
-
-    /// Visits all columns, and removes those for which the answer is `false`.
-    pub(crate) fn retain(&mut self, mut keep: impl FnMut(u32, &mut Column) -> bool) {
-        self.entries.retain_mut(|(id, column)| keep(*id, column));
-        let entries = &self.entries;
-        let hash = |place: &u32| entries.get(*place as usize).map_or(0, |(id, _)| hash_id(*id));
-        self.by_id.clear();
-        for (place, (id, _)) in entries.iter().enumerate() {
-            self.by_id.insert_unique(hash_id(*id), place as u32, hash);
-        }
-    }
-
     /// The ids of the series.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &u32> {
         self.entries.iter().map(|(id, _)| id)
     }
-}
 
-impl<'a> IntoIterator for &'a Columns {
-    type Item = (&'a u32, &'a Column);
-    type IntoIter = std::iter::Map<std::slice::Iter<'a, (u32, Column)>, fn(&'a (u32, Column)) -> Self::Item>;
+    /// Where the column of a series is. `guess` is where it is looked for first; it is left behind the column, since senders
+    /// mostly keep an order.
+    #[inline]
+    pub(crate) fn place(&self, id: u32, guess: &mut usize) -> Option<usize> {
+        let place = if self.is_at(*guess, id) { *guess } else { self.find(id)? };
+        *guess = place + 1;
+        Some(place)
+    }
 
-    fn into_iter(self) -> Self::IntoIter {
-        self.entries.iter().map(|(id, column)| (id, column))
+    /// As [`Columns::place`], and a column is made where there is none; also answers whether that was so.
+    #[inline]
+    pub(crate) fn entry(&mut self, id: u32, guess: &mut usize) -> (usize, bool) {
+        match self.place(id, guess) {
+            Some(place) => (place, false),
+            None => (self.add(id, Stream::default()), true),
+        }
+    }
+
+    fn add(&mut self, id: u32, floats: Stream) -> usize {
+        let place = self.entries.push((id, floats));
+        let hash = |place: &u32| self.entries.get(*place as usize).map_or(0, |(id, _)| hash_id(*id));
+        self.by_id.insert_unique(hash_id(id), place as u32, hash);
+        place
+    }
+
+    /// Appends a sample to the column at a place.
+    #[inline]
+    pub(crate) fn push(&mut self, place: usize, window_ms: i64, sample: &Sample) {
+        let value = match sample.value {
+            Value::Float(value) if sample.start_ms == 0 && self.rest(place).is_none() => value,
+            _ => {
+                let at = self.at(place).map_or(0, |column| column.len());
+                self.change_rest(place, |rest| rest.push(at, sample));
+                if let Value::Float(value) = sample.value { value } else { 0.0 }
+            }
+        };
+        self.push_value(place, sample.t_ms - window_ms, value);
+    }
+
+    /// The same for a float without a start timestamp.
+    #[inline]
+    pub(crate) fn push_float(&mut self, place: usize, window_ms: i64, t_ms: i64, value: f64) {
+        match self.rest(place) {
+            None => self.push_value(place, t_ms - window_ms, value),
+            Some(_) => self.push(place, window_ms, &Sample::float(t_ms, value)),
+        }
+    }
+
+    #[inline]
+    fn push_value(&mut self, place: usize, offset: i64, value: f64) {
+        if let Some((_, floats)) = self.entries.get_mut(place) {
+            floats.push(&mut self.chunks, offset as u32, value);
+        }
+    }
+
+    /// Appends an exemplar to the column at a place.
+    pub(crate) fn push_exemplar(&mut self, place: usize, exemplar: Exemplar) {
+        self.change_rest(place, |rest| rest.push_exemplar(exemplar));
+    }
+
+    /// `change` answers how many bytes it adds.
+    fn change_rest(&mut self, place: usize, change: impl FnOnce(&mut Rest) -> usize) {
+        while self.rests.len() <= place {
+            self.rests.push(None);
+        }
+        let Some(rest) = self.rests.get_mut(place) else { return };
+        self.rest_bytes += if rest.is_none() { size_of::<Rest>() } else { 0 };
+        self.rest_bytes += change(rest.get_or_insert_default());
+    }
+
+    /// Removes the samples and exemplars of a series between two times, both included; answers how many samples went.
+    pub(crate) fn delete(&mut self, id: u32, window_ms: i64, (from_ms, until_ms): (i64, i64)) -> usize {
+        let Some(place) = self.find(id) else { return 0 };
+        let kept = self.at(place).and_then(|column| column.without(window_ms, from_ms, until_ms));
+        let Some(((samples, exemplars), (_, floats))) = kept.zip(self.entries.get_mut(place)) else {
+            return 0;
+        };
+        let deleted = floats.len() - samples.len();
+        floats.clear(&mut self.chunks);
+        self.rest_bytes -= self.rests.get_mut(place).and_then(Option::take).map_or(0, |rest| rest.bytes());
+        samples.iter().for_each(|sample| self.push(place, window_ms, sample));
+        exemplars.into_iter().for_each(|exemplar| self.push_exemplar(place, exemplar));
+        deleted
+    }
+
+    /// Removes the columns that have nothing, and adds their series to `released`.
+    pub(crate) fn remove_empty(&mut self, released: &mut Vec<u32>) {
+        self.by_id.clear();
+        let mut rests = self.rests.take_all();
+        for (id, floats) in self.entries.take_all() {
+            match rests.next() {
+                None | Some(None) if floats.len() == 0 => released.push(id),
+                rest => {
+                    self.add(id, floats);
+                    if let Some(rest) = rest {
+                        self.rests.push(rest);
+                    }
+                }
+            }
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tricord_model::Sample;
-
     use super::*;
 
     #[test]
@@ -112,11 +188,11 @@ mod tests {
         let mut columns = Columns::default();
         let ids = [7, 1_000_000, 3, u32::MAX, 0];
         for (round, guesses) in [[0, 1, 2, 3, 4], [4, 0, 9, 1, 2], [9; 5]].into_iter().enumerate() {
-            for (id, guess) in ids.into_iter().zip(guesses) {
-                let mut place = guess;
-                let (column, is_new) = columns.entry(id, &mut place);
+            for (id, mut guess) in ids.into_iter().zip(guesses) {
+                let (place, is_new) = columns.entry(id, &mut guess);
                 assert_eq!(is_new, round == 0);
-                column.push(0, &Sample::float(round as i64, f64::from(id)));
+                let sample = Sample::float(round as i64, f64::from(id));
+                columns.push(place, 0, &Sample { start_ms: -i64::from(id), ..sample });
             }
         }
         assert_eq!(columns.keys().copied().collect::<Vec<_>>(), ids);
@@ -124,9 +200,12 @@ mod tests {
             assert_eq!(columns.get(&id).unwrap().points(0, 0, 9).floats, [f64::from(id); 3]);
         }
         assert!(!columns.contains_key(&8) && columns.len() == ids.len() && !columns.is_empty());
-        assert_eq!((&columns).into_iter().count(), ids.len());
-        columns.retain(|id, _| id != 3);
+        let mut released = Vec::new();
+        assert_eq!(columns.delete(3, 0, (0, 9)), 3);
+        columns.remove_empty(&mut released);
+        assert_eq!(released, [3]);
         assert!(ids.into_iter().all(|id| columns.contains_key(&id) == (id != 3)));
+        assert_eq!(columns.get(&u32::MAX).unwrap().points(0, 0, 0).start_ms, [-i64::from(u32::MAX)]);
         let mut guess = 9;
         assert!(columns.entry(3, &mut guess).1 && !columns.entry(7, &mut guess).1);
     }

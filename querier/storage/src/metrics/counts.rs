@@ -81,15 +81,16 @@ impl Counts {
                 self.max_ms = self.max_ms.max(window_ms + i64::from(max));
             }
         }
-        for (name, values) in shard.registry.postings(tenant).into_iter().flatten() {
-            let sums = self.values.entry(name.clone()).or_default();
-            for (value, ids) in values {
+        let Some(postings) = shard.registry.postings(tenant) else { return };
+        for name in postings.names() {
+            let sums = self.values.entry(name.to_owned()).or_default();
+            for (value, ids) in postings.values(name) {
                 match sums.get_mut(value) {
                     Some(sum) => *sum += ids.len(),
-                    None => drop(sums.insert(value.clone(), ids.len())),
+                    None => drop(sums.insert(value.to_owned(), ids.len())),
                 }
                 if name == METRIC_NAME {
-                    *self.by_metric.entry(value.clone()).or_default() += ids.len();
+                    *self.by_metric.entry(value.to_owned()).or_default() += ids.len();
                 }
             }
         }

@@ -14,7 +14,7 @@ use crate::block::times::TimesBuilder;
 use crate::block::{pack, postings};
 use crate::shard::payload::encode_exemplars;
 use crate::window::flush::{Job, Writer};
-use crate::window::keys::{self, Generation, Section};
+use crate::window::keys::{self, Section};
 
 /// Series in a block of the index.
 pub(crate) const SERIES_PER_INDEX_BLOCK: u32 = 256;
@@ -33,9 +33,12 @@ struct Row {
 /// Writes the series of a job in the writer's class; answers how many samples there are.
 pub(super) fn flush(job: &Job, to: &mut Writer) -> Result<u64, Error> {
     let mut samples = 0;
-    for (tenant, rows) in rows(to.of, job) {
+    for (number, (sets, series)) in &job.names.series {
+        let is_in = |tenant: &&Tenant| job.classes.get(*tenant) == Some(&to.of.class);
+        let Some(tenant) = job.names.tenants.get(number).filter(is_in) else { continue };
+        let rows = rows(job, series.iter().map(|(id, set)| (*id, sets.labels(*set))).collect());
         samples += rows.iter().map(|row| row.points.len() as u64).sum::<u64>();
-        to.write_series(&keys::tenant(to.of, job.shard, &tenant), rows)?;
+        to.write_series(&keys::tenant(to.of, job.shard, tenant), rows)?;
     }
     Ok(samples)
 }
@@ -134,31 +137,27 @@ pub(crate) fn by_name(a: &Labels, b: &Labels) -> Ordering {
     a.name().cmp(b.name()).then_with(|| a.cmp(b))
 }
 
-/// The series of a job's tenants in a class, by tenant, sorted by name and labels, each with all its samples.
-fn rows(of: Generation, job: &Job) -> BTreeMap<Tenant, Vec<Row>> {
-    let is_in = |tenant: &Tenant| job.classes.get(tenant) == Some(&of.class);
-    let mut series: Vec<(&u32, &(Tenant, Labels))> =
-        job.names.series.iter().filter(|(_, (tenant, _))| is_in(tenant)).collect();
+/// Series of a job's tenant, sorted by name and labels, each with all its samples.
+fn rows(job: &Job, mut series: Vec<(u32, Labels)>) -> Vec<Row> {
     // Ids ascend in the order of the log: of two ids for equal labels the smaller one's samples came first.
-    series.sort_by(|(a_id, (a_tenant, a)), (b_id, (b_tenant, b))| {
-        a_tenant.cmp(b_tenant).then_with(|| by_name(a, b)).then_with(|| a_id.cmp(b_id))
-    });
-    let mut tenants: BTreeMap<Tenant, Vec<Row>> = BTreeMap::new();
+    series.sort_by(|(a_id, a), (b_id, b)| by_name(a, b).then_with(|| a_id.cmp(b_id)));
+    series.dedup_by_key(|(id, _)| *id);
+    let mut rows = Vec::with_capacity(series.len());
     for same in series.chunk_by(|(_, a), (_, b)| a == b) {
-        let Some((_, (tenant, labels))) = same.first() else { continue };
+        let Some((_, labels)) = same.first() else { continue };
         let mut columns = Vec::new();
         let mut exemplars: Vec<Exemplar> = Vec::new();
         for memtable in &job.memtables {
             for column in same.iter().filter_map(|(id, _)| memtable.tables.metrics.columns.get(id)) {
-                columns.push(column.points(of.window_ms, i64::MIN, i64::MAX));
+                columns.push(column.points(job.window_ms, i64::MIN, i64::MAX));
                 exemplars.extend(column.exemplars().iter().cloned());
             }
         }
         let (points, _) = merge(columns);
         sort_exemplars(&mut exemplars);
-        tenants.entry(tenant.clone()).or_default().push(Row { labels: labels.clone(), points, exemplars });
+        rows.push(Row { labels: labels.clone(), points, exemplars });
     }
-    tenants
+    rows
 }
 
 /// Sorts exemplars by time and drops exact repetitions.

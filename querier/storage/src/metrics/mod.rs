@@ -1,6 +1,7 @@
 //! Metrics: series and their samples, in memory and on disk, and what is read, deleted and added up of them.
 
 mod check;
+mod chunks;
 pub(crate) mod column;
 pub(crate) mod columns;
 pub(crate) mod compact;
@@ -11,8 +12,10 @@ pub(crate) mod disk;
 pub(crate) mod flush;
 pub(crate) mod hidden;
 pub(crate) mod intervals;
+pub(crate) mod label_sets;
 pub(crate) mod merge;
 pub(crate) mod ordered;
+mod paged;
 pub(crate) mod pieces;
 pub(crate) mod postings;
 pub(crate) mod registry;
@@ -45,7 +48,9 @@ impl Stored for Metrics {
         for id in tables.metrics.columns.keys() {
             let Some(found) = registry.get(*id) else { continue };
             let Some(tenant) = registry.tenant_name(found.tenant) else { continue };
-            names.series.insert(*id, (tenant.clone(), found.labels.clone()));
+            names.tenants.entry(found.tenant).or_insert_with(|| tenant.clone());
+            let begin = || (registry.label_sets(found.tenant).clone(), Vec::new());
+            names.series.entry(found.tenant).or_insert_with(begin).1.push((*id, found.labels));
         }
     }
 

@@ -1,73 +1,162 @@
 //! Which series in memory have which labels.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+use std::sync::Arc;
 
-use roaring::RoaringBitmap;
+use foldhash::fast::RandomState;
+use hashbrown::HashTable;
+use roaring::{MultiOps, RoaringBitmap};
 use smallvec::SmallVec;
+use tricord_model::codec::{CodecError, Reader};
 use tricord_model::{Labels, MatchOp, Matcher};
 
-/// Label names with their values and the series that have them.
-pub(crate) type ByName = BTreeMap<String, BTreeMap<String, RoaringBitmap>>;
+use super::label_sets::{LabelSet, LabelSets};
+
+/// About what a pair takes beside its value, and what it takes for each of its series.
+const PAIR_BYTES: usize = 220;
+const POSTING_BYTES: usize = 5;
+
+/// The numbers of a series' pairs.
+type Numbers = SmallVec<[u32; 32]>;
 
 /// The series of a tenant, by their labels.
 #[derive(Default)]
 pub(crate) struct Postings {
     all: RoaringBitmap,
-    by_name: ByName,
+    sets: LabelSets,
+    /// The series of each pair, by its number.
+    series: Vec<RoaringBitmap>,
+    /// The numbers of pairs, to find one and to list them in order.
+    by_text: HashTable<u32>,
+    by_name: BTreeMap<Arc<str>, BTreeMap<Arc<str>, u32>>,
+    hasher: RandomState,
+    bytes: usize,
+}
+
+fn as_bytes<'a>((name, value): (&'a str, &'a str)) -> (&'a [u8], &'a [u8]) {
+    (name.as_bytes(), value.as_bytes())
 }
 
 impl Postings {
-    /// By label.
-    pub(crate) fn by_name(&self) -> &ByName {
-        &self.by_name
+    /// The labels of the series.
+    pub(crate) fn sets(&self) -> &LabelSets {
+        &self.sets
     }
 
-    /// Puts a series in.
-    pub(crate) fn add(&mut self, id: u32, labels: &Labels) {
-        self.all.insert(id);
-        for (name, value) in labels.iter() {
-            if !self.by_name.contains_key(name) {
-                self.by_name.insert(name.to_owned(), BTreeMap::new());
-            }
-            let Some(values) = self.by_name.get_mut(name) else { continue };
-            match values.get_mut(value) {
-                Some(ids) => drop(ids.insert(id)),
-                None => drop(values.insert(value.to_owned(), RoaringBitmap::from_iter([id]))),
+    /// An estimate of the memory that it takes, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The names of labels, sorted.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.by_name.keys().map(|name| &**name)
+    }
+
+    /// The values of a label with their series, sorted.
+    pub(crate) fn values(&self, name: &str) -> impl Iterator<Item = (&str, &RoaringBitmap)> {
+        let values = self.by_name.get(name).into_iter().flatten();
+        values.map(|(value, number)| (&**value, &self.series[*number as usize]))
+    }
+
+    #[inline]
+    fn find(&self, pair: (&[u8], &[u8])) -> Option<u32> {
+        let is_it = |number: &u32| self.sets.pair(*number).map(as_bytes) == Some(pair);
+        self.by_text.find(self.hasher.hash_one(pair), is_it).copied()
+    }
+
+    fn add_pair(&mut self, (name, value): (&str, &str)) -> u32 {
+        let Self { sets, series, by_text, by_name, hasher, bytes, .. } = self;
+        *bytes += PAIR_BYTES + value.len();
+        let name = by_name.get_key_value(name).map_or_else(|| name.into(), |(known, _)| Arc::clone(known));
+        let value: Arc<str> = value.into();
+        let number = sets.add_pair((Arc::clone(&name), Arc::clone(&value)));
+        series.resize_with(series.len().max(number as usize + 1), RoaringBitmap::new);
+        by_name.entry(name).or_default().insert(value, number);
+        let hash = |number: &u32| sets.pair(*number).map_or(0, |pair| hasher.hash_one(as_bytes(pair)));
+        by_text.insert_unique(hash(&number), number, hash);
+        number
+    }
+
+    /// Puts a series in, with its labels sorted by name.
+    pub(crate) fn add<'a>(&mut self, id: u32, pairs: impl Iterator<Item = (&'a str, &'a str)>) -> LabelSet {
+        let numbers: Numbers =
+            pairs.map(|pair| self.find(as_bytes(pair)).unwrap_or_else(|| self.add_pair(pair))).collect();
+        self.add_numbers(id, &numbers)
+    }
+
+    /// The same with labels as [`Labels::encode`] wrote them. Mostly all pairs are known, and so need no check.
+    pub(crate) fn add_encoded(&mut self, id: u32, labels: &[u8]) -> Result<LabelSet, CodecError> {
+        match self.known(labels) {
+            Some(numbers) => Ok(self.add_numbers(id, &numbers)),
+            None => Ok(self.add(id, Labels::decode_all(labels)?.iter())),
+        }
+    }
+
+    /// The numbers of encoded labels, where these are well-formed and all have one.
+    #[inline]
+    fn known(&self, labels: &[u8]) -> Option<Numbers> {
+        let (mut input, mut numbers, mut before) = (Reader::new(labels), Numbers::new(), None);
+        for _ in 0..input.u64().ok()? {
+            let pair = (input.bytes().ok()?, input.bytes().ok()?);
+            numbers.push(self.find(pair).filter(|_| before.replace(pair.0) < Some(pair.0))?);
+        }
+        input.is_empty().then_some(numbers)
+    }
+
+    fn add_numbers(&mut self, id: u32, numbers: &[u32]) -> LabelSet {
+        // Ids mostly ascend.
+        let put = |ids: &mut RoaringBitmap| ids.try_push(id).is_ok() || ids.insert(id);
+        put(&mut self.all);
+        for number in numbers {
+            put(&mut self.series[*number as usize]);
+        }
+        self.bytes += numbers.len() * POSTING_BYTES;
+        self.sets.add(numbers)
+    }
+
+    /// Takes a series out. The few bytes of its set stay until the registry is compacted.
+    pub(crate) fn remove(&mut self, id: u32, set: LabelSet) {
+        self.all.remove(id);
+        for number in self.sets.numbers(set).collect::<Numbers>() {
+            self.bytes -= POSTING_BYTES;
+            let ids = &mut self.series[number as usize];
+            if ids.remove(id) && ids.is_empty() {
+                *ids = RoaringBitmap::new();
+                self.remove_pair(number);
             }
         }
     }
 
-    /// Takes a series out.
-    pub(crate) fn remove(&mut self, id: u32, labels: &Labels) {
-        self.all.remove(id);
-        for (name, value) in labels.iter() {
-            let Some(values) = self.by_name.get_mut(name) else { continue };
-            if let Some(ids) = values.get_mut(value) {
-                ids.remove(id);
-                if ids.is_empty() {
-                    values.remove(value);
-                }
-            }
-            if values.is_empty() {
-                self.by_name.remove(name);
-            }
+    fn remove_pair(&mut self, number: u32) {
+        let Some((name, value)) = self.sets.remove_pair(number) else { return };
+        self.bytes -= PAIR_BYTES + value.len();
+        let hash = self.hasher.hash_one(as_bytes((&name, &value)));
+        if let Ok(entry) = self.by_text.find_entry(hash, |known| *known == number) {
+            entry.remove();
+        }
+        let Some(values) = self.by_name.get_mut(&name) else { return };
+        values.remove(&value);
+        if values.is_empty() {
+            self.by_name.remove(&name);
         }
     }
 
     /// The series that satisfy all matchers. `labels` has those of a series: where few are left, looking at them takes less than
     /// looking at all values of a label.
-    pub(crate) fn select<'a>(
+    pub(crate) fn select(
         &self,
         matchers: &[Matcher],
-        labels: impl Fn(u32) -> Option<&'a Labels>,
+        labels: impl Fn(u32) -> Option<LabelSet>,
     ) -> RoaringBitmap {
         let is_exact = |matcher: &&Matcher| matcher.op == MatchOp::Equal && !matcher.value.is_empty();
         let mut exact: SmallVec<[&RoaringBitmap; 8]> = SmallVec::new();
         for Matcher { name, value, .. } in matchers.iter().filter(is_exact) {
-            let Some(ids) = self.by_name.get(name).and_then(|values| values.get(value)) else {
+            let Some(number) = self.find(as_bytes((name, value))) else {
                 return RoaringBitmap::new();
             };
-            exact.push(ids);
+            exact.push(&self.series[number as usize]);
         }
         exact.sort_by_key(|ids| ids.len());
         let mut found = match exact.as_slice() {
@@ -78,11 +167,12 @@ impl Postings {
             }
         };
         for matcher in matchers.iter().filter(|matcher| !is_exact(matcher)) {
-            let values = self.by_name.get(&matcher.name).map_or(0, BTreeMap::len);
+            let values = self.by_name.get(&*matcher.name).map_or(0, BTreeMap::len);
             found = Some(match found {
                 Some(found) if found.is_empty() => return found,
                 Some(found) if found.len() <= values as u64 => {
-                    let value = |id| labels(id).map(|labels| labels.get(&matcher.name).unwrap_or(""));
+                    let pair = |set| self.sets.pairs(set).find(|(name, _)| *name == matcher.name);
+                    let value = |id| labels(id).map(|set| pair(set).map_or("", |(_, value)| value));
                     let matches = |id: &u32| value(*id).is_some_and(|value| matcher.matches(value));
                     found.iter().filter(matches).collect()
                 }
@@ -94,14 +184,11 @@ impl Postings {
     }
 
     fn matching(&self, matcher: &Matcher) -> RoaringBitmap {
-        let values = self.by_name.get(&matcher.name).into_iter().flatten();
-        if matcher.matches_empty() {
-            // What does not match is taken away, since series without the label match.
-            let others = values.filter(|(value, _)| !matcher.matches(value));
-            return others.fold(self.all.clone(), |all, (_, ids)| all - ids);
-        }
-        let matched = values.filter(|(value, _)| matcher.matches(value));
-        matched.fold(RoaringBitmap::new(), |all, (_, ids)| all | ids)
+        // Where series without the label match, what does not match is taken away.
+        let takes_empty = matcher.matches_empty();
+        let values = self.values(&matcher.name).filter(|(value, _)| matcher.matches(value) != takes_empty);
+        let touched = values.map(|(_, ids)| ids).union();
+        if takes_empty { &self.all - touched } else { touched }
     }
 }
 
@@ -124,7 +211,7 @@ mod tests {
                 .map(|(a, b)| Labels::from_pairs([("a", &*value(*a)), ("b", &*value(*b))]))
                 .collect();
             let mut postings = Postings::default();
-            (0..).zip(&all).for_each(|(id, labels)| postings.add(id, labels));
+            let sets: Vec<_> = (0..).zip(&all).map(|(id, labels)| postings.add(id, labels.iter())).collect();
             let matchers = chosen.iter().map(|(name, op, n)| {
                 let op = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex][usize::from(*op)];
                 let value = if matches!(op, MatchOp::Regex | MatchOp::NotRegex) { format!("{n}|1.*") } else { value(*n) };
@@ -136,7 +223,12 @@ mod tests {
             };
             let expected: RoaringBitmap =
                 (0..).zip(&all).filter(|(_, labels)| satisfies(labels)).map(|(id, _)| id).collect();
-            prop_assert_eq!(postings.select(&matchers, |id| all.get(id as usize)), expected);
+            prop_assert_eq!(postings.select(&matchers, |id| sets.get(id as usize).copied()), expected);
+            for ((id, set), labels) in (0..).zip(sets).zip(&all) {
+                prop_assert_eq!(&postings.sets().labels(set), labels);
+                postings.remove(id, set);
+            }
+            prop_assert_eq!((postings.bytes(), postings.names().count(), postings.by_text.len()), (0, 0, 0));
         }
     }
 }

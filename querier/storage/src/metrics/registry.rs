@@ -10,11 +10,15 @@ use tricord_model::codec::CodecError;
 use tricord_model::{Epoch, Labels, Matcher, Tenant};
 
 use super::delta::Totals;
-use super::postings::{ByName, Postings};
+use super::label_sets::{LabelSet, LabelSets};
+use super::paged::Paged;
+use super::postings::Postings;
 use crate::shard::idle::Idle;
 
 /// About what the totals of a series take in memory.
 const TOTALS_BYTES: usize = 400;
+/// What a series takes beside its labels: its slot, and its places in two tables.
+const SERIES_BYTES: usize = size_of::<Option<Series>>() + 16;
 
 /// A hash map that is fast for keys nobody chose with ill intent: ids, and fingerprints that are hashes themselves.
 pub(crate) type FastMap<K, V> = HashMap<K, V, FixedState>;
@@ -38,8 +42,8 @@ pub(crate) struct Series {
     pub(crate) id: u32,
     /// Whose it is.
     pub(crate) tenant: u32,
-    /// Its labels.
-    pub(crate) labels: Labels,
+    /// Its labels, among those of its tenant.
+    pub(crate) labels: LabelSet,
     /// The fingerprint of the labels.
     pub(crate) fingerprint: u128,
     /// The epoch under which its labels were last in the log.
@@ -53,8 +57,13 @@ pub(crate) struct Series {
     /// The newest window, by its start, that has let go of it since its samples are written out or deleted;
     /// `i64::MAX` while none has.
     pub(crate) left_ms: i64,
-    /// Its totals, for a series of increments.
-    pub(crate) delta: Option<Box<Totals>>,
+}
+
+impl Series {
+    fn new(id: u32, tenant: u32, labels: LabelSet, fingerprint: u128, announced: Epoch) -> Self {
+        let (used_ms, left_ms) = (i64::MIN, i64::MAX);
+        Self { id, tenant, labels, fingerprint, announced, parts: 0, evicted: false, used_ms, left_ms }
+    }
 }
 
 /// A tenant in a shard.
@@ -66,23 +75,28 @@ struct TenantSeries {
     postings: Postings,
 }
 
-/// All series of a shard. A series stays in its slot while it is in memory; slots are given in the order in which series
+/// All series of a shard. A series stays in its slot until they are compacted; slots are given in the order in which series
 /// first come, and again once they are free.
 #[derive(Default)]
 pub(crate) struct Registry {
     tenants: Vec<TenantSeries>,
     /// The places of tenants. People choose their names, so the hashes have a key of this process.
     numbers: HashMap<Tenant, u32>,
-    slots: Vec<Option<Series>>,
+    slots: Paged<Option<Series>>,
     free: Vec<u32>,
     by_id: HashTable<u32>,
+    /// Of series of increments, by id.
+    totals: FastMap<u32, Box<Totals>>,
+    /// Series that have left since it was compacted.
+    removed: usize,
     next_id: u32,
-    bytes: usize,
+    /// Of the postings of all tenants.
+    label_bytes: usize,
 }
 
 /// The series in a slot.
 #[inline]
-fn at(slots: &[Option<Series>], slot: u32) -> Option<&Series> {
+fn at(slots: &Paged<Option<Series>>, slot: u32) -> Option<&Series> {
     slots.get(slot as usize)?.as_ref()
 }
 
@@ -149,13 +163,29 @@ impl Registry {
         self.slots.get_mut(slot as usize)?.as_mut()
     }
 
-    /// The totals of a series of increments.
+    /// The label sets of a tenant that was seen.
+    pub(crate) fn label_sets(&self, tenant: u32) -> &LabelSets {
+        self.tenants[tenant as usize].postings.sets()
+    }
+
+    /// The labels of a series, put together.
+    pub(crate) fn labels(&self, series: &Series) -> Labels {
+        self.label_sets(series.tenant).labels(series.labels)
+    }
+
+    /// The same of the series in a slot.
+    pub(crate) fn labels_in(&self, slot: u32) -> Option<Labels> {
+        at(&self.slots, slot).map(|series| self.labels(series))
+    }
+
+    /// The totals of a series of increments, begun where there are none.
     pub(crate) fn totals(&mut self, slot: u32) -> Option<&mut Totals> {
-        let series = self.slots.get_mut(slot as usize)?.as_mut()?;
-        if series.delta.is_none() {
-            self.bytes += TOTALS_BYTES;
-        }
-        Some(series.delta.get_or_insert_default())
+        Some(self.totals.entry(at(&self.slots, slot)?.id).or_default())
+    }
+
+    /// The totals of a series, where it has any.
+    pub(crate) fn known_totals(&self, slot: u32) -> Option<&Totals> {
+        self.totals.get(&at(&self.slots, slot)?.id).map(|totals| &**totals)
     }
 
     pub(crate) fn get(&self, id: u32) -> Option<&Series> {
@@ -168,7 +198,7 @@ impl Registry {
 
     /// An estimate of the memory that it takes, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.len() * SERIES_BYTES + self.label_bytes + self.totals.len() * TOTALS_BYTES
     }
 
     /// The id that the next new series gets.
@@ -190,8 +220,10 @@ impl Registry {
         fingerprint: u128,
         epoch: Epoch,
     ) -> Option<u32> {
-        self.announce(id, tenant, fingerprint, epoch)
-            .or_else(|| self.put(id, tenant, labels, fingerprint, epoch))
+        self.announce(id, tenant, fingerprint, epoch).or_else(|| {
+            let labels = self.index(tenant, |postings| postings.add(id, labels.iter()))?;
+            Some(self.put(Series::new(id, tenant, labels, fingerprint, epoch)))
+        })
     }
 
     /// As [`Registry::insert`], with labels as [`Labels::encode`] wrote them: those of a known series are not read.
@@ -206,7 +238,8 @@ impl Registry {
         if let Some(slot) = self.announce(id, tenant, fingerprint, epoch) {
             return Ok(Some(slot));
         }
-        Ok(self.put(id, tenant, &Labels::decode_all(labels)?, fingerprint, epoch))
+        let labels = self.index(tenant, |postings| postings.add_encoded(id, labels)).transpose()?;
+        Ok(labels.map(|labels| self.put(Series::new(id, tenant, labels, fingerprint, epoch))))
     }
 
     /// Takes note that a known series was introduced again; answers its slot.
@@ -250,33 +283,60 @@ impl Registry {
         }
     }
 
-    fn put(&mut self, id: u32, tenant: u32, labels: &Labels, fingerprint: u128, epoch: Epoch) -> Option<u32> {
+    /// Changes the postings of a tenant.
+    fn index<R>(&mut self, tenant: u32, change: impl FnOnce(&mut Postings) -> R) -> Option<R> {
+        let postings = &mut self.tenants.get_mut(tenant as usize)?.postings;
+        self.label_bytes -= postings.bytes();
+        let changed = change(postings);
+        self.label_bytes += postings.bytes();
+        Some(changed)
+    }
+
+    /// Puts a new series in; answers its slot.
+    fn put(&mut self, series: Series) -> u32 {
+        let Series { id, tenant, fingerprint, .. } = series;
         self.next_id = self.next_id.max(id.saturating_add(1));
-        let of = self.tenants.get_mut(tenant as usize)?;
-        self.bytes += series_bytes(labels);
-        of.postings.add(id, labels);
-        let series = Series {
-            id,
-            tenant,
-            labels: labels.clone(),
-            fingerprint,
-            announced: epoch,
-            parts: 0,
-            evicted: false,
-            used_ms: i64::MIN,
-            left_ms: i64::MAX,
-            delta: None,
-        };
-        let slot = self.free.pop().unwrap_or(self.slots.len() as u32);
-        match self.slots.get_mut(slot as usize) {
-            Some(free) => *free = Some(series),
-            None => self.slots.push(Some(series)),
-        }
-        let slots = &self.slots;
-        let hash = |slot: &u32| at(slots, *slot).map_or(0, |series| hash_id(series.id));
-        self.by_id.insert_unique(hash_id(id), slot, hash);
+        let slot = self.fill_slot(series);
         self.name(tenant, fingerprint, slot);
-        Some(slot)
+        slot
+    }
+
+    fn fill_slot(&mut self, series: Series) -> u32 {
+        let (id, slot) = (series.id, self.free.pop().unwrap_or_else(|| self.slots.push(None) as u32));
+        if let Some(free) = self.slots.get_mut(slot as usize) {
+            *free = Some(series);
+        }
+        let hash = |slot: &u32| at(&self.slots, *slot).map_or(0, |series| hash_id(series.id));
+        self.by_id.insert_unique(hash_id(id), slot, hash);
+        slot
+    }
+
+    /// Gives back the room of series that have left, once they are more than those that are there. Slots change.
+    pub(crate) fn compact(&mut self) {
+        if self.removed <= self.len() {
+            return;
+        }
+        let emptied = |of: &TenantSeries| TenantSeries { name: of.name.clone(), ..TenantSeries::default() };
+        let new = Self {
+            tenants: self.tenants.iter().map(emptied).collect(),
+            numbers: std::mem::take(&mut self.numbers),
+            totals: self.totals.drain().collect(),
+            next_id: self.next_id,
+            ..Self::default()
+        };
+        let old = std::mem::replace(self, new);
+        let mut all: Vec<(&Series, u32)> =
+            old.by_id.iter().filter_map(|slot| Some((at(&old.slots, *slot)?, *slot))).collect();
+        all.sort_unstable_by_key(|(series, _)| series.id);
+        for (series, old_slot) in all {
+            let Series { id, tenant, fingerprint, .. } = *series;
+            let pairs = old.label_sets(tenant).pairs(series.labels);
+            let Some(labels) = self.index(tenant, |postings| postings.add(id, pairs)) else { continue };
+            let slot = self.fill_slot(Series { labels, ..*series });
+            if old.find(tenant, fingerprint, u32::MAX) == Some(old_slot) {
+                self.name(tenant, fingerprint, slot);
+            }
+        }
     }
 
     /// Lets nobody find a series for writing any more, before the entry of this epoch that forgets it: entries before that
@@ -321,16 +381,14 @@ impl Registry {
         }
         let Some(series) = self.slots.get_mut(slot as usize).and_then(Option::take) else { return };
         self.free.push(slot);
-        let totals = if series.delta.is_some() { TOTALS_BYTES } else { 0 };
-        self.bytes = self.bytes.saturating_sub(series_bytes(&series.labels) + totals);
-        if let Some(of) = self.tenants.get_mut(tenant as usize) {
-            of.postings.remove(id, &series.labels);
-        }
+        self.removed += 1;
+        self.totals.remove(&id);
+        self.index(tenant, |postings| postings.remove(id, series.labels));
     }
 
     /// The series of a tenant that satisfy all matchers.
     pub(crate) fn select(&self, tenant: u32, matchers: &[Matcher]) -> RoaringBitmap {
-        let labels = |id| self.get(id).map(|series| &series.labels);
+        let labels = |id| self.get(id).map(|series| series.labels);
         self.tenants
             .get(tenant as usize)
             .map_or_else(RoaringBitmap::new, |of| of.postings.select(matchers, labels))
@@ -355,143 +413,10 @@ impl Registry {
     }
 
     /// Label names of a tenant with their values and series.
-    pub(crate) fn postings(&self, tenant: u32) -> Option<&ByName> {
-        self.tenants.get(tenant as usize).map(|of| of.postings.by_name())
+    pub(crate) fn postings(&self, tenant: u32) -> Option<&Postings> {
+        self.tenants.get(tenant as usize).map(|of| &of.postings)
     }
-}
-
-/// An estimate: the labels' text, the maps' entries, and the postings' share.
-fn series_bytes(labels: &Labels) -> usize {
-    let text: usize = labels.iter().map(|(name, value)| name.len() + value.len()).sum();
-    256 + text + labels.len() * 24
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::HashMap;
-
-    use proptest::prelude::*;
-
-    use super::*;
-
-    fn labels(n: u32) -> Labels {
-        Labels::from_pairs([
-            ("__name__", "m"),
-            ("n", &n.to_string()),
-            ("odd", if n % 2 == 1 { "yes" } else { "" }),
-        ])
-    }
-
-    #[test]
-    fn what_is_forgotten_stays_so_until_a_later_epoch_introduces_it() {
-        let mut registry = Registry::default();
-        let tenant = registry.tenant(&Tenant::default());
-        let fingerprint = labels(1).fingerprint();
-        let mut encoded = Vec::new();
-        labels(1).encode(&mut tricord_model::codec::Writer::new(&mut encoded));
-        registry.insert(5, tenant, &labels(1), fingerprint, Epoch(3));
-        // Validated: an entry that introduces it, then one that forgets it, then one that gives it another id.
-        registry.retire(5, Epoch(3));
-        assert_eq!(registry.find(tenant, fingerprint, 0), None);
-        let slot = registry.insert(6, tenant, &labels(1), fingerprint, Epoch(3));
-        // Applied.
-        assert!(registry.insert_encoded(5, tenant, &encoded, Epoch(3)).unwrap().is_some());
-        assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
-        let first = registry.slot(5, 0).unwrap();
-        registry.in_slot(first).unwrap().parts += 1;
-        registry.evict(5, Epoch(3));
-        assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
-        assert!(registry.get(5).is_some());
-        registry.release(5, 0);
-        assert!(registry.get(5).is_none());
-        // What forgets 6 is cut.
-        registry.retire(6, Epoch(3));
-        assert_eq!(registry.insert_encoded(6, tenant, &encoded, Epoch(4)).unwrap(), slot);
-        assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
-    }
-
-    proptest! {
-        /// Against a plain map, over any order of what happens to series.
-        #[test]
-        fn series_are_found_whatever_came_and_went(steps in prop::collection::vec((0u32..12, 0u8..5), 0..120)) {
-            let mut registry = Registry::default();
-            let tenant = registry.tenant(&Tenant::default());
-            // By fingerprint what is not forgotten; by id what is in memory, with its parts.
-            let mut known: HashMap<u32, u32> = HashMap::new();
-            let mut held: HashMap<u32, (u32, u32, bool)> = HashMap::new();
-            let mut guess = 0;
-            for (n, what) in steps {
-                let fingerprint = labels(n).fingerprint();
-                let found = registry.find(tenant, fingerprint, guess);
-                let id = found.and_then(|slot| registry.in_slot(slot)).map(|series| series.id);
-                prop_assert_eq!(id, known.get(&n).copied());
-                guess = found.map_or(guess, |slot| slot + 1);
-                match (what, id) {
-                    (0 | 1, None) => {
-                        let id = registry.next_id();
-                        registry.insert(id, tenant, &labels(n), fingerprint, Epoch(1));
-                        known.insert(n, id);
-                        held.insert(id, (n, 0, false));
-                    }
-                    (0 | 1, Some(id)) => {
-                        let slot = registry.slot(id, 0).unwrap();
-                        registry.in_slot(slot).unwrap().parts += 1;
-                        held.get_mut(&id).unwrap().1 += 1;
-                    }
-                    (2, Some(id)) => {
-                        registry.evict(id, Epoch(1));
-                        known.remove(&n);
-                        held.get_mut(&id).unwrap().2 = true;
-                    }
-                    (3, _) => {
-                        let parts = |id: &u32| held.get(id).is_some_and(|(of, parts, _)| *of == n && *parts > 0);
-                        if let Some(id) = held.keys().copied().filter(parts).min() {
-                            registry.release(id, 0);
-                            held.get_mut(&id).unwrap().1 -= 1;
-                        }
-                    }
-                    (_, Some(id)) => {
-                        let mut encoded = Vec::new();
-                        labels(n).encode(&mut tricord_model::codec::Writer::new(&mut encoded));
-                        prop_assert!(registry.insert_encoded(id, tenant, &encoded, Epoch(2)).unwrap().is_some());
-                    }
-                    (_, None) => {}
-                }
-                held.retain(|_, (_, parts, evicted)| *parts > 0 || !*evicted);
-                prop_assert_eq!(registry.len(), held.len());
-                for (id, (n, parts, _)) in &held {
-                    let series = registry.get(*id).unwrap();
-                    prop_assert_eq!((&series.labels, series.parts), (&labels(*n), *parts));
-                }
-                let odd = held.iter().filter(|(_, (n, ..))| n % 2 == 1).map(|(id, _)| *id);
-                let matcher = Matcher::new("odd", tricord_model::MatchOp::Equal, "yes").unwrap();
-                prop_assert_eq!(registry.select(tenant, &[matcher]), odd.collect::<RoaringBitmap>());
-            }
-        }
-    }
-
-    /// Looked for one after the other, in a list, they would take many minutes.
-    #[test]
-    fn each_of_very_many_tenants_is_found() {
-        let mut registry = Registry::default();
-        let tenants: Vec<Tenant> =
-            (0..500_000).map(|n| Tenant::new(&format!("tenant-{n}")).unwrap()).collect();
-        for _ in 0..2 {
-            assert!(tenants.iter().zip(0..).all(|(tenant, number)| registry.tenant(tenant) == number));
-        }
-        assert!(tenants.iter().zip(0..).all(|(tenant, number)| registry.find_tenant(tenant) == Some(number)));
-        assert_eq!(registry.find_tenant(&Tenant::default()), None);
-        assert_eq!(registry.tenant_name(7), Some(&tenants[7]));
-    }
-
-    #[test]
-    fn an_id_of_a_cut_entry_is_given_to_another_series() {
-        let mut registry = Registry::default();
-        let tenant = registry.tenant(&Tenant::default());
-        registry.insert(5, tenant, &labels(1), labels(1).fingerprint(), Epoch(1));
-        registry.insert(5, tenant, &labels(2), labels(2).fingerprint(), Epoch(2));
-        assert_eq!((registry.len(), registry.find(tenant, labels(1).fingerprint(), 0)), (1, None));
-        assert_eq!(registry.get(5).map(|series| &series.labels), Some(&labels(2)));
-        assert!(registry.find(tenant, labels(2).fingerprint(), 9).is_some());
-    }
-}
+mod tests;

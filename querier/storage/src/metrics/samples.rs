@@ -1,5 +1,6 @@
 //! Samples and exemplars by matchers and time.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;
 
@@ -255,7 +256,11 @@ impl Reader {
         // Ids ascend in the order of the log, and so do the parts of a window.
         for id in shard.registry.select(tenant, matchers) {
             let series = shard.registry.get(id).filter(|series| series.parts > 0);
-            let Some(series) = series.filter(|series| gathered.wants(&series.labels)) else { continue };
+            let Some(series) = series else { continue };
+            let labels = LazyCell::new(|| shard.registry.labels(series));
+            if gathered.last.is_some() && !gathered.wants(&labels) {
+                continue;
+            }
             for (window_ms, window) in &windows {
                 for column in
                     window.memtables().filter_map(|memtable| memtable.tables.metrics.columns.get(&id))
@@ -265,7 +270,7 @@ impl Reader {
                     let points = column.points(*window_ms, from_ms, range.until_ms);
                     if !points.is_empty() {
                         let counted = range.count(&points.t_ms);
-                        gathered.series(series.fingerprint, counted, &series.labels)?.head.push(points);
+                        gathered.series(series.fingerprint, counted, &labels)?.head.push(points);
                     }
                 }
             }
@@ -374,7 +379,7 @@ impl Reader {
                             .filter_map(|memtable| memtable.tables.metrics.columns.get(&id));
                         for column in columns.filter(|column| !column.exemplars().is_empty()) {
                             found
-                                .entry(series.labels.clone())
+                                .entry(shard.registry.labels(series))
                                 .or_default()
                                 .extend(column.exemplars().iter().cloned());
                         }

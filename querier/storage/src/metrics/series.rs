@@ -1,16 +1,16 @@
 //! Label sets, in their order and no further than they are asked for, and what reading their samples would cost.
 
-use roaring::RoaringBitmap;
+use roaring::{MultiOps, RoaringBitmap};
 use tricord_fragment::Estimate;
 use tricord_model::{Labels, Matcher};
 
 use super::disk::Chosen;
 use super::ordered::{Ordered, Places};
+use super::postings::Postings;
 use super::samples::{alternatives, bound};
 use crate::Error;
 use crate::reader::{FEW, Range, Reader};
 use crate::shard::Shard;
-use crate::shard::memtable::Window;
 use crate::signal::Signal;
 use crate::window::disk::Disk;
 
@@ -34,7 +34,7 @@ impl Reader {
             let (generations, mut deletes) = {
                 let shard = self.read(handle)?;
                 let series = self.in_head(&shard, matchers, range).into_iter();
-                loose.extend(series.filter_map(|id| Some(shard.registry.get(id)?.labels.clone())));
+                loose.extend(series.filter_map(|id| Some(shard.registry.labels(shard.registry.get(id)?))));
                 (
                     self.generations(&shard, range, |listed| listed.records[Signal::Metrics] > 0)?,
                     self.deletes(&shard, range),
@@ -126,18 +126,28 @@ impl Reader {
     }
 
     /// Series in memory that match and have something in a window that overlaps the range.
-    pub(super) fn in_head(&self, shard: &Shard, matchers: &[Vec<Matcher>], range: Range) -> RoaringBitmap {
-        let windows: Vec<&Window> = self.windows(&shard.windows, range).map(|(_, window)| window).collect();
-        let tenant = shard.registry.find_tenant(&self.tenant).filter(|_| !windows.is_empty());
-        let Some(tenant) = tenant else { return RoaringBitmap::new() };
-        let all = alternatives(matchers).map(|matchers| shard.registry.select(tenant, matchers));
-        let all = all.fold(RoaringBitmap::new(), |all, ids| all | ids);
-        let has = |id: u32| {
-            windows.iter().any(|window| {
-                window.memtables().any(|memtable| memtable.tables.metrics.columns.contains_key(&id))
-            })
-        };
-        all.into_iter().filter(|id| has(*id)).collect()
+    fn in_head(&self, shard: &Shard, matchers: &[Vec<Matcher>], range: Range) -> RoaringBitmap {
+        let matched = self.matched_in_head(shard, matchers, range);
+        matched.map(|(_, ids, has)| ids.into_iter().filter(|id| has(*id)).collect()).unwrap_or_default()
+    }
+
+    /// The tenant's postings, the series in memory that match, and whether one has something in a window that overlaps the
+    /// range; `None` where none can have.
+    pub(super) fn matched_in_head<'s>(
+        &self,
+        shard: &'s Shard,
+        matchers: &[Vec<Matcher>],
+        range: Range,
+    ) -> Option<(&'s Postings, RoaringBitmap, impl Fn(u32) -> bool + use<'s>)> {
+        let memtables = self.windows(&shard.windows, range).flat_map(|(_, window)| window.memtables());
+        let columns: Vec<_> = memtables.map(|memtable| &memtable.tables.metrics.columns).collect();
+        if columns.is_empty() {
+            return None;
+        }
+        let tenant = shard.registry.find_tenant(&self.tenant)?;
+        let ids = alternatives(matchers).map(|matchers| shard.registry.select(tenant, matchers)).union();
+        let has = move |id: u32| columns.iter().any(|columns| columns.contains_key(&id));
+        (!ids.is_empty()).then_some((shard.registry.postings(tenant)?, ids, has))
     }
 }
 

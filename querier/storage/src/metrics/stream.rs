@@ -1,72 +1,113 @@
-//! Times and floats of one series in a row of bytes: written as they arrive, read from the start.
+//! Times and floats of one series in a row of bits: written as they arrive, read from the start.
 //!
-//! A sample is a control byte, then the change of its time, then what its value does not share with the one before.
-//! The lower six bits of the control byte say which bytes of the XOR of both values follow; the upper two how the time
-//! is given. A sample that repeats the step of time and the value only counts in a run, so constants cost next to
-//! nothing. This lives in memory alone: blocks on disk have codecs of their own.
+//! Most values are decimal numbers with few digits, and are written as the difference of integers; all others as the XOR
+//! with the one before. A sample that keeps the step of time and fits the [`Layout`] of the one before is a zero bit and
+//! that difference. Any other has a one bit, two bits for how its time is given, a bit for whether a layout follows, then
+//! time, layout and difference. This lives in memory alone: blocks on disk have codecs of their own.
+
+use super::chunks::{Chunks, Row, RowBytes};
+use crate::block::bits::{BitReader, PEEK_BITS, mask, width};
+use crate::block::floats::POWERS;
+use crate::block::integers::{fold, unfold};
 
 /// Times (offsets in milliseconds) with floats, in the order of arrival; times may go back.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
+#[repr(Rust, packed(4))]
 pub(crate) struct Stream {
-    bytes: Vec<u8>,
-    /// The last value's bits.
-    bits: u64,
+    /// The last value, as its layout has it.
+    last: u64,
     len: u32,
     /// The last time.
     offset: u32,
     /// The difference of the last two times.
     step: u32,
-    /// Samples at the end that repeat the step and the value, and are not in the bytes yet: counting them here spares a
-    /// look at the bytes, which are mostly not in the processor's cache.
-    run: u8,
+    row: Row,
+    layout: Layout,
+    /// About how many bits a narrower layout would have saved of late.
+    waste: u8,
     /// Whether times do not ascend strictly.
     is_unsorted: bool,
 }
 
-/// The control byte of a run: how many samples, less one, follows in a byte.
-const RUN: u8 = 0x3f;
-/// The control byte's part for the value.
-const VALUE_MASK: u8 = 0x3f;
-const TIME_SHIFT: u32 = 6;
+/// How values are written.
+#[derive(Clone, Copy, Debug, Default)]
+struct Layout {
+    /// Digits behind the point, or [`XOR`].
+    scale: u8,
+    /// Bits of a difference.
+    width: u8,
+    /// Of decimals, 1 where differences have a sign; of others, the low bits that are left out as they are zero.
+    shift: u8,
+}
+
+/// The scale of what is no decimal number.
+const XOR: u8 = POWERS.len() as u8;
+const SCALE_BITS: u32 = 4;
+const WIDTH_BITS: u32 = 7;
+/// So many unused bits of a difference are usual, as differences vary.
+const USUAL_WASTE: u32 = 3;
+/// From so many more on, another layout is worth its bits.
+const MAX_WASTE: u8 = 32;
 
 /// The step is that of the sample before.
-const SAME_STEP: u8 = 0;
-/// A byte follows: the step's change, signed.
-const NEAR_STEP: u8 = 1;
-/// Two bytes follow: the step.
-const SHORT_STEP: u8 = 2;
-/// Four bytes follow: the time.
-const WHOLE_TIME: u8 = 3;
+const SAME_STEP: u32 = 0;
+/// The step's change follows, signed.
+const NEAR_STEP: u32 = 1;
+/// The step follows, in few bits or in all.
+const SHORT_STEP: u32 = 2;
+const LONG_STEP: u32 = 3;
+/// The bits that follow for each of these.
+const TIME_BITS: [u32; 4] = [0, 8, 16, 32];
 
-/// Ways for a part of 8 bytes to differ: none, or `count` bytes behind `leading` equal ones.
-const VALUE_CODES: usize = 37;
-
-/// The code for `count` bytes is `FIRST_CODE[count] + leading`.
-const FIRST_CODE: [u8; 9] = {
-    let mut first = [0; 9];
-    let (mut count, mut code) = (1, 1);
-    while count < 9 {
-        first[count] = code;
-        code += 9 - count as u8;
-        count += 1;
+impl Layout {
+    /// The integer that is nearest to a value, or its bits.
+    #[inline]
+    fn nearest(self, value: f64) -> u64 {
+        let power = POWERS.get(usize::from(self.scale));
+        power.map_or(value.to_bits(), |power| ((value * power).round_ties_even() as i64).cast_unsigned())
     }
-    first
-};
 
-/// How many bytes a code stands for, and how many equal ones come before.
-const CODES: [(u8, u8); VALUE_CODES] = {
-    let mut codes = [(0, 0); VALUE_CODES];
-    let mut count = 1;
-    while count < 9 {
-        let mut leading = 0;
-        while leading + count <= 8 {
-            codes[FIRST_CODE[count] as usize + leading] = (count as u8, leading as u8);
-            leading += 1;
+    #[inline]
+    fn value(self, number: u64) -> f64 {
+        let power = POWERS.get(usize::from(self.scale));
+        power.map_or(f64::from_bits(number), |power| number.cast_signed() as f64 / power)
+    }
+
+    /// The number of a value, where that gives it back to the bit.
+    #[inline]
+    fn number(self, value: f64) -> Option<u64> {
+        Some(self.nearest(value)).filter(|number| self.value(*number).to_bits() == value.to_bits())
+    }
+
+    /// What is written for a number. What does not fit the shift comes out wide.
+    #[inline]
+    fn difference(self, last: u64, number: u64) -> u64 {
+        match (self.scale, self.shift) {
+            (XOR, shift) => (last ^ number).rotate_right(shift.into()),
+            (_, 0) => number.wrapping_sub(last),
+            _ => fold(number.wrapping_sub(last).cast_signed()),
         }
-        count += 1;
     }
-    codes
-};
+
+    /// The way back from [`Layout::difference`].
+    #[inline]
+    fn next(self, last: u64, difference: u64) -> u64 {
+        match (self.scale, self.shift) {
+            (XOR, shift) => last ^ difference.rotate_left(shift.into()),
+            (_, 0) => last.wrapping_add(difference),
+            _ => last.wrapping_add_signed(unfold(difference)),
+        }
+    }
+
+    fn shift_bits(scale: u8) -> u32 {
+        if scale == XOR { 6 } else { 1 }
+    }
+
+    fn read(input: &mut BitReader<'_>) -> Self {
+        let (scale, width) = (input.take(SCALE_BITS) as u8, input.take(WIDTH_BITS) as u8);
+        Self { scale, width, shift: input.take(Self::shift_bits(scale)) as u8 }
+    }
+}
 
 impl Stream {
     /// How many samples there are.
@@ -81,152 +122,132 @@ impl Stream {
         self.is_unsorted
     }
 
-    /// Bytes taken beside the struct itself.
-    #[inline]
-    pub(crate) fn heap_bytes(&self) -> usize {
-        self.bytes.capacity()
+    /// Empties it.
+    pub(crate) fn clear(&mut self, chunks: &mut Chunks) {
+        chunks.release(std::mem::take(self).row);
     }
 
     /// Appends a sample.
     #[inline]
-    pub(crate) fn push(&mut self, offset: u32, value: f64) {
-        let (bits, step) = (value.to_bits(), offset.wrapping_sub(self.offset));
-        let xor = bits ^ self.bits;
+    pub(crate) fn push(&mut self, chunks: &mut Chunks, offset: u32, value: f64) {
+        let step = offset.wrapping_sub(self.offset);
         self.is_unsorted |= self.len > 0 && offset <= self.offset;
-        if xor == 0 && step == self.step && self.run < u8::MAX {
-            self.run += 1;
-        } else {
-            self.push_change(offset, step, xor);
+        let width = u32::from(self.layout.width);
+        match self.fit(value) {
+            Some(difference) if step == self.step && width < u32::BITS => {
+                chunks.put(&mut self.row, (difference as u32) << 1, width + 1);
+            }
+            fitted => self.push_change(chunks, step, value, fitted),
         }
-        (self.offset, self.step, self.bits) = (offset, step, bits);
+        (self.offset, self.step) = (offset, step);
         self.len += 1;
     }
 
+    /// Moves on to a value where the layout suits it; answers the difference.
     #[inline]
-    fn push_change(&mut self, offset: u32, step: u32, xor: u64) {
-        let change = step.wrapping_sub(self.step) as i32;
-        let (time, time_bytes, time_len) = if change == 0 {
-            (SAME_STEP, 0, 0)
-        } else if let Ok(change) = i8::try_from(change) {
-            (NEAR_STEP, u32::from(change as u8), 1)
-        } else if let Ok(step) = u16::try_from(step) {
-            (SHORT_STEP, u32::from(step), 2)
-        } else {
-            (WHOLE_TIME, offset, 4)
-        };
-        let mut len = 1 + time_len;
-        let mut row = u128::from(time_bytes) << 8;
-        let mut code = 0;
-        if xor != 0 {
-            let (leading, trailing) = (xor.leading_zeros() / 8, xor.trailing_zeros() / 8);
-            let count = (8 - leading - trailing) as usize;
-            row |= u128::from(xor >> (8 * trailing)) << (8 * len);
-            len += count;
-            code = FIRST_CODE[count] + leading as u8;
+    fn fit(&mut self, value: f64) -> Option<u64> {
+        let number = self.layout.number(value)?;
+        let difference = self.layout.difference(self.last, number);
+        let mut unused = u32::from(self.layout.width).checked_sub(width(difference))?;
+        if self.layout.scale == XOR {
+            unused += difference.trailing_zeros() % u64::BITS;
         }
-        row |= u128::from(code | time << TIME_SHIFT);
-        // The run before, if there was one, comes before the control byte.
-        if self.run > 0 {
-            row = row << 16 | u128::from(self.run - 1) << 8 | u128::from(RUN);
-            len += 2;
-            self.run = 0;
+        // Of a constant every bit is wasted.
+        let usual = if difference == 0 && unused > 0 { 0 } else { USUAL_WASTE };
+        let waste = (u32::from(self.waste) + unused).saturating_sub(usual);
+        if waste > u32::from(MAX_WASTE) {
+            return None;
         }
-        self.append(row, len);
+        (self.last, self.waste) = (number, waste as u8);
+        Some(difference)
     }
 
-    /// Appends the lower `len` bytes, at most 16. They go from registers to their place in one piece: bytes that are put
-    /// together in a buffer and copied would have to wait until all writes before them, which are to other series and so
-    /// mostly not in the processor's cache, are done.
-    #[inline]
-    fn append(&mut self, row: u128, len: usize) {
-        let at = self.bytes.len();
-        if self.bytes.capacity() < at + 16 {
-            self.bytes.reserve_exact((at + at / 2 + 16).next_multiple_of(16) - at);
+    /// Moves on to a value with the layout that suits it best; answers the difference.
+    fn refit(&mut self, value: f64) -> u64 {
+        let old = self.layout;
+        // A series whose last digit is zero for once keeps its scale.
+        let scales = [old.scale % XOR].into_iter().chain(0..XOR);
+        let mut decimals = scales.map(|scale| Layout { scale, ..old });
+        let mut new =
+            decimals.find(|layout| layout.number(value).is_some()).unwrap_or(Layout { scale: XOR, ..old });
+        let (last, number) = (new.nearest(old.value(self.last)), new.nearest(value));
+        new.shift = match new.scale {
+            XOR => ((last ^ number).trailing_zeros() % u64::BITS) as u8,
+            _ => u8::from(number.cast_signed() < last.cast_signed() || old.scale != XOR && old.shift > 0),
+        };
+        let difference = new.difference(last, number);
+        new.width = width(difference) as u8;
+        // The first value says nothing of the differences behind it.
+        (self.layout, self.last, self.waste) = (new, number, if self.len == 0 { MAX_WASTE } else { 0 });
+        difference
+    }
+
+    fn push_change(&mut self, chunks: &mut Chunks, step: u32, value: f64, fitted: Option<u64>) {
+        let (kind, time) = match i8::try_from(step.wrapping_sub(self.step).cast_signed()) {
+            Ok(0) => (SAME_STEP, 0),
+            Ok(change) => (NEAR_STEP, u32::from(change.cast_unsigned())),
+            Err(_) if step <= u32::from(u16::MAX) => (SHORT_STEP, step),
+            Err(_) => (LONG_STEP, step),
+        };
+        let difference = fitted.unwrap_or_else(|| self.refit(value));
+        let (Layout { scale, width, shift }, row) = (self.layout, &mut self.row);
+        if kind == SAME_STEP && fitted.is_some() {
+            chunks.put(row, 0, 1);
+        } else {
+            chunks.put(row, 1 | kind << 1 | u32::from(fitted.is_none()) << 3, 4);
+            chunks.put(row, time, TIME_BITS[kind as usize]);
         }
-        self.bytes.extend_from_slice(&row.to_le_bytes());
-        self.bytes.truncate(at + len);
+        if fitted.is_none() {
+            let layout = u32::from(scale) | (u32::from(width) | u32::from(shift) << WIDTH_BITS) << SCALE_BITS;
+            chunks.put(row, layout, SCALE_BITS + WIDTH_BITS + Layout::shift_bits(scale));
+        }
+        chunks.put_long(row, difference, width.into());
     }
 
     /// Hands the samples to `each` in the order of arrival, until it answers `false`.
     #[inline]
-    pub(crate) fn read(&self, mut each: impl FnMut(u32, f64) -> bool) {
-        let mut rest = self.bytes.as_slice();
-        let (mut offset, mut step, mut bits) = (0u32, 0u32, 0u64);
-        while let Some((control, after)) = rest.split_first() {
-            rest = after;
-            let mut repeats = 1;
-            if *control == RUN {
-                let Some((count, after)) = rest.split_first() else { return };
-                rest = after;
-                repeats = u32::from(*count) + 1;
+    pub(crate) fn read(&self, chunks: &Chunks, mut each: impl FnMut(u32, f64) -> bool) {
+        let mut bytes = RowBytes::new();
+        chunks.read(self.row, &mut bytes);
+        let input = &mut BitReader::at(&bytes, 0);
+        let (mut offset, mut step, mut last, mut layout) = (0u32, 0u32, 0u64, Layout::default());
+        for _ in 0..self.len {
+            let (next, width) = (input.peek(), u32::from(layout.width));
+            let difference = if next & 1 == 0 && width < PEEK_BITS {
+                input.skip(width + 1);
+                next >> 1 & mask(width)
             } else {
-                let Some((new_step, after)) = read_step(control >> TIME_SHIFT, rest, offset, step) else {
-                    return;
-                };
-                let Some((xor, after)) = read_xor(control & VALUE_MASK, after) else { return };
-                (step, rest) = (new_step, after);
-                bits ^= xor;
-            }
-            for _ in 0..repeats {
-                offset = offset.wrapping_add(step);
-                if !each(offset, f64::from_bits(bits)) {
-                    return;
+                if input.take(1) == 1 {
+                    let (kind, has_layout) = (input.take(2) as u32, input.take(1) == 1);
+                    let time = input.take(TIME_BITS[kind as usize]) as u32;
+                    step =
+                        if kind <= NEAR_STEP { step.wrapping_add_signed((time as i8).into()) } else { time };
+                    if has_layout {
+                        let value = layout.value(last);
+                        layout = Layout::read(input);
+                        last = layout.nearest(value);
+                    }
                 }
-            }
-        }
-        for _ in 0..self.run {
-            offset = offset.wrapping_add(step);
-            if !each(offset, f64::from_bits(bits)) {
+                input.take(layout.width.into())
+            };
+            (offset, last) = (offset.wrapping_add(step), layout.next(last, difference));
+            if !each(offset, layout.value(last)) {
                 return;
             }
         }
     }
 }
 
-#[inline]
-fn read_step(kind: u8, bytes: &[u8], offset: u32, step: u32) -> Option<(u32, &[u8])> {
-    match kind {
-        SAME_STEP => Some((step, bytes)),
-        NEAR_STEP => {
-            let (change, rest) = bytes.split_first()?;
-            Some((step.wrapping_add(i32::from(*change as i8) as u32), rest))
-        }
-        SHORT_STEP => {
-            let (short, rest) = bytes.split_first_chunk::<2>()?;
-            Some((u32::from(u16::from_le_bytes(*short)), rest))
-        }
-        _ => {
-            let (whole, rest) = bytes.split_first_chunk::<4>()?;
-            Some((u32::from_le_bytes(*whole).wrapping_sub(offset), rest))
-        }
-    }
-}
-
-#[inline]
-fn read_xor(code: u8, bytes: &[u8]) -> Option<(u64, &[u8])> {
-    let (count, leading) = *CODES.get(usize::from(code))?;
-    if count == 0 {
-        return Some((0, bytes));
-    }
-    let (count, shift) = (usize::from(count), 8 * u32::from(8 - leading - count));
-    let (part, rest) = bytes.split_at_checked(count)?;
-    // Eight bytes at once where there are so many: what is too much is masked away.
-    let raw = match bytes.first_chunk::<8>() {
-        Some(eight) => u64::from_le_bytes(*eight) & (u64::MAX >> (8 * (8 - count))),
-        None => part.iter().rev().fold(0, |all, byte| all << 8 | u64::from(*byte)),
-    };
-    Some((raw << shift, rest))
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use tricord_model::STALE_NAN;
 
     use super::*;
 
-    fn all(stream: &Stream) -> Vec<(u32, u64)> {
+    fn all(stream: &Stream, chunks: &Chunks) -> Vec<(u32, u64)> {
         let mut read = Vec::new();
-        stream.read(|offset, value| {
+        stream.read(chunks, |offset, value| {
             read.push((offset, value.to_bits()));
             true
         });
@@ -234,10 +255,13 @@ mod tests {
     }
 
     fn any_value() -> impl Strategy<Value = u64> {
+        let odd = [-0.0, STALE_NAN, f64::INFINITY, i64::MAX as f64, i64::MIN as f64, 1e300, 5e-324];
         prop_oneof![
             3 => Just(0u64),
             3 => (0u32..2000).prop_map(|n| f64::from(n).to_bits()),
+            3 => (any::<i64>(), 0..64, 0..12).prop_map(|(n, cut, scale)| ((n >> cut) as f64 / 10f64.powi(scale)).to_bits()),
             2 => any::<u64>(),
+            1 => prop::sample::select(odd.map(f64::to_bits).to_vec()),
             1 => (any::<u8>(), 0u32..8).prop_map(|(byte, place)| u64::from(byte) << (8 * place)),
         ]
     }
@@ -247,42 +271,69 @@ mod tests {
     }
 
     proptest! {
+        /// Streams share their chunks, also those that one has given back.
         #[test]
-        fn what_is_pushed_is_read(samples in prop::collection::vec((any_time(), any_value(), 1usize..4), 0..300)) {
-            let (mut stream, mut expected, mut offset) = (Stream::default(), Vec::new(), 0u32);
-            for (step, bits, repeats) in samples {
+        fn what_is_pushed_is_read(
+            samples in prop::collection::vec((0usize..3, any_time(), any_value(), 1usize..4, 0..60), 0..600),
+        ) {
+            let mut chunks = Chunks::default();
+            let mut streams: [(Stream, Vec<(u32, u64)>); 3] = Default::default();
+            for (which, step, bits, repeats, fate) in samples {
+                let (stream, expected) = &mut streams[which];
+                if fate == 0 {
+                    stream.clear(&mut chunks);
+                    expected.clear();
+                }
                 for _ in 0..repeats {
-                    offset = offset.wrapping_add(step);
-                    stream.push(offset, f64::from_bits(bits));
+                    let offset = expected.last().map_or(0, |last| last.0).wrapping_add(step);
+                    stream.push(&mut chunks, offset, f64::from_bits(bits));
                     expected.push((offset, bits));
                 }
             }
-            prop_assert_eq!(all(&stream), &expected[..]);
-            prop_assert_eq!(stream.len(), expected.len());
-            prop_assert_eq!(stream.is_unsorted(), !expected.is_sorted_by(|a, b| a.0 < b.0));
+            for (stream, expected) in &mut streams {
+                prop_assert_eq!(all(stream, &chunks), &expected[..]);
+                prop_assert_eq!(stream.len(), expected.len());
+                prop_assert_eq!(stream.is_unsorted(), !expected.is_sorted_by(|a, b| a.0 < b.0));
+                stream.clear(&mut chunks);
+            }
+            prop_assert_eq!(chunks.bytes(), 0);
         }
     }
 
     #[test]
     fn every_shape_of_a_change_comes_back() {
-        for first in 0..8 {
-            for last in first..8 {
-                let mut stream = Stream::default();
-                let xor = (first..=last).fold(0u64, |all, place| all | 0x91 << (8 * place));
-                let bits = [xor, 0, xor, xor, 1];
-                bits.iter().enumerate().for_each(|(at, bits)| stream.push(at as u32, f64::from_bits(*bits)));
-                assert_eq!(all(&stream).iter().map(|(_, bits)| *bits).collect::<Vec<_>>(), bits);
+        for first in 0..64 {
+            for last in first..64 {
+                let (mut stream, mut chunks) = (Stream::default(), Chunks::default());
+                let xor = 1 << first | 1 << last;
+                let samples: Vec<(u32, u64)> = (0..).zip([xor, 0, xor, xor, 1]).collect();
+                samples.iter().for_each(|(at, bits)| stream.push(&mut chunks, *at, f64::from_bits(*bits)));
+                assert_eq!(all(&stream, &chunks), samples);
             }
         }
     }
 
+    /// Bytes of a window's samples.
+    fn bytes(value: impl Fn(u32) -> f64) -> usize {
+        let (mut stream, mut chunks) = (Stream::default(), Chunks::default());
+        (0..120).for_each(|n| stream.push(&mut chunks, n * 15_000, value(n)));
+        chunks.bytes()
+    }
+
     #[test]
-    fn constants_take_next_to_nothing_and_reading_stops_when_told() {
-        let mut stream = Stream::default();
-        (0..1000u32).for_each(|n| stream.push(n * 15_000, 42.5));
-        assert!(stream.bytes.len() < 30, "{}", stream.bytes.len());
-        let mut seen = 0;
-        stream.read(|_, _| {
+    fn a_constant_takes_one_chunk_and_a_counter_about_a_byte_for_each_sample() {
+        assert_eq!(bytes(|_| 42.5), 32);
+        let counter = |n: u32| f64::from(1_000_000_000 + n * 60 + n * n % 53) / 100.0;
+        assert!(bytes(counter) <= 160, "{}", bytes(counter));
+        let marked = bytes(|n| if n == 9 { STALE_NAN } else { counter(n) });
+        assert!(marked <= 224, "one odd value widens few others: {marked}");
+    }
+
+    #[test]
+    fn reading_stops_when_told() {
+        let (mut stream, mut chunks, mut seen) = (Stream::default(), Chunks::default(), 0);
+        (0..1000).for_each(|n| stream.push(&mut chunks, n, 42.5));
+        stream.read(&chunks, |_, _| {
             seen += 1;
             seen < 700
         });

@@ -6,9 +6,6 @@ use tricord_model::{Exemplar, Sample};
 use super::columns::Columns;
 use crate::shard::payload::Single;
 
-/// Memory of a column before its first sample: itself, and its place among the others.
-const COLUMN_BYTES: usize = 88;
-
 /// What a memtable has of metrics.
 #[derive(Clone, Default)]
 pub(crate) struct Table {
@@ -16,18 +13,21 @@ pub(crate) struct Table {
     pub(crate) columns: Columns,
     /// How many samples there are.
     pub(crate) samples: u64,
-    /// An estimate of the memory that it takes, in bytes.
-    pub(crate) bytes: usize,
 }
 
 impl Table {
+    /// An estimate of the memory that it takes, in bytes.
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        self.columns.bytes()
+    }
+
     /// Appends samples of a series; answers whether the series is new to the table. `guess` is as in
-    /// [`Columns::entry`].
+    /// [`Columns::place`].
     #[inline]
     pub(crate) fn push(&mut self, window_ms: i64, id: u32, samples: &[Sample], guess: &mut usize) -> bool {
-        let (column, is_new) = self.columns.entry(id, guess);
-        let added: usize = samples.iter().map(|sample| column.push(window_ms, sample)).sum();
-        self.bytes += added + if is_new { COLUMN_BYTES } else { 0 };
+        let (place, is_new) = self.columns.entry(id, guess);
+        samples.iter().for_each(|sample| self.columns.push(place, window_ms, sample));
         self.samples += samples.len() as u64;
         is_new
     }
@@ -35,16 +35,16 @@ impl Table {
     /// Appends a float without a start timestamp to a series that the table has already; answers whether it has.
     #[inline]
     pub(crate) fn push_known(&mut self, window_ms: i64, single: Single, guess: &mut usize) -> bool {
-        let Some(column) = self.columns.get_mut(single.id, guess) else { return false };
-        self.bytes += column.push_float(window_ms, single.t_ms, single.value);
+        let Some(place) = self.columns.place(single.id, guess) else { return false };
+        self.columns.push_float(place, window_ms, single.t_ms, single.value);
         self.samples += 1;
         true
     }
 
     /// Appends an exemplar; answers whether the series is new to the table.
     pub(crate) fn push_exemplar(&mut self, id: u32, exemplar: Exemplar, guess: &mut usize) -> bool {
-        let (column, is_new) = self.columns.entry(id, guess);
-        self.bytes += column.push_exemplar(exemplar) + if is_new { COLUMN_BYTES } else { 0 };
+        let (place, is_new) = self.columns.entry(id, guess);
+        self.columns.push_exemplar(place, exemplar);
         is_new
     }
 
@@ -54,22 +54,11 @@ impl Table {
         &mut self,
         window_ms: i64,
         ids: &RoaringBitmap,
-        (from_ms, until_ms): (i64, i64),
+        range: (i64, i64),
         released: &mut Vec<u32>,
     ) {
-        let Self { columns, bytes, samples, .. } = self;
-        columns.retain(|id, column| {
-            let kept = if ids.contains(id) { column.without(window_ms, from_ms, until_ms) } else { None };
-            let Some(kept) = kept else { return true };
-            *samples = samples.saturating_sub((column.len() - kept.len()) as u64);
-            *bytes = bytes.saturating_sub(column.bytes().saturating_sub(kept.bytes()));
-            *column = kept;
-            let stays = column.len() > 0 || !column.exemplars().is_empty();
-            if !stays {
-                *bytes = bytes.saturating_sub(COLUMN_BYTES);
-                released.push(id);
-            }
-            stays
-        });
+        let deleted: usize = ids.iter().map(|id| self.columns.delete(id, window_ms, range)).sum();
+        self.samples -= deleted as u64;
+        self.columns.remove_empty(released);
     }
 }

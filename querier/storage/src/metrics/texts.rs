@@ -172,24 +172,25 @@ impl Reader {
 
     /// Those of series in memory.
     fn texts_in_head(&self, shard: &Shard, matchers: &[Vec<Matcher>], range: Range, wanted: &mut Wanted<'_>) {
-        let ids = self.in_head(shard, matchers, range);
-        let Some(tenant) = shard.registry.find_tenant(&self.tenant).filter(|_| !ids.is_empty()) else {
-            return;
+        let Some((postings, ids, has)) = self.matched_in_head(shard, matchers, range) else { return };
+        // The first series with a text mostly tells: the others need not be looked at.
+        let is_there = |of: &RoaringBitmap| match matchers {
+            [] => of.iter().any(&has),
+            _ => !of.is_disjoint(&ids) && (of & &ids).iter().any(&has),
         };
-        let Some(names) = shard.registry.postings(tenant) else { return };
         let Some(only) = wanted.only else {
-            for (name, values) in names {
-                if values.values().any(|of| !of.is_disjoint(&ids)) {
+            for name in postings.names() {
+                if !wanted.found.contains(name) && postings.values(name).any(|(_, of)| is_there(of)) {
                     wanted.add(name);
                 }
             }
             return;
         };
-        for (value, of) in names.get(only).into_iter().flatten() {
+        for (value, of) in postings.values(only) {
             if wanted.is_behind(value) {
                 break;
             }
-            if !of.is_disjoint(&ids) {
+            if is_there(of) {
                 wanted.add(value);
             }
         }

@@ -2,6 +2,8 @@
 //!
 //! A series' times lie in the blocks of [`crate::block::times`], named by number.
 
+mod dense;
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -11,11 +13,14 @@ use tricord_model::{FloatHistogram, Points};
 
 use crate::Error;
 use crate::block::{floats, pack, pack_at, unpack};
+use dense::{Dense, DenseBuilder};
 
 /// A series' floats are one column.
 const VERSION: u8 = 1;
 /// A series' floats are columns of [`SLICE`] each behind their lengths, so that a part of a long series is read alone.
 const SLICED: u8 = 2;
+/// A block of version [`SLICED`], and behind it the digits of the series that are [`dense`].
+const DENSE: u8 = 3;
 const SLICE: usize = 256;
 /// The zstd level of sliced blocks, which are written once and for long.
 const SLICED_LEVEL: i32 = 9;
@@ -29,6 +34,8 @@ const BLOCK_BYTES: usize = 32 << 10;
 const HAS_FLOATS: u8 = 1;
 const HAS_HISTOGRAMS: u8 = 2;
 const HAS_STARTS: u8 = 4;
+/// In the place of [`HAS_FLOATS`].
+const IS_DENSE: u8 = 8;
 
 /// Puts blocks together.
 #[derive(Default)]
@@ -36,6 +43,7 @@ pub struct BlockBuilder {
     directory: Vec<(u32, usize)>,
     data: Vec<u8>,
     sliced: bool,
+    dense: Option<DenseBuilder>,
 }
 
 impl BlockBuilder {
@@ -44,10 +52,22 @@ impl BlockBuilder {
         Self { sliced: true, ..Self::default() }
     }
 
+    /// The same for a cluster in which all builds read dense columns.
+    pub fn dense() -> Self {
+        Self { dense: Some(DenseBuilder::default()), ..Self::sliced() }
+    }
+
     /// Adds a series, whose times have this number.
     pub fn push(&mut self, times: u32, points: &Points) {
         let start = self.data.len();
-        encode_points(points, self.sliced, &mut self.data);
+        encode_floats(points, self.sliced, &mut self.data);
+        let plain = &self.data[start + 1..];
+        if let Some(head) = self.dense.as_mut().and_then(|dense| dense.push(times, &points.floats, plain)) {
+            self.data[start] ^= HAS_FLOATS | IS_DENSE;
+            self.data.truncate(start + 1);
+            Writer::new(&mut self.data).bytes(&head);
+        }
+        encode_others(points, &mut self.data);
         self.directory.push((times, self.data.len() - start));
     }
 
@@ -64,7 +84,8 @@ impl BlockBuilder {
 
     /// Whether the next series should go into another block.
     pub fn is_full(&self) -> bool {
-        self.directory.len() >= SERIES_PER_BLOCK || self.data.len() >= BLOCK_BYTES
+        let dense = self.dense.as_ref().map_or(0, DenseBuilder::size);
+        self.directory.len() >= SERIES_PER_BLOCK || self.data.len() + dense >= BLOCK_BYTES
     }
 
     /// The block; the builder is empty afterwards.
@@ -78,7 +99,12 @@ impl BlockBuilder {
         }
         out.raw(&self.data);
         self.data.clear();
-        if self.sliced { pack_at(SLICED_LEVEL, SLICED, &body) } else { pack(VERSION, &body) }
+        let packed = if self.sliced { pack_at(SLICED_LEVEL, SLICED, &body) } else { pack(VERSION, &body) }?;
+        let Some(dense) = &mut self.dense else { return Ok(packed) };
+        let mut block = vec![DENSE];
+        Writer::new(&mut block).bytes(&packed);
+        block.extend(dense.finish());
+        Ok(block)
     }
 }
 
@@ -86,13 +112,31 @@ impl BlockBuilder {
 pub struct Block {
     sliced: bool,
     body: Vec<u8>,
-    /// Number of the times, begin and end in the body, for each series.
-    directory: Vec<(u32, usize, usize)>,
+    directory: Vec<Listed>,
+    dense: Dense,
+    bytes: usize,
+}
+
+/// A series in the directory.
+struct Listed {
+    /// The number of its times.
+    times: u32,
+    /// Its part of the body.
+    bytes: Range<usize>,
+    /// The number of its floats among the dense ones.
+    dense: Option<u8>,
 }
 
 impl Block {
     /// Inflates a block and reads its directory.
     pub fn open(block: &[u8]) -> Result<Self, Error> {
+        let (block, mut dense) = match block.split_first() {
+            Some((&DENSE, rest)) => {
+                let mut input = Reader::new(rest);
+                (input.bytes()?, Dense::new(input.rest()))
+            }
+            _ => (block, Dense::default()),
+        };
         let sliced = block.first() == Some(&SLICED);
         let body = unpack(if sliced { SLICED } else { VERSION }, block, "value")?;
         let mut input = Reader::new(&body);
@@ -106,16 +150,23 @@ impl Block {
         for (times, len) in lens {
             let end = at.checked_add(len).filter(|end| *end <= body.len());
             let end = end.ok_or_else(|| Error::corrupt("a value block's directory points outside of it"))?;
-            directory.push((times, at, end));
+            let dense = match body[at..end].split_first() {
+                Some((flags, rest)) if flags & IS_DENSE != 0 => {
+                    Some(dense.push(Reader::new(rest).bytes()?)? as u8)
+                }
+                _ => None,
+            };
+            directory.push(Listed { times, bytes: at..end, dense });
             at = end;
         }
-        Ok(Self { sliced, body, directory })
+        let (bytes, dense) = (body.len() + dense.memory(), dense.finish()?);
+        Ok(Self { sliced, body, directory, dense, bytes })
     }
 
     /// The number of the times of a series.
     #[inline]
     pub fn times(&self, slot: usize) -> Result<u32, Error> {
-        self.entry(slot).map(|(times, ..)| times)
+        self.entry(slot).map(|listed| listed.times)
     }
 
     /// Appends samples of a series, by their places, to earlier ones; `times` are those of all its samples.
@@ -128,29 +179,35 @@ impl Block {
         scratch: &mut Scratch,
         into: &mut Points,
     ) -> Result<(), Error> {
-        let (_, from, to) = self.entry(slot)?;
-        let column = Column { bytes: &self.body[from..to], sliced: self.sliced };
+        let Listed { bytes, dense, .. } = self.entry(slot)?;
+        if let Some(number) = dense {
+            let column = (usize::from(*number), times.len());
+            self.dense.append(column, places.clone(), &mut scratch.integers, &mut into.floats)?;
+        }
+        let column = Column { bytes: &self.body[bytes.clone()], sliced: self.sliced };
         column.append(times, places.start, places.end, scratch, into)
     }
 
     /// Whether any sample of a series is a histogram.
     pub fn has_histograms(&self, slot: usize) -> Result<bool, Error> {
-        let (_, from, to) = self.entry(slot)?;
-        Ok(self.body[from..to].first().is_some_and(|flags| flags & HAS_HISTOGRAMS != 0))
+        Ok(self.body[self.entry(slot)?.bytes.clone()]
+            .first()
+            .is_some_and(|flags| flags & HAS_HISTOGRAMS != 0))
     }
 
     /// Bytes of the block before compression.
     pub fn bytes(&self) -> usize {
-        self.body.len()
+        self.bytes
     }
 
     #[inline]
-    fn entry(&self, slot: usize) -> Result<(u32, usize, usize), Error> {
-        self.directory.get(slot).copied().ok_or_else(|| Error::corrupt("a series is not in its value block"))
+    fn entry(&self, slot: usize) -> Result<&Listed, Error> {
+        self.directory.get(slot).ok_or_else(|| Error::corrupt("a series is not in its value block"))
     }
 }
 
-fn encode_points(points: &Points, sliced: bool, out: &mut Vec<u8>) {
+/// The flags of a series, and its floats.
+fn encode_floats(points: &Points, sliced: bool, out: &mut Vec<u8>) {
     let has_floats = points.histograms.len() < points.len();
     let flag = |set: bool, bit: u8| if set { bit } else { 0 };
     out.push(
@@ -163,6 +220,10 @@ fn encode_points(points: &Points, sliced: bool, out: &mut Vec<u8>) {
         true => floats::encode(&points.floats, out),
         false => {}
     }
+}
+
+/// What follows the floats of a series.
+fn encode_others(points: &Points, out: &mut Vec<u8>) {
     if !points.histograms.is_empty() {
         let writer = &mut Writer::new(out);
         writer.u64(points.histograms.len() as u64);
@@ -188,6 +249,7 @@ fn encode_points(points: &Points, sliced: bool, out: &mut Vec<u8>) {
 #[derive(Default)]
 pub struct Scratch {
     floats: Vec<f64>,
+    integers: Vec<i64>,
 }
 
 /// The lengths of all slices, then the slices.
@@ -222,7 +284,10 @@ impl Column<'_> {
         let (count, at) = (times.len(), into.len());
         // Of floats alone what comes after the range need not be read.
         let wanted = if flags == HAS_FLOATS { to } else { count };
-        if flags & HAS_FLOATS == 0 {
+        if flags & IS_DENSE != 0 {
+            // Its block has read these.
+            input.bytes()?;
+        } else if flags & HAS_FLOATS == 0 {
             into.floats.resize(at + to - from, 0.0);
         } else if self.sliced {
             append_slices(input, count, from, to, scratch, &mut into.floats)?;
@@ -319,118 +384,4 @@ fn append_histograms(
 }
 
 #[cfg(test)]
-mod tests {
-    use tricord_model::{Sample, Value};
-
-    use super::*;
-
-    fn example(seed: i64) -> Points {
-        let histogram = Arc::new(FloatHistogram { count: seed as f64, ..FloatHistogram::default() });
-        let samples = [
-            Sample::float(seed, 1.5),
-            Sample { t_ms: seed + 5, start_ms: 3, value: Value::Histogram(histogram) },
-            Sample::float(seed + 9, -0.0),
-        ];
-        samples.into_iter().collect()
-    }
-
-    #[test]
-    fn any_series_of_a_block_is_read_alone() {
-        let mut builder = BlockBuilder::default();
-        (0..10).for_each(|n| builder.push(n, &example(i64::from(n))));
-        let bytes = builder.finish().unwrap();
-        assert_eq!(builder.len(), 0);
-        let block = Block::open(&bytes).unwrap();
-        for n in [7u32, 0, 9] {
-            let expected = example(i64::from(n));
-            assert_eq!(block.times(n as usize).unwrap(), n);
-            assert_eq!(read(&block, n as usize, &expected.t_ms, 0..3).unwrap(), expected);
-        }
-        assert!(read(&block, 10, &[], 0..0).is_err());
-        assert!(read(&block, 0, &[1], 0..1).is_err(), "another number of times is noticed");
-    }
-
-    fn read(block: &Block, slot: usize, times: &[i64], places: Range<usize>) -> Result<Points, Error> {
-        let mut points = Points::default();
-        block.append(slot, times, places, &mut Scratch::default(), &mut points).map(|()| points)
-    }
-
-    #[test]
-    fn a_range_of_a_series_is_that_part_of_all_its_samples() {
-        let floats: Points = (0..20).map(|n| Sample::float(n * 10, n as f64 * 0.5)).collect();
-        let mixed = example(100);
-        let mut builder = BlockBuilder::default();
-        builder.push(0, &floats);
-        builder.push(1, &mixed);
-        let block = Block::open(&builder.finish().unwrap()).unwrap();
-        for (slot, all) in [(0, &floats), (1, &mixed)] {
-            for places in [0..0, 0..1, 1..2, 0..all.len(), 1..all.len(), all.len()..all.len()] {
-                let expected: Points = places.clone().filter_map(|at| all.get(at)).collect();
-                let got = read(&block, slot, &all.t_ms, places.clone()).unwrap();
-                assert_eq!(got.iter().collect::<Vec<_>>(), expected.iter().collect::<Vec<_>>(), "{places:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn any_part_of_a_long_series_is_read_alone() {
-        let starts = |n: i64| if n > 300 { n / 100 } else { 0 };
-        let floats: Points = (0..700).map(|n| Sample::float(n * 10, (n % 31) as f64 * 0.5)).collect();
-        let stale = |n: i64| if n % 97 == 5 { tricord_model::STALE_NAN } else { (n as f64).sqrt() };
-        let odd: Points = (0..513)
-            .map(|n| Sample { t_ms: n, start_ms: starts(n), value: Value::Float(stale(n)) })
-            .collect();
-        let mixed = example(100);
-        let mut builder = BlockBuilder::sliced();
-        [&floats, &odd, &mixed].into_iter().for_each(|points| builder.push(0, points));
-        let bytes = builder.finish().unwrap();
-        let block = Block::open(&bytes).unwrap();
-        let bits = |points: &Points| -> Vec<(i64, i64, u64)> {
-            let start = |at: usize| points.start_ms.get(at).copied().unwrap_or(0);
-            (0..points.len()).map(|at| (points.t_ms[at], start(at), points.floats[at].to_bits())).collect()
-        };
-        for (slot, all) in [&floats, &odd, &mixed].into_iter().enumerate() {
-            for from in (0..all.len()).step_by(51).chain([255, 256, 257, 512]) {
-                for to in [from + 1, from + 2, 256, 512, all.len()].map(|to| to.min(all.len())) {
-                    let from = from.min(to);
-                    let got = read(&block, slot, &all.t_ms, from..to).unwrap();
-                    assert_eq!(bits(&got), bits(all)[from..to], "{slot}: {from}..{to}");
-                    let inside = |(at, _): &&(u32, _)| (from..to).contains(&(*at as usize));
-                    assert_eq!(got.histograms.len(), all.histograms.iter().filter(inside).count());
-                }
-            }
-        }
-        for len in 0..bytes.len() {
-            assert!(Block::open(&bytes[..len]).is_err(), "cut at {len}");
-        }
-    }
-
-    #[test]
-    fn series_of_several_windows_are_put_together() {
-        let mut builder = BlockBuilder::default();
-        let parts: [Points; 3] = [
-            [Sample::float(1, 1.0), Sample::float(2, 2.0)].into_iter().collect(),
-            example(100),
-            [Sample::float(200, 3.0)].into_iter().collect(),
-        ];
-        parts.iter().for_each(|part| builder.push(0, part));
-        let block = Block::open(&builder.finish().unwrap()).unwrap();
-        let mut all = Points::default();
-        for (slot, part) in parts.iter().enumerate() {
-            block.append(slot, &part.t_ms, 0..part.len(), &mut Scratch::default(), &mut all).unwrap();
-        }
-        let expected: Points = parts.iter().flat_map(Points::iter).collect();
-        assert_eq!(all.iter().collect::<Vec<_>>(), expected.iter().collect::<Vec<_>>());
-        assert_eq!(all.start_ms.len(), all.len());
-    }
-
-    #[test]
-    fn every_cut_is_noticed() {
-        let mut builder = BlockBuilder::default();
-        builder.push(0, &example(1));
-        let bytes = builder.finish().unwrap();
-        for len in 0..bytes.len() {
-            assert!(Block::open(&bytes[..len]).is_err(), "cut at {len}");
-        }
-    }
-}
+mod tests;

@@ -225,7 +225,7 @@ impl Shard {
         let id = series.id;
         let slot = match series.labels {
             Some(labels) => {
-                self.rows.push(entry.seq, PendingRow::Series(id));
+                self.rows.push_series(entry.seq, id);
                 self.registry.insert_encoded(id, tenant, labels, entry.epoch)?
             }
             None => self.registry.slot(id, cursor.slot),

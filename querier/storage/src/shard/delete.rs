@@ -90,10 +90,9 @@ impl Shard {
             let sealed = window.sealed.iter_mut().filter(|memtable| has_any(memtable)).map(Arc::make_mut);
             for memtable in sealed.chain(window.open.iter_mut().filter(|memtable| has_any(memtable))) {
                 let table = &mut memtable.tables.metrics;
-                let before = (table.bytes, table.samples);
+                let before = (table.bytes(), table.samples);
                 table.delete(*window_ms, ids, (start_ms, end_ms), &mut released);
-                self.memtable_bytes =
-                    self.memtable_bytes.saturating_sub(before.0.saturating_sub(table.bytes));
+                self.memtable_bytes = (self.memtable_bytes + table.bytes()).saturating_sub(before.0);
                 memtable.deleted = seq;
                 deleted += before.1 - table.samples;
                 left.extend(released.drain(..).map(|id| (id, *window_ms)));

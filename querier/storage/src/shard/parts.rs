@@ -93,8 +93,8 @@ impl Shard {
             let value = value
                 .ok_or_else(|| Error::Invalid("increments of a series are of different kinds".to_owned()))?;
             let slot = self.registry.find(tenant, series.fingerprint, guess);
-            let labels = match slot.and_then(|slot| self.registry.in_slot(slot)) {
-                Some(known) => known.labels.clone(),
+            let labels = match slot.and_then(|slot| self.registry.labels_in(slot)) {
+                Some(known) => known,
                 None => series
                     .decode_labels()
                     .map_err(|error| Error::Invalid(format!("cannot read a series: {error}")))?,

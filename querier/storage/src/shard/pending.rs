@@ -1,6 +1,7 @@
 //! Changes of a shard's state that are in the log and not yet in its rows on disk.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 use tricord_model::{MetricMetadata, Seq, Tenant};
 
@@ -9,8 +10,8 @@ use crate::metrics::delta::DeltaState;
 /// A row to write.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum PendingRow {
-    /// A series, as the registry has it when the row is written.
-    Series(u32),
+    /// Series with these ids, as the registry has them when the rows are written.
+    Series(RangeInclusive<u32>),
     /// A total.
     Delta(u32, DeltaState),
     /// A family's metadata.
@@ -29,6 +30,16 @@ pub(crate) struct Rows {
 impl Rows {
     pub(crate) fn push(&mut self, seq: Seq, row: PendingRow) {
         self.pending.push_back((seq, row));
+    }
+
+    /// Notes the row of a series. Those that an entry introduces mostly have one id behind the other.
+    pub(crate) fn push_series(&mut self, seq: Seq, id: u32) {
+        match self.pending.back_mut() {
+            Some((of, PendingRow::Series(ids))) if *of == seq && ids.end().checked_add(1) == Some(id) => {
+                *ids = *ids.start()..=id;
+            }
+            _ => self.push(seq, PendingRow::Series(id..=id)),
+        }
     }
 
     pub(crate) fn evict(&mut self, seq: Seq, id: u32) {
@@ -51,6 +62,8 @@ impl Rows {
         self.pending.drain(..count);
         let count = self.evicted.partition_point(|(of, _)| *of <= evicted);
         self.evicted.drain(..count);
+        self.pending.shrink_to(2 * self.pending.len());
+        self.evicted.shrink_to(2 * self.evicted.len());
     }
 
     pub(crate) fn bytes(&self) -> usize {

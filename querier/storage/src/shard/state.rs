@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tricord_model::codec::{Reader, Writer};
-use tricord_model::{Epoch, Labels, Sample, Seq, ShardId, Tenant, decode_samples, encode_samples};
+use tricord_model::{Epoch, Sample, Seq, ShardId, Tenant, decode_samples, encode_samples};
 use tricord_rocks::Rocks;
 
 use super::memtable::Window;
@@ -13,6 +13,7 @@ use super::{PendingRow, Shard};
 use crate::metrics::deletes::{self, Tombstone};
 use crate::metrics::delta::DeltaState;
 use crate::metrics::intervals::Intervals;
+use crate::metrics::registry::Registry;
 use crate::recovery::repair::RowsHealth;
 use crate::shard::handle::ShardHandle;
 use crate::store::Inner;
@@ -71,12 +72,14 @@ pub(crate) fn checked(bytes: &[u8]) -> Result<Reader<'_>, Error> {
     }
 }
 
-fn series_row(tenant: &Tenant, labels: &Labels) -> Vec<u8> {
-    let mut bytes = vec![VERSION];
+fn series_row(registry: &Registry, id: u32) -> Option<Vec<u8>> {
+    let series = registry.get(id)?;
+    let mut bytes = Vec::with_capacity(256);
     let out = &mut Writer::new(&mut bytes);
-    out.str(tenant.as_str());
-    labels.encode(out);
-    bytes
+    out.u8(VERSION);
+    out.str(registry.tenant_name(series.tenant)?.as_str());
+    registry.label_sets(series.tenant).encode(series.labels, out);
+    Some(bytes)
 }
 
 fn delta_row(state: &DeltaState) -> Vec<u8> {
@@ -156,12 +159,16 @@ impl Inner {
         shard.registry.raise_next_id(meta.next_id);
         let range = |row| (keys::row(id, row), keys::after(&keys::row(id, row)));
         let (from, to) = range(Row::Series);
+        // That of the row before.
+        let mut tenant = 0;
         self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
             let input = &mut checked(row)?;
-            let tenant = Tenant::new(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
-            let labels = Labels::decode(input)?;
-            let tenant = shard.registry.tenant(&tenant);
-            shard.registry.insert(id_of(key)?, tenant, &labels, labels.fingerprint(), Epoch(0));
+            let name = input.str()?;
+            if shard.registry.tenant_name(tenant).is_none_or(|last| last.as_str() != name) {
+                let name = Tenant::new(name).map_err(|error| Error::corrupt(error.to_string()))?;
+                tenant = shard.registry.tenant(&name);
+            }
+            shard.registry.insert_encoded(id_of(key)?, tenant, input.rest(), Epoch(0))?;
             Ok(true)
         })?;
         let (from, to) = range(Row::Delta);
@@ -304,11 +311,11 @@ impl Inner {
 
 fn put_row(batch: &mut tricord_rocks::Batch<'_>, shard: &Shard, row: &PendingRow) {
     match row {
-        PendingRow::Series(id) => {
-            let Some(series) = shard.registry.get(*id) else { return };
-            let Some(tenant) = shard.registry.tenant_name(series.tenant) else { return };
-            let key = keys::series_row(shard.id, Row::Series, *id);
-            batch.put(keys::STATE, &key, &series_row(tenant, &series.labels));
+        PendingRow::Series(ids) => {
+            for id in ids.clone() {
+                let Some(row) = series_row(&shard.registry, id) else { continue };
+                batch.put(keys::STATE, &keys::series_row(shard.id, Row::Series, id), &row);
+            }
         }
         PendingRow::Delta(id, state) => {
             batch.put(keys::STATE, &keys::series_row(shard.id, Row::Delta, *id), &delta_row(state));

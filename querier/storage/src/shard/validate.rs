@@ -3,8 +3,8 @@
 use std::ops::RangeInclusive;
 
 use tricord_model::{
-    BatchView, Epoch, Labels, LabelsView, MetricMetadata, PlainSamples, Sample, SeriesView, Tenant, Value,
-    moment,
+    BatchView, Epoch, Exemplar, Labels, LabelsView, MetricMetadata, PlainSamples, Sample, SeriesView, Tenant,
+    Value, moment,
 };
 
 use super::Shard;
@@ -105,13 +105,23 @@ impl Shard {
         for ((_, signal), section) in EVENTS.into_iter().zip(&mut others.events) {
             *section = signal.validate(&mut batch, &mut repeats, rules, &mut of_events)?;
         }
-        let mut payload = PayloadWriter::with_capacity(series.len());
+        let (mut payload, mut samples) = (PayloadWriter::with_capacity(series.len()), Vec::new());
         for ((at, one), place) in (0u32..).zip(&series).zip(places) {
             match (one.only_plain(), &place) {
                 (Some(plain), Place::Known(slot))
                     if plain.iter().all(|(t_ms, _)| accepted.contains(&t_ms)) =>
                 {
                     self.validate_plain(*slot, plain, rules.now_ms, &mut payload, &mut counts);
+                }
+                (_, Place::Known(slot)) if !one.is_delta() && is_accepted(one, &accepted, &mut samples) => {
+                    self.validate_accepted(
+                        *slot,
+                        &samples,
+                        one.exemplars(),
+                        rules.now_ms,
+                        &mut payload,
+                        &mut counts,
+                    );
                 }
                 _ => {
                     let before = counts.rejected_samples;
@@ -192,12 +202,37 @@ impl Shard {
         payload: &mut PayloadWriter,
         counts: &mut Counts,
     ) {
-        let Some(series) = self.registry.in_slot(slot).filter(|_| samples.iter().len() > 0) else { return };
+        if samples.iter().len() == 0 {
+            return;
+        }
+        let Some((id, labels)) = self.use_known(slot, now_ms) else { return };
+        payload.plain(id, labels.as_ref(), samples);
+        counts.samples += samples.iter().len() as u64;
+    }
+
+    /// Validates any other known series of which all is accepted: nobody needs its labels either.
+    fn validate_accepted(
+        &mut self,
+        slot: u32,
+        samples: &[Sample],
+        exemplars: &[Exemplar],
+        now_ms: i64,
+        payload: &mut PayloadWriter,
+        counts: &mut Counts,
+    ) {
+        let Some((id, labels)) = self.use_known(slot, now_ms) else { return };
+        payload.series(&PayloadSeries { id, labels: labels.as_ref(), samples, increments: None, exemplars });
+        count(samples, exemplars, counts);
+    }
+
+    /// Notes that the next entry has a known series; answers its id, and its labels where the entry must carry them.
+    #[inline]
+    fn use_known(&mut self, slot: u32, now_ms: i64) -> Option<(u32, Option<Labels>)> {
+        let series = self.registry.in_slot(slot)?;
         series.used_ms = now_ms;
         let introduce = is_to_introduce(series.announced, self.epoch);
         series.announced = self.epoch;
-        payload.plain(series.id, introduce.then_some(&series.labels), samples);
-        counts.samples += samples.iter().len() as u64;
+        Some((series.id, if introduce { self.registry.labels_in(slot) } else { None }))
     }
 
     fn validate_series(
@@ -212,8 +247,8 @@ impl Shard {
         let labels = match place {
             Place::New(labels) => labels,
             Place::Refused => return refuse_nameless(one, rules, counts),
-            Place::Known(slot) => match self.registry.in_slot(slot) {
-                Some(series) => series.labels.clone(),
+            Place::Known(slot) => match self.registry.labels_in(slot) {
+                Some(labels) => labels,
                 None => return,
             },
         };
@@ -247,13 +282,7 @@ impl Shard {
         }
         let increments =
             one.is_delta().then(|| self.add_up(tenant, fingerprint, &labels, &mut samples, counts));
-        counts.exemplars += exemplars.len() as u64;
-        for sample in increments.as_ref().unwrap_or(&samples) {
-            match sample.value {
-                Value::Float(_) => counts.samples += 1,
-                Value::Histogram(_) => counts.histograms += 1,
-            }
-        }
+        count(increments.as_ref().unwrap_or(&samples), &exemplars, counts);
         if samples.is_empty() && exemplars.is_empty() {
             return;
         }
@@ -277,11 +306,8 @@ impl Shard {
     ) -> (u32, bool) {
         let epoch = self.epoch;
         let found = self.registry.find(tenant, fingerprint, u32::MAX);
-        if let Some(series) = found.and_then(|slot| self.registry.in_slot(slot)) {
-            series.used_ms = now_ms;
-            let introduce = is_to_introduce(series.announced, epoch);
-            series.announced = epoch;
-            return (series.id, introduce);
+        if let Some((id, labels)) = found.and_then(|slot| self.use_known(slot, now_ms)) {
+            return (id, labels.is_some());
         }
         let id = self.registry.next_id();
         let slot = self.registry.insert(id, tenant, labels, fingerprint, epoch);
@@ -302,8 +328,7 @@ impl Shard {
     ) -> Vec<Sample> {
         samples.sort_by_key(|sample| sample.t_ms);
         let slot = self.registry.find(tenant, fingerprint, u32::MAX);
-        let known = slot.and_then(|slot| self.registry.in_slot(slot));
-        let mut state = known.and_then(|series| series.delta.as_ref()?.latest());
+        let mut state = slot.and_then(|slot| self.registry.known_totals(slot)?.latest());
         let mut increments = Vec::with_capacity(samples.len());
         let mut totals = Vec::with_capacity(samples.len());
         let mut is_unsaid = false;
@@ -364,6 +389,25 @@ impl Shard {
         // At once, so that the next batch gives the series a new id instead of using one that this entry forgets.
         evicted.iter().for_each(|id| self.registry.retire(*id, self.epoch));
         evicted
+    }
+}
+
+/// Whether a series has samples, and none of them or of its exemplars is refused. They replace those in `samples`.
+fn is_accepted(one: &SeriesView<'_>, accepted: &RangeInclusive<i64>, samples: &mut Vec<Sample>) -> bool {
+    samples.clear();
+    samples.extend(one.samples().iter());
+    let mut times = samples.iter().map(|sample| sample.t_ms).chain(one.exemplars().iter().map(|of| of.t_ms));
+    !samples.is_empty() && times.all(|t_ms| accepted.contains(&t_ms))
+}
+
+/// Counts what is accepted.
+fn count(samples: &[Sample], exemplars: &[Exemplar], counts: &mut Counts) {
+    counts.exemplars += exemplars.len() as u64;
+    for sample in samples {
+        match sample.value {
+            Value::Float(_) => counts.samples += 1,
+            Value::Histogram(_) => counts.histograms += 1,
+        }
     }
 }
 

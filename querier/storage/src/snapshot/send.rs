@@ -6,14 +6,16 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tricord_model::codec::Writer as Out;
 use tricord_model::{Seq, ShardId};
 
-use crate::format::FORMAT;
+use crate::format::{DENSE_SINCE, FORMAT, LOGS_SINCE, SPAN_COLUMNS_SINCE};
 use crate::phases::Pin;
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
+use crate::signal::Signal;
 use crate::store::Inner;
 use crate::window::flush::{decode_manifest_entry, encode_manifest_entry};
 use crate::window::keys;
@@ -125,6 +127,23 @@ impl Store {
             last: position.seq,
         };
         Ok((position, Box::new(sending)))
+    }
+
+    /// The format that somebody must know to read the windows of a shard's snapshot; 0 where any released build does.
+    ///
+    /// # Errors
+    /// [`Error::UnknownShard`].
+    pub fn format_of(&self, shard: ShardId) -> Result<u32, Error> {
+        let (handle, is_dense) = (self.inner.handle(shard)?, self.inner.writes_dense.load(Ordering::Relaxed));
+        let state = handle.state.read();
+        let needs = state.manifest.values().flatten().flat_map(|listed| {
+            [
+                (listed.records[Signal::Logs] > 0).then_some(LOGS_SINCE),
+                (listed.records[Signal::Traces] > 0).then_some(SPAN_COLUMNS_SINCE),
+                (listed.is_merged && is_dense).then_some(DENSE_SINCE),
+            ]
+        });
+        Ok(needs.flatten().max().unwrap_or(0))
     }
 
     /// The retention classes of which a shard has data, but the default one.

@@ -7,7 +7,6 @@ use super::{
     SERIES, SERIES_BYTES, SPANS, VERSION,
 };
 use crate::codec::Writer;
-use crate::labels::encode_pairs;
 use crate::sample_codec::{encode_exemplars, encode_samples};
 use crate::span_codec::SpansEncoder;
 use crate::{
@@ -70,7 +69,7 @@ impl BatchWriter {
         let head = self.bytes.len();
         self.bytes.extend_from_slice(&[0; HEAD_BYTES]);
         let start = self.bytes.len();
-        encode_pairs(labels, &mut Writer::new(&mut self.bytes));
+        Labels::encode_pairs(labels, &mut Writer::new(&mut self.bytes));
         let encoded = &self.bytes[start..];
         let (fingerprint, len) = (Labels::fingerprint_of_encoded(encoded), encoded.len() as u32);
         self.bytes[head..head + 16].copy_from_slice(&fingerprint.to_le_bytes());

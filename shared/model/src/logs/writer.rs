@@ -15,8 +15,8 @@ use std::collections::{HashMap, HashSet};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
 
 use super::{LogRow, frame};
+use crate::Labels;
 use crate::codec::Writer;
-use crate::labels::encode_pairs;
 
 pub(super) const VERSION: u8 = 1;
 /// The zstd level of chunks: it must cost the ingester little.
@@ -89,7 +89,7 @@ impl LogsWriter {
 
     fn stream(&mut self, pairs: &[(&str, &str)]) -> u32 {
         self.scratch.clear();
-        encode_pairs(pairs.iter().copied(), &mut Writer::new(&mut self.scratch));
+        Labels::encode_pairs(pairs.iter().copied(), &mut Writer::new(&mut self.scratch));
         // Neighbours are mostly of one stream.
         if let Some((last, _)) = self.runs.last()
             && self.streams[*last as usize].labels == self.scratch
@@ -227,7 +227,7 @@ fn row_hash(labels_hash: u64, row: &LogRow<'_>, scratch: &mut Vec<u8>) -> u128 {
     scratch.clear();
     let to = &mut Writer::new(scratch);
     to.u128(line);
-    encode_pairs(row.metadata.iter().copied(), to);
+    Labels::encode_pairs(row.metadata.iter().copied(), to);
     xxh3_128(scratch)
 }
 

@@ -4,6 +4,8 @@ pub(crate) mod hidden;
 pub(crate) mod source;
 mod times;
 
+use std::sync::atomic::Ordering;
+
 use tricord_model::codec::Writer as Out;
 use tricord_model::{Labels, Tenant};
 
@@ -31,7 +33,9 @@ impl Builder<'_, '_> {
         let (hidden, hidden_exemplars) = self.hidden(part, tenant)?;
         let mut merged = MergedSeries::new(part.sources.iter().map(disk).collect(), hidden)?;
         let (mut labels, mut places): (Vec<Labels>, Vec<(u32, u32)>) = (Vec::new(), Vec::new());
-        let (mut times, mut block) = (LongTimes::new(self.inner.config.hash_seed), BlockBuilder::sliced());
+        let mut times = LongTimes::new(inner.config.hash_seed);
+        let is_dense = inner.writes_dense.load(Ordering::Relaxed);
+        let mut block = if is_dense { BlockBuilder::dense() } else { BlockBuilder::sliced() };
         let (mut block_number, mut samples) = (0, 0);
         while let Some((of, points)) = merged.next()? {
             samples += points.len() as u64;

@@ -6,12 +6,13 @@
 
 mod writer;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tricord_model::{Labels, Seq, ShardId, Tenant};
+use tricord_model::{Seq, ShardId, Tenant};
 
 use super::keys::{self, Generation, Section};
+use crate::metrics::label_sets::{LabelSet, LabelSets};
 use crate::metrics::registry::Registry;
 use crate::shard::handle::ShardHandle;
 use crate::shard::memtable::MemTable;
@@ -45,9 +46,9 @@ pub(crate) struct Job {
 /// What the numbers in memtables stand for.
 #[derive(Default)]
 pub(crate) struct Names {
-    /// Tenant and labels of series.
-    pub(crate) series: BTreeMap<u32, (Tenant, Labels)>,
-    /// Tenants of everything else.
+    /// By tenant, the ids of series with their labels; once for each memtable that has them.
+    pub(crate) series: BTreeMap<u32, (LabelSets, Vec<(u32, LabelSet)>)>,
+    /// Whoever has something in the memtables.
     pub(crate) tenants: BTreeMap<u32, Tenant>,
 }
 
@@ -58,11 +59,6 @@ impl Names {
             SIGNALS.iter().for_each(|(_, signal)| signal.name(&memtable.tables, registry, &mut names));
         }
         names
-    }
-
-    /// Whoever has something in the memtables.
-    fn all_tenants(&self) -> BTreeSet<&Tenant> {
-        self.series.values().map(|(tenant, _)| tenant).chain(self.tenants.values()).collect()
     }
 }
 
@@ -219,7 +215,7 @@ impl Inner {
     /// Finds out to which class each tenant's data goes: to that of the tenant, but late data of one that has changed
     /// its class to where the rest of the window is, unless that goes sooner.
     fn choose_classes(&self, job: &mut Job) -> Result<(), Error> {
-        for tenant in job.names.all_tenants() {
+        for tenant in job.names.tenants.values() {
             let own = self.classes.of(tenant);
             let mut class = own;
             if job.before.iter().any(|(_, listed)| listed.class != class) {

@@ -1,0 +1,71 @@
+//! Numbers of any width in bytes, lowest bits first.
+
+/// Reads bits; behind the end there are zeros.
+pub(crate) struct BitReader<'a> {
+    bytes: &'a [u8],
+    at: usize,
+}
+
+/// So many bits can be looked at at once.
+pub(crate) const PEEK_BITS: u32 = 56;
+
+/// The lowest bits set, at most 63 of them.
+#[inline]
+pub(crate) fn mask(count: u32) -> u64 {
+    (1 << count) - 1
+}
+
+/// How many bits a number takes.
+#[inline]
+pub(crate) fn width(number: u64) -> u32 {
+    u64::BITS - number.leading_zeros()
+}
+
+impl<'a> BitReader<'a> {
+    /// Begins at a bit.
+    pub(crate) fn at(bytes: &'a [u8], at: usize) -> Self {
+        Self { bytes, at }
+    }
+
+    /// The next [`PEEK_BITS`] bits, and perhaps more.
+    #[inline]
+    pub(crate) fn peek(&self) -> u64 {
+        let rest = self.bytes.get(self.at / 8..).unwrap_or_default();
+        rest.first_chunk().map_or_else(|| last_bytes(rest), |word| u64::from_le_bytes(*word)) >> (self.at % 8)
+    }
+
+    #[inline]
+    pub(crate) fn skip(&mut self, count: u32) {
+        self.at += count as usize;
+    }
+
+    /// Reads at most 64 bits.
+    #[inline]
+    pub(crate) fn take(&mut self, count: u32) -> u64 {
+        let low = count.min(PEEK_BITS);
+        let mut bits = self.peek() & mask(low);
+        self.skip(low);
+        if count > low {
+            bits |= (self.peek() & mask(count - low)) << low;
+            self.skip(count - low);
+        }
+        bits
+    }
+}
+
+#[cold]
+fn last_bytes(bytes: &[u8]) -> u64 {
+    bytes.iter().rev().fold(0, |all, byte| all << 8 | u64::from(*byte))
+}
+
+/// Numbers of one width, at most [`PEEK_BITS`]; zeros fill the last byte.
+pub(crate) fn write(numbers: impl Iterator<Item = u64>, width: u32) -> Vec<u8> {
+    let (mut bytes, mut pending, mut fill) = (Vec::new(), 0u64, 0);
+    for number in numbers {
+        (pending, fill) = (pending | number << fill, fill + width);
+        bytes.extend_from_slice(&pending.to_le_bytes()[..fill as usize / 8]);
+        (pending, fill) = (pending >> (fill / 8 * 8), fill % 8);
+    }
+    bytes.extend((fill > 0).then_some(pending as u8));
+    bytes
+}

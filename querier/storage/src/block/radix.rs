@@ -1,0 +1,233 @@
+//! A long column of integers whose steps are noise within a range, as those of most counters and gauges are.
+//!
+//! Each step is a digit, with the size of the range for a radix, so that it takes a fraction of bits where that is enough.
+//! Several digits make a binary fraction, out of which one multiplication each brings them. Any part is read alone: every
+//! 256th integer is written down. The few steps outside of the range, such as a counter's reset, stand apart.
+
+use std::ops::Range;
+
+use tricord_model::codec::{Reader, Writer};
+
+use super::bits::{self, BitReader, PEEK_BITS, width};
+use super::floats::common_factor;
+use crate::Error;
+
+/// Integers from one that is written down to the next.
+const STRIDE: usize = 256;
+/// Of so many steps one may lie far above the others, and one far below.
+const OUTLIER_IN: usize = 50;
+const MAX_RADIX: u64 = 1 << 48;
+
+/// How digits are put together.
+#[derive(Clone, Copy)]
+struct Groups {
+    radix: u64,
+    digits: usize,
+    /// The radix to the power of the digits, and the bits of numbers below that.
+    power: u64,
+    bits: u32,
+}
+
+impl Groups {
+    fn new(radix: u64, digits: u32) -> Option<Self> {
+        let power = radix.checked_pow(digits).filter(|power| (1..=1 << PEEK_BITS).contains(power))?;
+        (1..=PEEK_BITS).contains(&digits).then(|| Self {
+            radix,
+            digits: digits as usize,
+            power,
+            bits: width(power - 1),
+        })
+    }
+
+    /// The bytes of so many digits.
+    fn bytes(self, count: usize) -> usize {
+        (count.div_ceil(self.digits) * self.bits as usize).div_ceil(8)
+    }
+
+    /// The least fraction that begins with these digits.
+    fn fraction(self, digits: &[u64]) -> u64 {
+        let number = (0..self.digits).fold(0, |all, at| all * self.radix + digits.get(at).unwrap_or(&0));
+        (u128::from(number) << self.bits).div_ceil(u128::from(self.power)) as u64
+    }
+}
+
+/// The least and the greatest of the steps that are no outliers.
+fn usual_range(steps: &[i64]) -> Option<(i64, i64)> {
+    let (mut sorted, outliers) = (steps.to_vec(), steps.len() / OUTLIER_IN);
+    let high = *sorted.select_nth_unstable(steps.len().checked_sub(outliers + 1)?).1;
+    let low = *sorted.select_nth_unstable(outliers).1;
+    let margin = (high - low) / 6;
+    let usual = steps.iter().filter(|step| (low - margin..=high + margin).contains(step));
+    Some(usual.fold((low, high), |(low, high), step| (low.min(*step), high.max(*step))))
+}
+
+/// A column as bytes. Compression may shorten its head, but not its digits.
+pub(crate) struct Encoded {
+    pub(crate) head: Vec<u8>,
+    pub(crate) digits: Vec<u8>,
+}
+
+impl Encoded {
+    pub(crate) fn len(&self) -> usize {
+        self.head.len() + self.digits.len()
+    }
+}
+
+/// Writes integers of at most 56 bits; `None` where there is no step, or their steps lie too far apart.
+pub(crate) fn encode(integers: &[i64]) -> Option<Encoded> {
+    let (first, factor) = (*integers.first()?, common_factor(integers).max(1));
+    let mut steps: Vec<i64> = integers.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    if factor > 1 {
+        steps.iter_mut().for_each(|step| *step /= factor);
+    }
+    let (least, most) = usual_range(&steps)?;
+    let radix = Some(most.abs_diff(least) + 1).filter(|radix| *radix <= MAX_RADIX)?;
+    let all = (1..=PEEK_BITS).rev().filter_map(|digits| Groups::new(radix, digits));
+    let groups = all.min_by_key(|groups| groups.bytes(steps.len()))?;
+    let mut head = Vec::new();
+    let out = &mut Writer::new(&mut head);
+    out.i64(factor);
+    out.u8(groups.digits as u8);
+    out.i64(least);
+    out.u64(radix);
+    out.i64(first);
+    for stride in steps.chunks_exact(STRIDE) {
+        out.i64(stride.iter().sum::<i64>().wrapping_sub(usual_stride(least, radix)));
+    }
+    let (mut digits, mut before) = (vec![0; steps.len()], 0);
+    for (at, step) in steps.into_iter().enumerate() {
+        if (least..=most).contains(&step) {
+            digits[at] = step.abs_diff(least);
+        } else {
+            out.u64((at - before) as u64);
+            out.i64(step - least);
+            before = at;
+        }
+    }
+    let fractions = digits.chunks(groups.digits).map(|digits| groups.fraction(digits));
+    Some(Encoded { head, digits: bits::write(fractions, groups.bits) })
+}
+
+/// What the steps of a stride come to where all lie in the middle.
+fn usual_stride(least: i64, radix: u64) -> i64 {
+    least.wrapping_add_unsigned(radix / 2).wrapping_mul(STRIDE as i64)
+}
+
+/// Reads some of a column's `count` integers, at least one, into a part of `room`.
+pub(crate) fn decode<'r>(
+    (head, digits): (&[u8], &[u8]),
+    count: usize,
+    places: Range<usize>,
+    room: &'r mut Vec<i64>,
+) -> Result<&'r [i64], Error> {
+    let head = &mut Reader::new(head);
+    let (factor, each, least, radix) = (head.i64()?, head.u8()?, head.i64()?, head.u64()?);
+    let fits = |groups: &Groups| {
+        !places.is_empty() && places.end <= count && groups.bytes(count - 1) == digits.len()
+    };
+    let groups = Groups::new(radix, each.into()).filter(fits);
+    let groups = groups.ok_or_else(|| Error::corrupt("a column of digits is malformed"))?;
+    let (mut integer, strides) = (head.i64()?, places.start / STRIDE);
+    for stride in 0..(count - 1) / STRIDE {
+        let steps = head.i64()?.wrapping_add(usual_stride(least, radix));
+        if stride < strides {
+            integer = integer.wrapping_add(steps.wrapping_mul(factor));
+        }
+    }
+    let from = strides * STRIDE;
+    let wanted = read_digits(digits, groups, from..places.end, room);
+    let mut at = 0usize;
+    while !head.is_empty() && at < places.end {
+        at = at.saturating_add(head.u64()? as usize);
+        let outlier = head.i64()?;
+        if let Some(digit) = at.checked_sub(from).and_then(|at| wanted.get_mut(at)) {
+            *digit = outlier;
+        }
+    }
+    for digit in &mut *wanted {
+        let step = digit.wrapping_add(least).wrapping_mul(factor);
+        *digit = integer;
+        integer = integer.wrapping_add(step);
+    }
+    Ok(&wanted[places.start - from..])
+}
+
+fn read_digits<'r>(
+    bytes: &[u8],
+    groups: Groups,
+    places: Range<usize>,
+    room: &'r mut Vec<i64>,
+) -> &'r mut [i64] {
+    let (first, skipped) = (places.start / groups.digits, places.start % groups.digits);
+    let len = (skipped + places.len()).next_multiple_of(groups.digits);
+    room.resize(room.len().max(len), 0);
+    let mut input = BitReader::at(bytes, first * groups.bits as usize);
+    for group in room[..len].chunks_exact_mut(groups.digits) {
+        let mut fraction = input.peek().unbounded_shl(u64::BITS - groups.bits);
+        input.skip(groups.bits);
+        for digit in group {
+            let product = u128::from(fraction) * u128::from(groups.radix);
+            (*digit, fraction) = ((product >> u64::BITS) as i64, product as u64);
+        }
+    }
+    &mut room[skipped..][..places.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use xxhash_rust::xxh3::xxh3_64;
+
+    use super::*;
+
+    /// A counter whose steps are noise below a radix.
+    fn counter(count: u64, radix: u64) -> Vec<i64> {
+        let mut total = 1_000_000;
+        let next = |n: u64| {
+            total += (xxh3_64(&n.to_le_bytes()) % radix) as i64;
+            total
+        };
+        (0..count).map(next).collect()
+    }
+
+    #[test]
+    fn noise_takes_hardly_more_than_its_entropy_and_a_reset_some_bytes() {
+        for radix in [1, 2, 3, 41, 150, 1400, 2_000_000] {
+            let mut integers = counter(1440, radix);
+            let len = encode(&integers).unwrap().len();
+            assert!(len as f64 <= 1440.0 * (radix as f64).log2() / 8.0 * 1.01 + 30.0, "{radix}: {len}");
+            let reset = integers[700];
+            integers[700..].iter_mut().for_each(|integer| *integer -= reset);
+            assert!(encode(&integers).unwrap().len() <= len + 12, "{radix}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_part_comes_back(
+            (count, radix, cut, factor) in (2u64..800, any::<u64>(), 28u32..64, -3i64..4),
+            outliers in prop::collection::vec((0usize..800, -(1i64 << 44)..1 << 44), 0..9),
+            (a, b) in (0usize..800, 0usize..800),
+        ) {
+            let mut integers = counter(count, (radix >> cut) + 1);
+            let count = integers.len();
+            outliers.iter().for_each(|(at, integer)| integers[at % count] = *integer);
+            integers.iter_mut().for_each(|integer| *integer *= factor);
+            let Some(Encoded { head, digits }) = encode(&integers) else { return Err(TestCaseError::reject("wide")) };
+            let (a, b, mut room) = (a % count, b % count, Vec::new());
+            for places in [a.min(b)..a.max(b) + 1, 0..count, count - 1..count] {
+                prop_assert_eq!(decode((&head, &digits), count, places.clone(), &mut room).unwrap(), &integers[places]);
+            }
+        }
+
+        #[test]
+        fn damage_is_an_error_or_integers_but_no_panic(changes in prop::collection::vec(any::<(usize, u8)>(), 1..4), from in 0usize..600) {
+            let Encoded { mut head, digits } = encode(&counter(600, 150)).unwrap();
+            let len = head.len();
+            changes.iter().for_each(|(at, byte)| head[at % len] = *byte);
+            if let Ok(integers) = decode((&head, &digits), 600, from..600, &mut Vec::new()) {
+                prop_assert_eq!(integers.len(), 600 - from);
+            }
+        }
+    }
+}

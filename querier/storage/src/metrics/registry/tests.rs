@@ -1,0 +1,130 @@
+//! Series come, are forgotten and leave.
+
+use std::collections::HashMap;
+
+use proptest::prelude::*;
+
+use super::*;
+
+fn labels(n: u32) -> Labels {
+    Labels::from_pairs([
+        ("__name__", "m"),
+        ("n", &n.to_string()),
+        ("odd", if n % 2 == 1 { "yes" } else { "" }),
+    ])
+}
+
+#[test]
+fn what_is_forgotten_stays_so_until_a_later_epoch_introduces_it() {
+    let mut registry = Registry::default();
+    let tenant = registry.tenant(&Tenant::default());
+    let fingerprint = labels(1).fingerprint();
+    let mut encoded = Vec::new();
+    labels(1).encode(&mut tricord_model::codec::Writer::new(&mut encoded));
+    registry.insert(5, tenant, &labels(1), fingerprint, Epoch(3));
+    // Validated: an entry that introduces it, then one that forgets it, then one that gives it another id.
+    registry.retire(5, Epoch(3));
+    assert_eq!(registry.find(tenant, fingerprint, 0), None);
+    let slot = registry.insert(6, tenant, &labels(1), fingerprint, Epoch(3));
+    // Applied.
+    assert!(registry.insert_encoded(5, tenant, &encoded, Epoch(3)).unwrap().is_some());
+    assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
+    let first = registry.slot(5, 0).unwrap();
+    registry.in_slot(first).unwrap().parts += 1;
+    registry.evict(5, Epoch(3));
+    assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
+    assert!(registry.get(5).is_some());
+    registry.release(5, 0);
+    assert!(registry.get(5).is_none());
+    // What forgets 6 is cut.
+    registry.retire(6, Epoch(3));
+    assert_eq!(registry.insert_encoded(6, tenant, &encoded, Epoch(4)).unwrap(), slot);
+    assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
+}
+
+proptest! {
+    /// Against a plain map, over any order of what happens to series.
+    #[test]
+    fn series_are_found_whatever_came_and_went(steps in prop::collection::vec((0u32..12, 0u8..5), 0..120)) {
+        let mut registry = Registry::default();
+        let tenant = registry.tenant(&Tenant::default());
+        // By fingerprint what is not forgotten; by id what is in memory, with its parts.
+        let mut known: HashMap<u32, u32> = HashMap::new();
+        let mut held: HashMap<u32, (u32, u32, bool)> = HashMap::new();
+        let mut guess = 0;
+        for (n, what) in steps {
+            let fingerprint = labels(n).fingerprint();
+            let found = registry.find(tenant, fingerprint, guess);
+            let id = found.and_then(|slot| registry.in_slot(slot)).map(|series| series.id);
+            prop_assert_eq!(id, known.get(&n).copied());
+            guess = found.map_or(guess, |slot| slot + 1);
+            match (what, id) {
+                (0 | 1, None) => {
+                    let id = registry.next_id();
+                    registry.insert(id, tenant, &labels(n), fingerprint, Epoch(1));
+                    known.insert(n, id);
+                    held.insert(id, (n, 0, false));
+                }
+                (0 | 1, Some(id)) => {
+                    let slot = registry.slot(id, 0).unwrap();
+                    registry.in_slot(slot).unwrap().parts += 1;
+                    held.get_mut(&id).unwrap().1 += 1;
+                }
+                (2, Some(id)) => {
+                    registry.evict(id, Epoch(1));
+                    known.remove(&n);
+                    held.get_mut(&id).unwrap().2 = true;
+                }
+                (3, _) => {
+                    let parts = |id: &u32| held.get(id).is_some_and(|(of, parts, _)| *of == n && *parts > 0);
+                    if let Some(id) = held.keys().copied().filter(parts).min() {
+                        registry.release(id, 0);
+                        held.get_mut(&id).unwrap().1 -= 1;
+                    }
+                }
+                (_, Some(id)) => {
+                    let mut encoded = Vec::new();
+                    labels(n).encode(&mut tricord_model::codec::Writer::new(&mut encoded));
+                    prop_assert!(registry.insert_encoded(id, tenant, &encoded, Epoch(2)).unwrap().is_some());
+                }
+                (_, None) => {}
+            }
+            if n % 3 == 0 {
+                registry.compact();
+            }
+            held.retain(|_, (_, parts, evicted)| *parts > 0 || !*evicted);
+            prop_assert_eq!(registry.len(), held.len());
+            for (id, (n, parts, _)) in &held {
+                let series = registry.get(*id).unwrap();
+                prop_assert_eq!((registry.labels(series), series.parts), (labels(*n), *parts));
+            }
+            let odd = held.iter().filter(|(_, (n, ..))| n % 2 == 1).map(|(id, _)| *id);
+            let matcher = Matcher::new("odd", tricord_model::MatchOp::Equal, "yes").unwrap();
+            prop_assert_eq!(registry.select(tenant, &[matcher]), odd.collect::<RoaringBitmap>());
+        }
+    }
+}
+
+/// Looked for one after the other, in a list, they would take many minutes.
+#[test]
+fn each_of_very_many_tenants_is_found() {
+    let mut registry = Registry::default();
+    let tenants: Vec<Tenant> = (0..500_000).map(|n| Tenant::new(&format!("tenant-{n}")).unwrap()).collect();
+    for _ in 0..2 {
+        assert!(tenants.iter().zip(0..).all(|(tenant, number)| registry.tenant(tenant) == number));
+    }
+    assert!(tenants.iter().zip(0..).all(|(tenant, number)| registry.find_tenant(tenant) == Some(number)));
+    assert_eq!(registry.find_tenant(&Tenant::default()), None);
+    assert_eq!(registry.tenant_name(7), Some(&tenants[7]));
+}
+
+#[test]
+fn an_id_of_a_cut_entry_is_given_to_another_series() {
+    let mut registry = Registry::default();
+    let tenant = registry.tenant(&Tenant::default());
+    registry.insert(5, tenant, &labels(1), labels(1).fingerprint(), Epoch(1));
+    registry.insert(5, tenant, &labels(2), labels(2).fingerprint(), Epoch(2));
+    assert_eq!((registry.len(), registry.find(tenant, labels(1).fingerprint(), 0)), (1, None));
+    assert_eq!(registry.get(5).map(|series| registry.labels(series)), Some(labels(2)));
+    assert!(registry.find(tenant, labels(2).fingerprint(), 9).is_some());
+}
