@@ -19,6 +19,7 @@ mod phases;
 mod reader;
 mod recovery;
 mod shard;
+mod side_by_side;
 mod signal;
 mod snapshot;
 mod store;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::num::NonZeroU64;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, OnceLock};
 
 use rustix::fs::Advice::WillNeed;
@@ -19,6 +19,7 @@ use crate::recovery::repair::RowsHealth;
 use crate::shard::Shard;
 use crate::shard::handle::{ShardHandle, Shards};
 use crate::shard::state::{Meta, StoredShard, stored_shards};
+use crate::side_by_side::side_by_side;
 use crate::store::{Applier, Inner};
 use crate::wal::files::{Files, RealFiles};
 use crate::wal::{self, Log, LogConfig, Opened};
@@ -29,7 +30,7 @@ use crate::window::flush::MAX_WINDOWS;
 use crate::window::generations::Generations;
 use crate::window::keys::{self, Generation};
 use crate::window::manifest::{Manifest, Next, generations_of, walk};
-use crate::{Entry, Error, Progress, Store, StoreConfig, format};
+use crate::{Error, Progress, Store, StoreConfig, format};
 
 /// So many bytes are read ahead when the store is opened.
 const READ_AHEAD_BYTES: u64 = 256 << 20;
@@ -240,14 +241,18 @@ impl Inner {
             });
         }
         let mut handles = BTreeMap::new();
-        for stored in stored {
-            let (id, of_shard) = (stored.id, manifest.remove(&stored.id).unwrap_or_default());
-            if stored.is_void {
+        let log = &*opened;
+        let revived = side_by_side(stored.into_iter(), usize::MAX, |stored, ()| {
+            let account = manifest_copy.shards.get(&stored.id);
+            (stored.id, (!stored.is_void).then(|| self.revive(stored, account, log)))
+        });
+        for (id, shard) in revived {
+            let of_shard = manifest.remove(&id).unwrap_or_default();
+            let Some(mut shard) = shard.transpose()? else {
                 tracing::warn!(shard = id.0, "a copy of the shard was not complete: it is removed");
                 void.insert(id);
                 continue;
-            }
-            let mut shard = self.revive(stored, manifest_copy.shards.get(&id), opened)?;
+            };
             let through = of_shard.values().flatten().map(|listed| listed.through).max().unwrap_or(Seq(0));
             shard.manifest = of_shard;
             // Only committed entries are written out.
@@ -372,28 +377,34 @@ impl Inner {
         Ok(self.rocks.write(batch, true)?)
     }
 
-    /// Applies what is in the log, shards side by side.
+    /// Applies what is in the log, shards side by side. Each is done in one go, while its series are in the processor's cache.
     fn replay(&self, opened: &Opened, progress: &dyn Fn(Progress)) -> Result<(), Error> {
         let total_bytes = opened.bytes();
-        let done = AtomicU64::new(0);
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        opened.replay(&mut |entries, bytes| {
-            let mut lanes: Vec<Vec<Entry>> = vec![Vec::new(); threads];
-            for entry in entries {
-                let lane = entry.shard.0 as usize % threads;
-                lanes[lane].push(entry);
+        let replay = |handle: Arc<ShardHandle>, tell: &Sender<u64>| {
+            let base = handle.state.read().base.seq;
+            opened.replay_shard(handle.id, base, &mut |entries, bytes| {
+                // A shard that cannot be applied is fenced, and the others are not held up.
+                entries.iter().for_each(|entry| drop(self.apply(entry)));
+                // It is listened to until all are done.
+                let _ = tell.send(bytes);
+                Ok(())
+            })
+        };
+        let (tell, told) = channel();
+        let replayed = std::thread::scope(|scope| {
+            let handles = self.handles().into_iter();
+            let all =
+                scope.spawn(move || side_by_side(handles, usize::MAX, |handle, ()| replay(handle, &tell)));
+            let mut done_bytes = 0;
+            for bytes in told {
+                done_bytes += bytes;
+                progress(Progress { done_bytes, total_bytes });
             }
-            // A shard that cannot be applied is fenced, and the others are not held up. Entries lie in their segment.
-            let work = |lane: &Vec<Entry>| lane.iter().for_each(|entry| drop(self.apply(entry, false)));
-            std::thread::scope(|scope| {
-                let running: Vec<_> = lanes.iter().map(|lane| scope.spawn(move || work(lane))).collect();
-                let ended = |_| Error::Io("a thread that replays the log panicked".to_owned());
-                running.into_iter().try_for_each(|thread| thread.join().map_err(ended))
-            })?;
-            let done_bytes = done.fetch_add(bytes, Ordering::Relaxed) + bytes;
-            progress(Progress { done_bytes, total_bytes });
-            Ok(())
-        })
+            all.join().map_err(|_| Error::Io("a thread that replays the log panicked".to_owned()))
+        });
+        replayed?.into_iter().collect::<Result<(), Error>>()?;
+        progress(Progress { done_bytes: total_bytes, total_bytes });
+        Ok(())
     }
 
     /// Puts a shard together again from its rows and what is left of its log. Where that fails it is fenced, as it has
@@ -432,7 +443,7 @@ impl Inner {
             let Some(last) = entries.last() else { return Ok(shard) };
             after = last.seq;
             for entry in &entries {
-                shard.apply(entry, true)?;
+                shard.apply(entry)?;
             }
         }
     }

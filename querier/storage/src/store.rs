@@ -133,14 +133,14 @@ impl Inner {
         self.log.get().map_or(Ok(()), |log| log.sync())
     }
 
-    /// Applies an entry to its shard's head. Where that fails the shard alone is fenced. `lies_alone` as in [`Shard::apply`].
-    pub(crate) fn apply(&self, entry: &Entry, lies_alone: bool) -> Result<(), Error> {
+    /// Applies an entry to its shard's head. Where that fails the shard alone is fenced.
+    pub(crate) fn apply(&self, entry: &Entry) -> Result<(), Error> {
         // A shard dropped meanwhile needs nothing.
         let Some(handle) = self.find(entry.shard) else { return Ok(()) };
         let (applied, bytes) = {
             let mut shard = handle.state.write();
             shard.check()?;
-            let applied = match shard.apply(entry, lies_alone) {
+            let applied = match shard.apply(entry) {
                 Ok(applied) => applied,
                 Err(error) => {
                     tracing::error!(%error, "the shard is fenced until it is copied again from another replica");
@@ -164,7 +164,7 @@ pub(crate) struct Applier(pub(crate) Arc<Inner>);
 
 impl Sink for Applier {
     fn apply(&mut self, entry: &Entry) -> Result<(), Error> {
-        self.0.apply(entry, true)
+        self.0.apply(entry)
     }
 }
 

@@ -113,13 +113,13 @@ fn usual_stride(least: i64, radix: u64) -> i64 {
     least.wrapping_add_unsigned(radix / 2).wrapping_mul(STRIDE as i64)
 }
 
-/// Reads some of a column's `count` integers, at least one, into a part of `room`.
+/// Reads some of a column's `count` integers, at least one; `room` is for their digits.
 pub(crate) fn decode<'r>(
     (head, digits): (&[u8], &[u8]),
     count: usize,
     places: Range<usize>,
     room: &'r mut Vec<i64>,
-) -> Result<&'r [i64], Error> {
+) -> Result<impl Iterator<Item = i64> + use<'r>, Error> {
     let head = &mut Reader::new(head);
     let (factor, each, least, radix) = (head.i64()?, head.u8()?, head.i64()?, head.u64()?);
     let fits = |groups: &Groups| {
@@ -144,12 +144,13 @@ pub(crate) fn decode<'r>(
             *digit = outlier;
         }
     }
-    for digit in &mut *wanted {
-        let step = digit.wrapping_add(least).wrapping_mul(factor);
-        *digit = integer;
-        integer = integer.wrapping_add(step);
-    }
-    Ok(&wanted[places.start - from..])
+    let (before, wanted) = wanted.split_at(places.start - from);
+    let skipped = before.iter().fold(0i64, |sum, digit| sum.wrapping_add(digit.wrapping_add(least)));
+    integer = integer.wrapping_add(skipped.wrapping_mul(factor));
+    Ok(wanted.iter().map(move |digit| {
+        let next = integer.wrapping_add(digit.wrapping_add(least).wrapping_mul(factor));
+        std::mem::replace(&mut integer, next)
+    }))
 }
 
 fn read_digits<'r>(
@@ -159,15 +160,24 @@ fn read_digits<'r>(
     room: &'r mut Vec<i64>,
 ) -> &'r mut [i64] {
     let (first, skipped) = (places.start / groups.digits, places.start % groups.digits);
-    let len = (skipped + places.len()).next_multiple_of(groups.digits);
-    room.resize(room.len().max(len), 0);
+    let count = (skipped + places.len()).div_ceil(groups.digits).next_multiple_of(2);
+    room.resize(room.len().max(count * groups.digits), 0);
     let mut input = BitReader::at(bytes, first * groups.bits as usize);
-    for group in room[..len].chunks_exact_mut(groups.digits) {
-        let mut fraction = input.peek().unbounded_shl(u64::BITS - groups.bits);
+    let mut fraction = || {
+        let bits = input.peek().unbounded_shl(u64::BITS - groups.bits);
         input.skip(groups.bits);
-        for digit in group {
-            let product = u128::from(fraction) * u128::from(groups.radix);
-            (*digit, fraction) = ((product >> u64::BITS) as i64, product as u64);
+        bits
+    };
+    let split = |fraction: u64| {
+        let product = u128::from(fraction) * u128::from(groups.radix);
+        ((product >> u64::BITS) as i64, product as u64)
+    };
+    // Two at a time: each multiplication waits for the one before in its group.
+    for both in room[..count * groups.digits].chunks_exact_mut(2 * groups.digits) {
+        let (mut a, mut b) = (fraction(), fraction());
+        let (of_a, of_b) = both.split_at_mut(groups.digits);
+        for (digit_a, digit_b) in of_a.iter_mut().zip(of_b) {
+            ((*digit_a, a), (*digit_b, b)) = (split(a), split(b));
         }
     }
     &mut room[skipped..][..places.len()]
@@ -216,7 +226,7 @@ mod tests {
             let Some(Encoded { head, digits }) = encode(&integers) else { return Err(TestCaseError::reject("wide")) };
             let (a, b, mut room) = (a % count, b % count, Vec::new());
             for places in [a.min(b)..a.max(b) + 1, 0..count, count - 1..count] {
-                prop_assert_eq!(decode((&head, &digits), count, places.clone(), &mut room).unwrap(), &integers[places]);
+                prop_assert_eq!(decode((&head, &digits), count, places.clone(), &mut room).unwrap().collect::<Vec<_>>(), &integers[places]);
             }
         }
 
@@ -226,7 +236,7 @@ mod tests {
             let len = head.len();
             changes.iter().for_each(|(at, byte)| head[at % len] = *byte);
             if let Ok(integers) = decode((&head, &digits), 600, from..600, &mut Vec::new()) {
-                prop_assert_eq!(integers.len(), 600 - from);
+                prop_assert_eq!(integers.count(), 600 - from);
             }
         }
     }

@@ -16,6 +16,8 @@ use super::label_sets::{LabelSet, LabelSets};
 /// About what a pair takes beside its value, and what it takes for each of its series.
 const PAIR_BYTES: usize = 220;
 const POSTING_BYTES: usize = 5;
+/// Up to so many ids lie in a bitmap as a list.
+const FEW: u64 = 4096;
 
 /// The numbers of a series' pairs.
 type Numbers = SmallVec<[u32; 32]>;
@@ -106,8 +108,8 @@ impl Postings {
     }
 
     fn add_numbers(&mut self, id: u32, numbers: &[u32]) -> LabelSet {
-        // Ids mostly ascend.
-        let put = |ids: &mut RoaringBitmap| ids.try_push(id).is_ok() || ids.insert(id);
+        // Ids mostly ascend. Where they are many, they lie as bits, of which the last would have to be looked for.
+        let put = |ids: &mut RoaringBitmap| ids.len() < FEW && ids.try_push(id).is_ok() || ids.insert(id);
         put(&mut self.all);
         for number in numbers {
             put(&mut self.series[*number as usize]);

@@ -1,5 +1,6 @@
 //! Label sets, in their order and no further than they are asked for, and what reading their samples would cost.
 
+use foldhash::HashSet;
 use roaring::{MultiOps, RoaringBitmap};
 use tricord_fragment::Estimate;
 use tricord_model::{Labels, Matcher};
@@ -41,10 +42,11 @@ impl Reader {
                 )
             };
             keep_first(&mut loose, bound(limit).saturating_mul(2), bound(limit));
+            let mut seen = HashSet::default();
             for of in generations {
                 self.check_cancel()?;
                 let disk = self.disk(of, handle.id);
-                if !self.hide(&deletes, &of) && few(&disk, matchers, &mut loose)? {
+                if !self.hide(&deletes, &of) && few(&disk, matchers, &mut seen, &mut loose)? {
                     continue;
                 }
                 let places = self.places(&disk, &of, matchers, &mut deletes)?;
@@ -59,6 +61,10 @@ impl Reader {
             }
         }
         keep_first(&mut loose, 0, bound(limit));
+        if on_disk.is_empty() {
+            loose.truncate(loose.partition_point(|labels| until.is_none_or(|until| labels <= until)));
+            return Ok(loose);
+        }
         let mut ordered = Ordered::new(loose, on_disk)?;
         let mut found = Vec::new();
         while found.len() < bound(limit) {
@@ -152,8 +158,13 @@ impl Reader {
 }
 
 /// Adds the series of a generation that satisfy any of the alternatives where those are few: their labels are read once
-/// for many questions, and are soon sorted.
-fn few(disk: &Disk<'_>, matchers: &[Vec<Matcher>], found: &mut Vec<Labels>) -> Result<bool, Error> {
+/// for many questions, and are soon sorted. `seen` has the fingerprints of those that other generations have added.
+fn few(
+    disk: &Disk<'_>,
+    matchers: &[Vec<Matcher>],
+    seen: &mut HashSet<u128>,
+    found: &mut Vec<Labels>,
+) -> Result<bool, Error> {
     let mut places = 0;
     for matchers in matchers {
         places += disk.places(matchers)?.len();
@@ -163,7 +174,7 @@ fn few(disk: &Disk<'_>, matchers: &[Vec<Matcher>], found: &mut Vec<Labels>) -> R
     }
     for matchers in matchers {
         let Chosen::Rows(rows) = disk.rows(matchers, |_| None)? else { return Ok(false) };
-        found.extend(rows.iter().map(|row| row.labels.clone()));
+        found.extend(rows.iter().filter(|row| seen.insert(row.fingerprint)).map(|row| row.labels.clone()));
     }
     Ok(true)
 }
@@ -171,7 +182,8 @@ fn few(disk: &Disk<'_>, matchers: &[Vec<Matcher>], found: &mut Vec<Labels>) -> R
 /// Sorts a list of more than so many, and cuts it to its first ones, each once.
 fn keep_first(all: &mut Vec<Labels>, more_than: usize, first: usize) {
     if all.len() > more_than {
-        all.sort_unstable();
+        // It has sorted runs, which this merges.
+        all.sort();
         all.dedup();
         all.truncate(first);
     }

@@ -67,9 +67,8 @@ fn push_run(
 pub(crate) struct Arrival<'s> {
     shard: &'s mut Shard,
     cursor: &'s mut Cursor,
-    /// The payload of the entry, and whether it lies alone.
+    /// The payload of the entry.
     payload: &'s Bytes,
-    lies_alone: bool,
     seq: Seq,
     tenant: u32,
     tenant_name: &'s Tenant,
@@ -88,9 +87,9 @@ impl Arrival<'_> {
         }
     }
 
-    /// A part of the entry that stays in memory. Of what the entry lies in it keeps no more than that.
+    /// A part of the entry that stays in memory.
     pub(crate) fn keep(&self, part: &[u8]) -> Bytes {
-        if self.lies_alone { self.payload.slice_ref(part) } else { Bytes::copy_from_slice(part) }
+        self.payload.slice_ref(part)
     }
 
     /// Notes the parts of requests that the entry has, by their hashes: should they come again, they count once.
@@ -117,8 +116,8 @@ impl Arrival<'_> {
 
 impl Shard {
     /// Applies an entry. What is of windows that have it on disk already is skipped, which is what makes
-    /// replaying after a crash safe. Unless its payload `lies_alone`, keeping some of it would keep much more.
-    pub(crate) fn apply(&mut self, entry: &Entry, lies_alone: bool) -> Result<Applied, Error> {
+    /// replaying after a crash safe.
+    pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Applied, Error> {
         if entry.seq <= self.base.seq {
             return Ok(Applied::default());
         }
@@ -126,7 +125,7 @@ impl Shard {
             self.apply_delete(entry)
         } else {
             let mut samples = std::mem::take(&mut self.scratch);
-            let applied = self.apply_payload(entry, lies_alone, &mut samples);
+            let applied = self.apply_payload(entry, &mut samples);
             samples.clear();
             self.scratch = samples;
             applied
@@ -143,12 +142,7 @@ impl Shard {
         Error::corrupt(format!("entry {} of shard {} cannot be applied: {why}", entry.seq, self.id))
     }
 
-    fn apply_payload(
-        &mut self,
-        entry: &Entry,
-        lies_alone: bool,
-        samples: &mut Vec<Sample>,
-    ) -> Result<Applied, Error> {
+    fn apply_payload(&mut self, entry: &Entry, samples: &mut Vec<Sample>) -> Result<Applied, Error> {
         let mut payload = PayloadReader::new(&entry.payload)?;
         let mut applied = Applied::default();
         let name = payload.tenant.clone();
@@ -170,8 +164,7 @@ impl Shard {
             let (shard, cursor, seq) = (&mut *self, &mut cursor, entry.seq);
             let payload = &entry.payload;
             let tenant_name = &name;
-            let mut arrival =
-                Arrival { shard, cursor, payload, lies_alone, seq, tenant, tenant_name, count: 0 };
+            let mut arrival = Arrival { shard, cursor, payload, seq, tenant, tenant_name, count: 0 };
             events.apply(section.whole(), &mut arrival)?;
             applied.records[signal] += arrival.count;
         }

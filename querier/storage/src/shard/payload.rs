@@ -104,6 +104,7 @@ impl PayloadWriter {
         self.count == 0
     }
 
+    #[inline]
     fn head(&mut self, id: u32, labels: Option<&Labels>, flags: u8) -> Writer<'_> {
         self.count += 1;
         let step = i64::from(id) - self.previous;

@@ -21,6 +21,8 @@ use crate::window::keys::{self, Row};
 use crate::{Error, Position};
 
 const VERSION: u8 = 1;
+/// From this size on, the rows of further shards go into another batch.
+const BATCH_BYTES: usize = 1 << 20;
 
 /// A shard's own row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -243,19 +245,32 @@ impl Inner {
     }
 
     /// Writes the rows of committed entries, and moves the shards' bases to what is no longer needed of their logs.
-    /// All of it becomes durable together: a series is only removed once no entry that names it is replayed.
+    /// All of a shard becomes durable together: a series is only removed once no entry that names it is replayed.
     pub(crate) fn write_rows(&self, handles: &[Arc<ShardHandle>]) -> Result<(), Error> {
         let _in_order = self.phases.write_rows();
+        let mut handles = handles.iter();
+        while self.write_batch(&mut handles)? >= BATCH_BYTES {
+            // A start would read them from RocksDB's log, which takes ten times as long as from a sorted file.
+            self.rocks.flush(keys::STATE)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the rows of the next shards; answers their bytes.
+    fn write_batch(&self, handles: &mut std::slice::Iter<'_, Arc<ShardHandle>>) -> Result<usize, Error> {
         let mut batch = self.rocks.batch();
         let mut written = Vec::new();
-        for handle in handles {
+        while batch.size_bytes() < BATCH_BYTES
+            && let Some(handle) = handles.next()
+        {
             if let Some((through, base)) = self.collect_rows(&handle.state.read(), &mut batch) {
                 written.push((handle, through, base));
             }
         }
         if written.is_empty() {
-            return Ok(());
+            return Ok(0);
         }
+        let bytes = batch.size_bytes();
         self.sync_log()?;
         self.rocks.write(batch, true)?;
         for (handle, through, base) in written {
@@ -266,7 +281,7 @@ impl Inner {
             drop(shard);
             handle.measure();
         }
-        Ok(())
+        Ok(bytes)
     }
 
     /// Puts a shard's rows into a batch; answers up to where they go and the new base, or `None` when nothing is new.

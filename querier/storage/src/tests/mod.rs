@@ -66,6 +66,7 @@ impl Node {
 
     fn open(&mut self) -> Result<(), Error> {
         self.store = Some(Store::open_with(self.config.clone(), Arc::clone(&self.files), &|_| {})?);
+        self.store().allow_dense_columns();
         Ok(())
     }
 

@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 
 use crate::Error;
 
+/// Reads so many bytes at an offset.
+pub type ReadAt<'a> = Box<dyn Fn(u64, usize) -> Result<Vec<u8>, Error> + 'a>;
+
 /// A directory of files that only grow.
 pub trait Files: Send + Sync {
     /// Makes a directory, durably.
@@ -21,6 +24,15 @@ pub trait Files: Send + Sync {
     fn read(&self, path: &Path) -> Result<Vec<u8>, Error>;
     /// Some bytes of a file.
     fn read_at(&self, path: &Path, offset: u64, len: usize) -> Result<Vec<u8>, Error>;
+    /// Puts all bytes of a file in the place of those in a buffer. Memory that is there already costs far less than new one.
+    fn read_into(&self, path: &Path, buffer: &mut Vec<u8>) -> Result<(), Error> {
+        self.read(path).map(|bytes| *buffer = bytes)
+    }
+    /// Opens a file to read many parts of it.
+    fn reader(&self, path: &Path) -> Result<ReadAt<'_>, Error> {
+        let path = path.to_owned();
+        Ok(Box::new(move |offset, len| self.read_at(&path, offset, len)))
+    }
     /// Removes a file.
     fn remove(&self, path: &Path) -> Result<(), Error>;
     /// Makes the directory's list of files durable.
@@ -73,17 +85,33 @@ impl Files for RealFiles {
     }
 
     fn read(&self, path: &Path) -> Result<Vec<u8>, Error> {
+        std::fs::read(path).map_err(|error| Error::io("read", path, &error))
+    }
+
+    fn read_into(&self, path: &Path, buffer: &mut Vec<u8>) -> Result<(), Error> {
         let failed = |error: std::io::Error| Error::io("read", path, &error);
-        let mut bytes = Vec::new();
-        File::open(path).map_err(failed)?.read_to_end(&mut bytes).map_err(failed)?;
-        Ok(bytes)
+        let mut file = File::open(path).map_err(failed)?;
+        let len = file.metadata().map_err(failed)?.len() as usize;
+        buffer.clear();
+        if buffer.capacity() < len {
+            // Segments differ a little.
+            *buffer = Vec::with_capacity(len + len / 4);
+        }
+        file.read_to_end(buffer).map(drop).map_err(failed)
     }
 
     fn read_at(&self, path: &Path, offset: u64, len: usize) -> Result<Vec<u8>, Error> {
-        let failed = |error: std::io::Error| Error::io("read", path, &error);
-        let mut bytes = vec![0; len];
-        File::open(path).map_err(failed)?.read_exact_at(&mut bytes, offset).map_err(failed)?;
-        Ok(bytes)
+        self.reader(path)?(offset, len)
+    }
+
+    fn reader(&self, path: &Path) -> Result<ReadAt<'_>, Error> {
+        let file = File::open(path).map_err(|error| Error::io("read", path, &error))?;
+        let path = path.to_owned();
+        Ok(Box::new(move |offset, len| {
+            let mut bytes = vec![0; len];
+            file.read_exact_at(&mut bytes, offset).map_err(|error| Error::io("read", &path, &error))?;
+            Ok(bytes)
+        }))
     }
 
     fn remove(&self, path: &Path) -> Result<(), Error> {

@@ -155,13 +155,16 @@ impl Index {
         self.shards.remove(&shard);
     }
 
-    /// Whether a record that was read back is the entry that counts.
-    pub(crate) fn holds(&self, record: &Record, segment: u64) -> bool {
-        let place = Place { segment, offset: record.offset as u32, len: record.len };
-        self.shards.get(&record.shard).is_some_and(|shard| {
-            let at = record.seq.0.checked_sub(shard.base.seq.0 + 1);
-            at.and_then(|at| shard.places.get(at as usize)) == Some(&place)
-        })
+    /// The places of a shard's entries in a segment.
+    pub(crate) fn places_in(&self, shard: ShardId, segment: u64) -> Vec<Place> {
+        let Some(ShardIndex { places, .. }) = self.shards.get(&shard) else { return Vec::new() };
+        let from = places.partition_point(|place| place.segment < segment);
+        places.range(from..).take_while(|place| place.segment == segment).copied().collect()
+    }
+
+    /// The entry before the first one of a shard.
+    pub(crate) fn base(&self, shard: ShardId) -> Seq {
+        self.shards.get(&shard).map_or(Seq(0), |shard| shard.base.seq)
     }
 
     pub(crate) fn last(&self, shard: ShardId) -> Position {

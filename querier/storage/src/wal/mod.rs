@@ -17,7 +17,6 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use parking_lot::RwLock;
 use tokio::sync::oneshot;
 use tricord_model::{Epoch, Seq, ShardId};
@@ -28,6 +27,9 @@ use files::Files;
 use index::Index;
 pub(crate) use record::{Kind, Record};
 use writer::{Shared, Submission, Work};
+
+/// Bytes of entries that are read before they are replayed: processors still have them in their caches then.
+const REPLAYED_AT_ONCE: usize = 256 << 10;
 
 /// Called once with how an append ended; it must not wait for the log.
 pub type Done = Box<dyn FnOnce(Result<(), Error>) + Send>;
@@ -143,41 +145,39 @@ impl Opened {
         self.index.forget(shard);
     }
 
-    /// Reads each segment again and hands the entries that still count to `visit`, a segment at a time; the next one is
-    /// read meanwhile.
+    /// Hands the entries that still count to `visit` in the order of the log, a segment at a time with its bytes.
     pub fn replay(&self, visit: &mut dyn FnMut(Vec<Entry>, u64) -> Result<(), Error>) -> Result<(), Error> {
-        std::thread::scope(|scope| {
-            // Without a queue: two segments are in memory at most.
-            let (sender, read) = std::sync::mpsc::sync_channel(0);
-            scope.spawn(move || {
-                for segment in &self.segments {
-                    let entries = self.entries_in(segment);
-                    let is_over = entries.is_err();
-                    if sender.send((entries, segment.len)).is_err() || is_over {
-                        return;
-                    }
-                }
-            });
-            for (entries, bytes) in read {
-                visit(entries?, bytes)?;
+        for segment in &self.segments {
+            let mut all = Vec::new();
+            for shard in self.shards() {
+                let places = self.index.places_in(shard, segment.number);
+                let entries = segment::entries(&*self.files, &self.config.dir, shard, &places)?;
+                all.extend(places.iter().map(|place| place.offset).zip(entries));
             }
-            Ok(())
-        })
+            all.sort_unstable_by_key(|(offset, _)| *offset);
+            visit(all.into_iter().map(|(_, entry)| entry).collect(), segment.len)?;
+        }
+        Ok(())
     }
 
-    /// The entries of a segment that still count.
-    fn entries_in(&self, segment: &segment::Segment) -> Result<Vec<Entry>, Error> {
-        let bytes = Bytes::from(self.files.read(&segment.path)?);
-        // Behind what counts there may be a torn tail.
-        let counts = usize::try_from(segment.len).unwrap_or(usize::MAX).min(bytes.len());
-        let mut entries = Vec::new();
-        for record in segment::records(&bytes[..counts]) {
-            let (record, payload) = record.map_err(|(at, why)| segment::damaged(&segment.path, at, why))?;
-            if record.kind == Kind::Entry && self.index.holds(&record, segment.number) {
-                entries.push(record.entry(bytes.slice_ref(payload)));
+    /// The same for a shard's entries after one, some at a time. They have just been checked, so the kernel mostly has them
+    /// at hand.
+    pub(crate) fn replay_shard(
+        &self,
+        shard: ShardId,
+        after: Seq,
+        visit: &mut dyn FnMut(Vec<Entry>, u64) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut after = after.max(self.index.base(shard));
+        loop {
+            let places = self.index.places(shard, after, REPLAYED_AT_ONCE).unwrap_or_default();
+            if places.is_empty() {
+                return Ok(());
             }
+            after.0 += places.len() as u64;
+            let bytes = places.iter().map(|place| u64::from(place.len)).sum();
+            visit(segment::entries(&*self.files, &self.config.dir, shard, &places)?, bytes)?;
         }
-        Ok(entries)
     }
 
     /// Starts the threads: from now on the log takes writes.
@@ -248,22 +248,7 @@ impl Log {
         // Trimming removes files under this lock, so places stay readable while it is held.
         let index = self.shared.index.read();
         let Some(places) = index.places(shard, after, max_bytes) else { return Ok(None) };
-        let mut entries = Vec::with_capacity(places.len());
-        for place in places {
-            let path = segment::path(&self.shared.config.dir, place.segment);
-            let bytes = self.shared.files.read_at(&path, u64::from(place.offset), place.len as usize)?;
-            let (record, payload) =
-                record::parse(&bytes).map_err(|why| segment::damaged(&path, u64::from(place.offset), why))?;
-            if record.shard != shard || record.kind != Kind::Entry {
-                return Err(segment::damaged(
-                    &path,
-                    u64::from(place.offset),
-                    "it is the record of another shard",
-                ));
-            }
-            entries.push(record.entry(Bytes::copy_from_slice(payload)));
-        }
-        Ok(Some(entries))
+        segment::entries(&*self.shared.files, &self.shared.config.dir, shard, &places).map(Some)
     }
 
     /// Removes the oldest segments while, for every shard, all entries in them are at or before `done(shard)`, which

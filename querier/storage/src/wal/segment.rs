@@ -1,14 +1,15 @@
 //! Segment files: `<number>.log`, eight bytes of magic and version, then records.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
 
-use parking_lot::Mutex;
+use bytes::Bytes;
+use tricord_model::ShardId;
 
 use super::files::Files;
-use super::record::{self, Record};
-use crate::Error;
+use super::index::Place;
+use super::record::{self, Kind, Record};
+use crate::side_by_side::side_by_side;
+use crate::{Entry, Error};
 
 /// The first bytes of every segment; the last one is the version.
 pub(crate) const MAGIC: &[u8; 8] = b"TRCLOG\0\x01";
@@ -89,10 +90,33 @@ pub(crate) fn records(bytes: &[u8]) -> impl Iterator<Item = Result<(Record, &[u8
     })
 }
 
+/// The entries of a shard at some places.
+pub(super) fn entries(
+    files: &dyn Files,
+    dir: &Path,
+    shard: ShardId,
+    places: &[Place],
+) -> Result<Vec<Entry>, Error> {
+    let mut entries = Vec::with_capacity(places.len());
+    for of_segment in places.chunk_by(|a, b| a.segment == b.segment) {
+        let path = path(dir, of_segment[0].segment);
+        let read_at = files.reader(&path)?;
+        for place in of_segment {
+            let offset = u64::from(place.offset);
+            let bytes = Bytes::from(read_at(offset, place.len as usize)?);
+            let (record, payload) = record::parse(&bytes).map_err(|why| damaged(&path, offset, why))?;
+            if record.shard != shard || record.kind != Kind::Entry {
+                return Err(damaged(&path, offset, "it is the record of another shard"));
+            }
+            entries.push(record.entry(bytes.slice_ref(payload)));
+        }
+    }
+    Ok(entries)
+}
+
 /// Reads a segment. Of the last segment, a tail that does not read as records, and is followed by no record written
 /// after a later sync, is what a crash left of a write that was never acknowledged: it does not count.
-pub(crate) fn scan(files: &dyn Files, path: &Path, is_last: bool) -> Result<Scanned, Error> {
-    let bytes = files.read(path)?;
+fn scan(bytes: &[u8], path: &Path, is_last: bool) -> Result<Scanned, Error> {
     if is_last && bytes.len() < MAGIC.len() {
         return Ok(Scanned { records: Vec::new(), len: 0 });
     }
@@ -104,7 +128,7 @@ pub(crate) fn scan(files: &dyn Files, path: &Path, is_last: bool) -> Result<Scan
         _ => return Err(damaged(path, 0, "it does not begin like a log segment")),
     }
     let mut scanned = Scanned { records: Vec::new(), len: MAGIC.len() as u64 };
-    for record in records(&bytes) {
+    for record in records(bytes) {
         match record {
             Ok((record, _)) => {
                 scanned.len = record.offset + u64::from(record.len);
@@ -124,22 +148,11 @@ const SCANNED_AT_ONCE: usize = 4;
 
 /// Scans segments, several at once. Of several that are damaged the first one is told.
 pub(crate) fn scan_all(files: &dyn Files, segments: &[Segment]) -> Result<Vec<Scanned>, Error> {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(SCANNED_AT_ONCE);
-    let (next, scanned) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
-    let work = || {
-        loop {
-            let at = next.fetch_add(1, Ordering::Relaxed);
-            let Some(segment) = segments.get(at) else { return };
-            let of = scan(files, &segment.path, at + 1 == segments.len());
-            scanned.lock().insert(at, of);
-        }
-    };
-    std::thread::scope(|scope| {
-        for _ in 0..threads.min(segments.len()) {
-            scope.spawn(work);
-        }
+    let scanned = side_by_side(segments.iter().enumerate(), SCANNED_AT_ONCE, |(at, segment), bytes| {
+        files.read_into(&segment.path, bytes)?;
+        scan(bytes, &segment.path, at + 1 == segments.len())
     });
-    scanned.into_inner().into_values().collect()
+    scanned.into_iter().collect()
 }
 
 /// Whether a whole record that was written after a sync begins behind the first byte: then what comes before it had

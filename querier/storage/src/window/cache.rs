@@ -9,7 +9,6 @@ use std::sync::Arc;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use roaring::RoaringBitmap;
-use smallvec::SmallVec;
 use tricord_model::{Labels, Matcher, TraceId};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
@@ -153,13 +152,15 @@ pub(crate) enum Kind {
 
 /// Puts a key together.
 pub(crate) struct Key {
-    bytes: SmallVec<[u8; 256]>,
+    bytes: Vec<u8>,
     seed: u64,
 }
 
 impl Key {
     fn new(kind: Kind, seed: u64) -> Self {
-        Self { bytes: SmallVec::from_slice(&[kind as u8]), seed }
+        let mut bytes = Vec::with_capacity(256);
+        bytes.push(kind as u8);
+        Self { bytes, seed }
     }
 
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
@@ -167,6 +168,7 @@ impl Key {
         self
     }
 
+    #[inline]
     pub(crate) fn number(&mut self, number: u64) -> &mut Self {
         self.bytes.extend_from_slice(&number.to_le_bytes());
         self

@@ -103,7 +103,9 @@ fn unsortable(bytes: [u8; 8]) -> i64 {
 
 /// Everything of a window and class sorts at or after this, and before [`window`] of any later one.
 pub(crate) fn window(class: u8, window_ms: i64) -> Vec<u8> {
-    let mut key = vec![class];
+    // With room for what mostly follows.
+    let mut key = Vec::with_capacity(48);
+    key.push(class);
     key.extend_from_slice(&sortable(window_ms));
     key
 }

@@ -186,16 +186,17 @@ impl Dense {
         let start = into.len();
         match self.summed(column, room)? {
             // Exact, as the sum is an integer that a float has.
-            Some(Summed { first, distances }) => {
-                into.extend(distances[places.clone()].iter().map(|more| *first as f64 + f64::from(*more)));
+            Some(&Summed { first, ref distances }) => {
+                into.extend(
+                    distances[places.clone()].iter().map(move |more| first as f64 + f64::from(*more)),
+                );
             }
-            None => {
-                into.extend(self.own(column, places.clone(), room)?.iter().map(|integer| *integer as f64))
-            }
+            None => into.extend(self.own(column, places.clone(), room)?.map(|integer| integer as f64)),
         }
         let new = &mut into[start..];
-        if column.power > 1.0 {
-            new.iter_mut().for_each(|value| *value /= column.power);
+        let power = column.power;
+        if power > 1.0 {
+            new.iter_mut().for_each(|value| *value /= power);
         }
         column
             .stales
@@ -210,7 +211,7 @@ impl Dense {
         column: &Column,
         places: Range<usize>,
         room: &'r mut Vec<i64>,
-    ) -> Result<&'r [i64], Error> {
+    ) -> Result<impl Iterator<Item = i64> + use<'r>, Error> {
         let bytes = (&self.bytes[column.head.clone()], &self.bytes[column.digits.clone()]);
         radix::decode(bytes, column.count, places, room)
     }
@@ -234,10 +235,10 @@ impl Dense {
 
 impl Summed {
     /// Distances may wrap around on the way: those of the sum fit.
-    fn add(&mut self, integers: &[i64]) {
-        let first = integers.first().copied().unwrap_or(0);
+    fn add(&mut self, mut integers: impl Iterator<Item = i64>) {
+        let first = integers.next().unwrap_or(0);
         self.first = self.first.wrapping_add(first);
-        for (distance, integer) in self.distances.iter_mut().zip(integers) {
+        for (distance, integer) in self.distances.iter_mut().skip(1).zip(integers) {
             *distance = distance.wrapping_add(integer.wrapping_sub(first) as i32);
         }
     }
