@@ -114,6 +114,10 @@ fn fill(parts: &mut Parts, out: &mut Vec<u8>) -> Result<bool, Error> {
         if !parts(out)? {
             return Ok(false);
         }
+        if out.len() >= PIECE_BYTES / 8 && out.capacity() <= PIECE_BYTES {
+            // It is a long one: growing step by step would copy it over and over.
+            out.reserve_exact(PIECE_BYTES + PIECE_BYTES / 4 - out.len());
+        }
     }
     Ok(true)
 }

@@ -24,6 +24,10 @@ pub(crate) fn write_float(out: &mut Vec<u8>, value: f64) {
     // Of two shortest texts that are equally near, Go takes the even one; so does this, unlike Rust's Display.
     let mut buffer = zmij::Buffer::new();
     let text = buffer.format_finite(value);
+    if (1e-4..1e15).contains(&magnitude) {
+        // As nearly all are: it has a fraction, and no exponent.
+        return out.extend_from_slice(text.as_bytes());
+    }
     let Some((mantissa, exponent)) = text.split_once('e') else {
         return out.extend_from_slice(text.strip_suffix(".0").unwrap_or(text).as_bytes());
     };

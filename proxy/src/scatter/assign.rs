@@ -43,8 +43,8 @@ pub(crate) fn assign(
             assignment.nobody.push(*shard);
             continue;
         };
-        let candidates = config.in_sync.iter().filter(|node| !tried.contains(&(*shard, **node)));
-        let best = candidates.min_by_key(|node| {
+        let mut candidates = config.in_sync.iter().filter(|node| !tried.contains(&(*shard, **node)));
+        let rank = |node: &&NodeId| {
             let count = load.get(node).copied().unwrap_or(0);
             let rank = match spread {
                 Spread::Even => count,
@@ -52,7 +52,8 @@ pub(crate) fn assign(
             };
             let turned = node.0.wrapping_sub(1).wrapping_add(turn) % map.nodes.len().max(1) as u64;
             (!alive.contains(node), rank, !local(**node), turned, node.0)
-        });
+        };
+        let best = if config.in_sync.len() > 1 { candidates.min_by_key(rank) } else { candidates.next() };
         let Some(node) = best else {
             assignment.nobody.push(*shard);
             continue;
