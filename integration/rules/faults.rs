@@ -15,6 +15,9 @@ use super::{BINARY, LIMIT, samples, write};
 /// Series that are written all the time.
 const SERIES: usize = 30;
 
+/// How long data is cut off: longer than leases, and than alerts wait to be sent again.
+const CUT_OFF_S: f64 = 20.0;
+
 /// `Long` waits through several kills.
 const RULES: &str = r#"
 groups:
@@ -89,8 +92,23 @@ async fn keep_sending(client: Client) -> Result<()> {
     let mut turn = tokio::time::interval(Duration::from_secs(1));
     loop {
         turn.tick().await;
-        send(&client).await?;
+        // As senders do while data is cut off.
+        eventually(LIMIT, || send(&client)).await?;
     }
+}
+
+/// Pauses all data nodes until rounds wait for them, and sees that these are made up for.
+async fn cut_off_data(cluster: &mut LocalCluster, proxy: &Client) -> Result<()> {
+    let nodes = ["querier-1", "querier-2", "querier-3"];
+    let cut_s = proxy.value("time()", None).await?;
+    nodes.iter().try_for_each(|node| cluster.process(node)?.pause())?;
+    eventually(LIMIT, || async {
+        ensure!(proxy.value("time()", None).await? > cut_s + CUT_OFF_S, "leases may still run");
+        Ok(())
+    })
+    .await?;
+    nodes.iter().try_for_each(|node| cluster.process(node)?.resume())?;
+    eventually(LIMIT, || goes_on(proxy, cut_s + CUT_OFF_S)).await.context("the data was cut off")
 }
 
 /// Alerts that go on firing are told as one, in time, and never as ended.
@@ -110,7 +128,8 @@ fn check_notices(notices: &[(Value, Timestamp)]) -> Result<()> {
     Ok(())
 }
 
-/// `SOAK_RULER_KILLS` says how often; every fifth time the process is only paused, and wakes when another has taken over.
+/// `SOAK_RULER_KILLS` says how often; every fifth time the process is only paused, and wakes when another has taken over. Every
+/// tenth time the data is cut off for a while, too.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "minutes: make soak"]
 async fn groups_lose_no_round_when_proxies_are_killed() -> Result<()> {
@@ -149,6 +168,9 @@ async fn groups_lose_no_round_when_proxies_are_killed() -> Result<()> {
             cluster.process(name)?.resume()?
         } else {
             cluster.restart(name).await?
+        }
+        if round % 10 == 2 {
+            cut_off_data(&mut cluster, other).await?;
         }
         checked = check(other).await.with_context(|| format!("after {} kills", round + 1))?;
         if sender.is_finished() {

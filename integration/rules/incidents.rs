@@ -2,18 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use std::path::Path;
-use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use axum::routing::post;
-use axum::{Json, Router};
 use jiff::Timestamp;
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 use serde_yaml_ng::Value as Yaml;
-use tricord_testkit::{Client, Process, Single, eventually, free_ports};
+use tricord_testkit::{Client, Single, eventually};
 
+use super::stock::{Receiver, Stock};
 use super::{BINARY, LIMIT, write};
 use crate::trace_apis::now_ns;
 
@@ -33,30 +29,6 @@ groups:
     annotations: { owner: "{{ if eq $labels.service_name `web` }}Web team{{ end }}" }
 "#;
 
-/// Somebody who is notified.
-struct Receiver {
-    url: String,
-    got: Arc<Mutex<Vec<Value>>>,
-}
-
-impl Receiver {
-    async fn start() -> Result<Self> {
-        let got = Arc::new(Mutex::new(Vec::new()));
-        let notices = Arc::clone(&got);
-        let take = move |Json(notice): Json<Value>| async move { notices.lock().push(notice) };
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        let url = format!("http://{}/", listener.local_addr()?);
-        tokio::spawn(async move { axum::serve(listener, Router::new().route("/", post(take))).await });
-        Ok(Self { url, got })
-    }
-
-    /// The incidents of all notices so far.
-    fn incidents(&self) -> Vec<String> {
-        let got = self.got.lock();
-        got.iter().map(|notice| text(&notice["groupLabels"]["incident"])).collect()
-    }
-}
-
 fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
@@ -72,21 +44,6 @@ fn configuration(url: &str) -> Result<String> {
     let route = shipped["route"].as_mapping_mut().context("no route")?;
     route.extend(waits.into_iter().map(|(name, value)| (name.into(), value)));
     Ok(serde_yaml_ng::to_string(&shipped)?)
-}
-
-fn start_alertmanager(dir: &Path, receiver: &Receiver) -> Result<(Process, Client, String)> {
-    let config = write(dir, "alertmanager.yaml", &configuration(&receiver.url)?)?;
-    let [port] = free_ports::<1>()?;
-    let address = format!("127.0.0.1:{port}");
-    let args = [
-        format!("--config.file={}", config.display()),
-        format!("--storage.path={}", dir.join("alertmanager").display()),
-        format!("--web.listen-address={address}"),
-        "--cluster.listen-address=".to_owned(),
-    ];
-    let log = dir.join("alertmanager.log");
-    let process = Process::start_as_given("alertmanager", "prometheus-alertmanager".as_ref(), &args, &log)?;
-    Ok((process, Client::new(&address), format!("http://{address}")))
 }
 
 /// Sends traces of requests that fail at the last of these services, and so at all.
@@ -156,12 +113,13 @@ async fn cause_is(alertmanager: &Client, cause: &str) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_storm_is_a_few_notices_and_one_names_the_cause() -> Result<()> {
     let (dir, receiver) = (tempfile::tempdir()?, Receiver::start().await?);
-    let (_process, alertmanager, url) = start_alertmanager(dir.path(), &receiver)?;
+    let stock = Stock::start(dir.path(), &configuration(&receiver.url)?)?;
+    let alertmanager = &stock.client;
     eventually(LIMIT, || async { alertmanager.get("/-/ready", &[]).await?.success() }).await?;
     let rules = write(dir.path(), "rules.yaml", RULES)?;
     let flags = [
         format!("--rule-files={}", rules.display()),
-        format!("--alertmanager={url}"),
+        format!("--alertmanager=http://{}", stock.address),
         "--rules-incidents=true".to_owned(),
         "--rules-log-lines=1".to_owned(),
         "--rules-resend-delay=6s".to_owned(),
@@ -173,7 +131,7 @@ async fn a_storm_is_a_few_notices_and_one_names_the_cause() -> Result<()> {
     let client = tricord.client();
     // It has no calls yet when this fires.
     eventually(LIMIT, || async {
-        ensure!(alerts(&alertmanager, "Watchdog").await?.len() == 1, "it does not fire");
+        ensure!(alerts(alertmanager, "Watchdog").await?.len() == 1, "it does not fire");
         Ok(())
     })
     .await?;
@@ -181,7 +139,7 @@ async fn a_storm_is_a_few_notices_and_one_names_the_cause() -> Result<()> {
     let kind = ("Content-Type", "application/json");
     client.post("/loki/api/v1/push", &[kind], line.to_string()).await?.success()?;
     fail(&client, &["web", "shop", "bank"], 1..21).await?;
-    eventually(LIMIT, || cause_is(&alertmanager, "bank")).await?;
+    eventually(LIMIT, || cause_is(alertmanager, "bank")).await?;
 
     let mut series = String::new();
     for pod in 0..PODS {
@@ -191,7 +149,7 @@ async fn a_storm_is_a_few_notices_and_one_names_the_cause() -> Result<()> {
         writeln!(series, "broken{{job=\"node\",instance=\"{pod}\"}} 1")?;
     }
     client.import(&series).await?;
-    let labels = eventually(LIMIT, || storm(&alertmanager, Timestamp::UNIX_EPOCH)).await?;
+    let labels = eventually(LIMIT, || storm(alertmanager, Timestamp::UNIX_EPOCH)).await?;
     eventually(LIMIT, || async {
         let told: BTreeSet<String> = receiver.incidents().into_iter().collect();
         ensure!(told == ["Broken node", "Watchdog web", "bank"].map(str::to_owned).into(), "{told:?}");
@@ -200,7 +158,7 @@ async fn a_storm_is_a_few_notices_and_one_names_the_cause() -> Result<()> {
     .await?;
     // What helps goes out as soon as it is found.
     eventually(LIMIT, || async {
-        let found = alerts(&alertmanager, "Broken").await?;
+        let found = alerts(alertmanager, "Broken").await?;
         let of = |service| found.iter().find(|alert| alert["labels"]["service_name"] == service);
         let annotations = &of("bank").context("no alert")?["annotations"];
         ensure!(annotations["log_lines"] == "error: no money" && annotations["owner"] == "Bank team");
@@ -216,11 +174,11 @@ async fn a_storm_is_a_few_notices_and_one_names_the_cause() -> Result<()> {
 
     // What is known later changes no labels, also not when another process goes on.
     fail(&client, &["web", "shop", "bank", "store"], 100..180).await?;
-    eventually(LIMIT, || cause_is(&alertmanager, "store")).await?;
+    eventually(LIMIT, || cause_is(alertmanager, "store")).await?;
     tricord.kill().await?;
     let killed = Timestamp::now();
     tricord.restart().await?;
-    let after = eventually(LIMIT, || storm(&alertmanager, killed)).await?;
+    let after = eventually(LIMIT, || storm(alertmanager, killed)).await?;
     ensure!(labels == after, "labels have changed");
     Ok(())
 }

@@ -5,6 +5,8 @@ mod backfill;
 mod faults;
 mod incidents;
 mod peer;
+mod random;
+mod stock;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -1,0 +1,203 @@
+//! Random rules over data that changes in phases: Debian's Prometheus evaluates the same file over the same samples, and a stock
+//! Alertmanager behind each of the two gets and tells the same.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use jiff::Timestamp;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use serde_json::Value;
+use tricord_model::STALE_NAN;
+use tricord_testkit::{Client, Process, RemoteSeries, Single, eventually, free_ports};
+
+use super::stock::{Receiver, Stock};
+use super::{BINARY, LIMIT, write};
+
+const GROUPS: usize = 6;
+const PODS: usize = 6;
+const PHASES: usize = 6;
+/// Longer than any alert waits or lingers.
+const SETTLED: &str = "min_over_time(phase[5s])";
+const WRITE_EVERY: Duration = Duration::from_millis(500);
+
+fn pick<'a>(rng: &mut StdRng, all: &[&'a str]) -> &'a str {
+    all[rng.random_range(0..all.len())]
+}
+
+/// A group whose rules read the samples, and what the rules before them wrote.
+fn group(rng: &mut StdRng, at: usize) -> String {
+    let mut text = format!("- name: g{at}\n  interval: 1s\n  rules:\n");
+    let mut recorded = vec!["load".to_owned()];
+    for rule in 0..6 {
+        let of = recorded[rng.random_range(0..recorded.len())].clone();
+        let n = rng.random_range(0..5);
+        if rule < 2 || rng.random_bool(0.3) {
+            let expr = match rng.random_range(0..6) {
+                0 => format!("sum by (zone) ({of})"),
+                1 => format!("count({of} > {n}) or vector(0)"),
+                2 => format!("max without (pod) ({of}) - min without (pod) ({of})"),
+                3 => format!("{of} * {n}"),
+                4 => format!("topk(1, {of} + {n}) * 0"),
+                _ => format!("{of} unless on (zone) (load == {n})"),
+            };
+            let name = format!("g{at}:r{rule}");
+            let labels = pick(rng, &["", ", labels: { team: shop }", ", labels: { zone: all }"]);
+            let _ = writeln!(text, "  - {{ record: '{name}', expr: '{expr}'{labels} }}");
+            recorded.push(name);
+            continue;
+        }
+        let expr = match rng.random_range(0..4) {
+            0 => format!("{of} > {n}"),
+            1 => format!("absent({of}{{pod=\"{n}\"}})"),
+            2 => format!("sum({of}) >= bool {n}"),
+            _ => format!("{of} == {n} or {of} > 7"),
+        };
+        let severity = pick(rng, &["page", "{{ if gt $value 2.0 }}page{{ else }}ticket{{ end }}"]);
+        let (pending, keep) = (rng.random_range(0..3), rng.random_range(0..3));
+        let _ = writeln!(
+            text,
+            "  - alert: A{at}{rule}\n    expr: '{expr}'\n    for: {pending}s\n    keep_firing_for: {keep}s\n    \
+             labels: {{ severity: '{severity}' }}\n    \
+             annotations: {{ text: '{{{{ $labels.zone | title }}}} has {{{{ printf \"%.1f\" $value }}}}' }}"
+        );
+    }
+    text
+}
+
+/// The values of a phase; none for a series that has ended.
+fn values(rng: &mut StdRng) -> Vec<Option<f64>> {
+    (0..PODS).map(|_| rng.random_bool(0.8).then(|| f64::from(rng.random_range(0..5)))).collect()
+}
+
+/// Writes the same samples to all, over and over.
+async fn keep_writing(clients: [Client; 2], phase: usize, values: Vec<Option<f64>>) -> Result<()> {
+    let mut turn = tokio::time::interval(WRITE_EVERY);
+    loop {
+        turn.tick().await;
+        let now_ms = Timestamp::now().as_millisecond();
+        let load = values.iter().enumerate().map(|(pod, value)| {
+            let (pod, zone) = (pod.to_string(), ["north", "south"][pod % 2]);
+            RemoteSeries::new("load", &[("pod", &pod), ("zone", zone)]).at(now_ms, value.unwrap_or(STALE_NAN))
+        });
+        let phase = RemoteSeries::new("phase", &[]).at(now_ms, phase as f64);
+        let series: Vec<_> = load.chain([phase]).collect();
+        for client in &clients {
+            client.remote_write(&series).await?;
+        }
+    }
+}
+
+/// What an answer says apart from times, each list in order.
+fn comparable(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            for field in ["evaluationTime", "lastEvaluation", "activeAt", "keepFiringSince", "file"] {
+                fields.remove(field);
+            }
+            fields.values_mut().for_each(comparable);
+        }
+        Value::Array(values) => {
+            values.iter_mut().for_each(comparable);
+            values.sort_by_key(Value::to_string);
+        }
+        _ => {}
+    }
+}
+
+/// Rules with their alerts, what they recorded, and the alerts that the Alertmanager knows.
+async fn state(client: &Client, alertmanager: &Client) -> Result<[Value; 3]> {
+    let mut rules = client.get("/api/v1/rules", &[]).await?.success()?.json()?;
+    let mut recorded = client.query(r#"{__name__=~"g.+:r.+"}"#, None).await?;
+    recorded.sort();
+    let mut known = alertmanager.get("/api/v2/alerts", &[("active", "true")]).await?.success()?.json()?;
+    for alert in known.as_array_mut().context("no list")? {
+        *alert = serde_json::json!([alert["labels"], alert["annotations"]]);
+    }
+    comparable(&mut rules);
+    comparable(&mut known);
+    Ok([rules, serde_json::to_value(recorded)?, known])
+}
+
+fn start_prometheus(dir: &Path, rules: &Path, alertmanager: &str) -> Result<(Process, Client)> {
+    let config = format!(
+        "rule_files: ['{}']\nalerting: {{ alertmanagers: [{{ static_configs: [{{ targets: ['{alertmanager}'] }}] }}] }}\n",
+        rules.display()
+    );
+    let config = write(dir, "prometheus.yml", &config)?;
+    let [port] = free_ports::<1>()?;
+    let args = [
+        format!("--config.file={}", config.display()),
+        format!("--storage.tsdb.path={}", dir.join("data").display()),
+        format!("--web.listen-address=127.0.0.1:{port}"),
+        "--web.enable-remote-write-receiver".to_owned(),
+    ];
+    let process =
+        Process::start_as_given("prometheus", "prometheus".as_ref(), &args, &dir.join("prometheus.log"))?;
+    Ok((process, Client::new(&format!("127.0.0.1:{port}"))))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn random_rules_tell_alertmanagers_what_prometheus_tells_them() -> Result<()> {
+    let seed = std::env::var("FUZZ_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
+    let rng = &mut StdRng::seed_from_u64(seed);
+    let dirs = [tempfile::tempdir()?, tempfile::tempdir()?];
+    let groups: String = (0..GROUPS).map(|at| group(rng, at)).collect();
+    let rules = write(dirs[0].path(), "rules.yaml", &format!("groups:\n{groups}"))?;
+    let receivers = [Receiver::start().await?, Receiver::start().await?];
+    let route = "{ receiver: all, group_by: ['...'], group_wait: 100ms, group_interval: 1s }";
+    let mut alertmanagers = Vec::new();
+    for (dir, receiver) in dirs.iter().zip(&receivers) {
+        let hooks = format!("webhook_configs: [{{ url: '{}' }}]", receiver.url);
+        let config = format!("route: {route}\nreceivers: [{{ name: all, {hooks} }}]\n");
+        alertmanagers.push(Stock::start(dir.path(), &config)?);
+    }
+    // A request's samples lie on several shards, and are not there at one moment.
+    let flags = [
+        format!("--rule-files={}", rules.display()),
+        format!("--alertmanager=http://{}", alertmanagers[0].address),
+        "--rules-query-offset=1s".to_owned(),
+        "--rules-hints=false".to_owned(),
+        "--own-telemetry=false".to_owned(),
+    ];
+    let tricord = Single::builder(BINARY).flags(flags).start().await?;
+    let (_prometheus, theirs) = start_prometheus(dirs[1].path(), &rules, &alertmanagers[1].address)?;
+    let ours = tricord.client();
+    eventually(LIMIT, || async { theirs.get("/-/ready", &[]).await?.success() }).await?;
+    for phase in 1..=PHASES {
+        let values = values(rng);
+        let clients = [ours.clone(), theirs.clone()];
+        let writing = tokio::spawn(keep_writing(clients, phase, values.clone()));
+        let settled = eventually(LIMIT, || async {
+            for client in [&ours, &theirs] {
+                ensure!(client.value(SETTLED, None).await? == phase as f64, "the former phase is not over");
+            }
+            let ours = state(&ours, &alertmanagers[0].client).await?;
+            let theirs = state(&theirs, &alertmanagers[1].client).await?;
+            for (ours, theirs) in ours.iter().zip(&theirs) {
+                ensure!(ours == theirs, "Tricord:\n{ours:#}\nPrometheus:\n{theirs:#}");
+            }
+            ensure!(!theirs[1].as_array().context("no series")?.is_empty(), "nothing was recorded");
+            Ok(())
+        });
+        let settled = settled.await;
+        writing.abort();
+        settled.with_context(|| format!("seed {seed}, phase {phase}, {values:?}\n{groups}"))?;
+    }
+    // Whoever is notified hears of the same alerts, that they fire and that they have ended.
+    eventually(LIMIT, || async {
+        let [ours, theirs] = [receivers[0].told(), receivers[1].told()];
+        let differ: BTreeSet<_> = ours.symmetric_difference(&theirs).collect();
+        ensure!(
+            differ.is_empty() && ours.len() > GROUPS,
+            "of {} and {}: {differ:?}",
+            ours.len(),
+            theirs.len()
+        );
+        Ok(())
+    })
+    .await
+}
