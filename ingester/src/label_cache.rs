@@ -77,12 +77,13 @@ impl Known {
         now.duration_since(self.swept) >= SWEEP_EVERY
     }
 
-    /// Forgets what is not sent any more, where that is enough to be worth a new table.
-    fn sweep(&mut self, now: Instant) {
+    /// Forgets what is not sent any more, where that is enough to be worth a new table, or where there are `max`.
+    fn sweep(&mut self, now: Instant, max: usize) {
         self.swept = now;
         let is_used = |seen: &Seen| seen.is_used.load(Ordering::Relaxed);
         let used = self.list.iter().filter(|seen| is_used(seen)).count();
-        if used < self.list.len() - self.list.len() / 8 {
+        let spared = if self.list.len() < max { self.list.len() / 8 } else { 0 };
+        if used + spared < self.list.len() {
             self.places = HashTable::with_capacity(used);
             let all = std::mem::replace(&mut self.list, Vec::with_capacity(used));
             all.into_iter().filter(is_used).for_each(|seen| self.push(seen));
@@ -139,7 +140,7 @@ impl LabelCache {
             drop(seen);
             let mut seen = self.seen.write();
             if seen.is_to_sweep(now) {
-                seen.sweep(now);
+                seen.sweep(now, self.max);
             }
             for one in learnt {
                 // Several requests may have learnt the same.
@@ -352,7 +353,7 @@ mod tests {
         let tenant = Tenant::new("c").unwrap();
         let fresh = content(&routed(&LabelCache::default(), &tenant, &request));
         for left in [4, 1, 1] {
-            memory.seen.write().sweep(Instant::now());
+            memory.seen.write().sweep(Instant::now(), memory.max);
             assert_eq!(memory.seen.read().list.len(), left);
             assert_eq!(content(&routed(&memory, &tenant, &request)), fresh);
         }

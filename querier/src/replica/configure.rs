@@ -69,7 +69,6 @@ impl Replicas {
         let mut sweep = tokio::time::interval(SWEEP_EVERY);
         loop {
             let map = maps.borrow_and_update().clone();
-            self.follow_format_level(map.format_level);
             self.adopt(&map).await;
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
@@ -86,6 +85,7 @@ impl Replicas {
         if map.cluster_id != self.cluster_id {
             return;
         }
+        self.follow_format_level(map.format_level);
         if generation(map.version) > 0 {
             // No shard is made by a map of the group that the present one replaces, should that return.
             let (replicas, first) = (self.clone(), generation(map.version) * VERSIONS_EACH);

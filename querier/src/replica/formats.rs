@@ -34,6 +34,17 @@ impl Replicas {
         }
     }
 
+    /// Refuses a backup that may have dense columns while not all data nodes read them.
+    pub(super) fn check_all_read(&self, format: u32) -> Result<(), Error> {
+        if format < storage::DENSE_SINCE || self.cluster.map().format_level >= DENSE_LEVEL {
+            return Ok(());
+        }
+        let text = format!(
+            "a backup of format {format} waits until everything is upgraded: see `tricord cluster status`"
+        );
+        Err(Error::new(ErrorKind::Unavailable, text))
+    }
+
     /// Refuses a snapshot for a node that stores an older format than it has: that copy would count as in sync, and could
     /// not be read.
     pub(super) fn check_reads(&self, shard: ShardId, (node, format): (NodeId, u32)) -> Result<(), Error> {

@@ -67,6 +67,7 @@ pub(crate) struct Replicas {
     fills: tokio::sync::Semaphore,
     throttle: Throttle,
     told_unanswered: Seldom,
+    told_unsent: Seldom,
     /// Whether the machines know that the log has failed.
     log_failed: AtomicBool,
     /// Releases that are on their way.
@@ -123,6 +124,7 @@ impl Replicas {
             fills: tokio::sync::Semaphore::new(MAX_FILLS),
             throttle: Throttle::new(parts.snapshot_bytes_per_s),
             told_unanswered: Seldom::every(Duration::from_secs(10)),
+            told_unsent: Seldom::every(Duration::from_secs(10)),
             log_failed: AtomicBool::new(false),
             releasing: AtomicUsize::new(0),
             stopping: AtomicBool::new(false),
@@ -217,23 +219,7 @@ impl Replicas {
     /// Whether the shard may answer a query that was planned under `epoch` now. With `may_be_behind` an in-sync replica
     /// may also where it cannot know whether others go on without it: it has all that was acknowledged until they did.
     pub(crate) fn readable(&self, shard: ShardId, epoch: Epoch, may_be_behind: bool) -> Result<(), Error> {
-        self.readable_at(self.now_ms(), &self.shards.read(), (shard, epoch), may_be_behind)
-    }
-
-    /// The same for many shards.
-    pub(crate) fn all_readable(&self, all: &[(ShardId, Epoch)], may_be_behind: bool) -> Result<(), Error> {
-        let (now_ms, shards) = (self.now_ms(), self.shards.read());
-        all.iter().try_for_each(|one| self.readable_at(now_ms, &shards, *one, may_be_behind))
-    }
-
-    fn readable_at(
-        &self,
-        now_ms: u64,
-        shards: &BTreeMap<ShardId, Arc<ReplicaHandle>>,
-        (shard, epoch): (ShardId, Epoch),
-        may_be_behind: bool,
-    ) -> Result<(), Error> {
-        let handle = shards.get(&shard).ok_or_else(|| not_here(shard))?;
+        let (handle, now_ms) = (self.shard(shard).ok_or_else(|| not_here(shard))?, self.now_ms());
         let (known, may_read) = handle.peek(|machine| (machine.stored_epoch(), machine.may_read(now_ms)));
         if known != epoch {
             let text = format!("shard {shard} is under epoch {known} here, not {epoch}");
@@ -249,6 +235,11 @@ impl Replicas {
             return Err(Error::new(ErrorKind::NotServing, text));
         }
         Ok(())
+    }
+
+    /// The same for all shards of a fragment.
+    pub(crate) fn all_readable(&self, all: &[(ShardId, Epoch)], may_be_behind: bool) -> Result<(), Error> {
+        all.iter().try_for_each(|(shard, epoch)| self.readable(*shard, *epoch, may_be_behind))
     }
 
     /// Lets the other replicas go on without this node, as far as that is possible in time: they lead the shards that it

@@ -77,6 +77,7 @@ impl Replicas {
             );
             return Err(invalid(&text));
         }
+        self.check_all_read(header.format)?;
         if header.window_ms != window_ms {
             let text = format!(
                 "the backup has windows of {} ms, this node has windows of {window_ms} ms",

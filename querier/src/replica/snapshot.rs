@@ -36,7 +36,9 @@ impl Replicas {
                 Some(end)
             }
             Err(error) => {
-                tracing::warn!(shard, node = to.0, %error, "cannot send a snapshot");
+                if let Some(others) = self.told_unsent.happened() {
+                    tracing::warn!(shard, node = to.0, %error, others, "cannot send a snapshot");
+                }
                 None
             }
         };

@@ -15,7 +15,7 @@ pub const SAMPLES_SINCE: u32 = 5;
 /// Spans lie in columns since this format.
 pub(crate) const SPAN_COLUMNS_SINCE: u32 = 5;
 /// Merged windows may have dense columns since this format.
-pub(crate) const DENSE_SINCE: u32 = 6;
+pub const DENSE_SINCE: u32 = 6;
 /// Directories have a manifest copy since this format.
 pub(crate) const MANIFEST_COPY_SINCE: u32 = 3;
 /// Where the format stands.

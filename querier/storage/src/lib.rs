@@ -35,7 +35,7 @@ pub use crate::config::{
     SeriesRoom, StoreConfig, StoreStats, Validated,
 };
 pub use crate::error::Error;
-pub use crate::format::{LOGS_SINCE, SAMPLES_SINCE};
+pub use crate::format::{DENSE_SINCE, LOGS_SINCE, SAMPLES_SINCE};
 pub use crate::reader::Reader;
 #[doc(hidden)]
 pub use crate::recovery::check::read_entry;

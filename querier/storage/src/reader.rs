@@ -31,6 +31,7 @@ pub struct Reader {
     /// What hides log records that are past before that.
     pub(crate) past_logs: Vec<Arc<Tombstone>>,
     cancel: Arc<AtomicBool>,
+    pub(crate) between: fn(),
     pub(crate) bytes: AtomicU64,
     skipped: Skipped,
     /// While it is held, no generation is removed that it may have found.
@@ -67,13 +68,20 @@ impl Reader {
     ) -> Self {
         let _guard = inner.retired.guard();
         let (past_logs, cancel, bytes, skipped) = Default::default();
-        Self { inner, handles, tenant, horizon_ms, past_logs, cancel, bytes, skipped, _guard }
+        Self { inner, handles, tenant, horizon_ms, past_logs, cancel, between: || (), bytes, skipped, _guard }
     }
 
     /// Stops with [`Error::Cancelled`] once the flag is set.
     #[must_use]
     pub fn with_cancel(mut self, cancel: Arc<AtomicBool>) -> Self {
         self.cancel = cancel;
+        self
+    }
+
+    /// Calls `between` often while samples are read, and only where no lock is held: it may pause.
+    #[must_use]
+    pub fn with_pauses(mut self, between: fn()) -> Self {
+        self.between = between;
         self
     }
 

@@ -169,14 +169,21 @@ impl Rocks {
         to: &[u8],
         visit: Visit<'_, E>,
     ) -> Result<(), E> {
-        let mut cursor = self.cursor(family, from, to)?;
-        while let Some((key, value)) = cursor.item() {
-            if !visit(key, value)? {
-                return Ok(());
-            }
-            cursor.advance();
-        }
-        Ok(cursor.status()?)
+        self.cursor(family, from, to)?.visit(visit)
+    }
+
+    /// As [`Rocks::scan`], of what is not read again soon: it takes no room in the cache.
+    ///
+    /// # Errors
+    /// As [`Rocks::scan`].
+    pub fn scan_once<E: From<Error>>(
+        &self,
+        family: &str,
+        from: &[u8],
+        to: &[u8],
+        visit: Visit<'_, E>,
+    ) -> Result<(), E> {
+        self.cursor_caching(family, from, to, false)?.visit(visit)
     }
 
     /// A cursor on the first pair of `[from, to)`.
@@ -184,7 +191,18 @@ impl Rocks {
     /// # Errors
     /// [`Error`] when the family is unknown.
     pub fn cursor(&self, family: &str, from: &[u8], to: &[u8]) -> Result<Cursor<'_>, Error> {
+        self.cursor_caching(family, from, to, true)
+    }
+
+    fn cursor_caching(
+        &self,
+        family: &str,
+        from: &[u8],
+        to: &[u8],
+        caches: bool,
+    ) -> Result<Cursor<'_>, Error> {
         let mut options = ReadOptions::default();
+        options.fill_cache(caches);
         options.set_verify_checksums(true);
         options.set_iterate_upper_bound(to);
         let mut inner = self.db.raw_iterator_cf_opt(&self.family(family)?, options);
@@ -360,6 +378,16 @@ pub struct Cursor<'a> {
 }
 
 impl Cursor<'_> {
+    fn visit<E: From<Error>>(mut self, visit: Visit<'_, E>) -> Result<(), E> {
+        while let Some((key, value)) = self.item() {
+            if !visit(key, value)? {
+                return Ok(());
+            }
+            self.advance();
+        }
+        Ok(self.status()?)
+    }
+
     /// The pair at the cursor; `None` at the end or after an error, which [`Cursor::status`] tells.
     #[must_use]
     pub fn item(&self) -> Option<(&[u8], &[u8])> {

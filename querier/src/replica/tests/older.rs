@@ -86,3 +86,33 @@ async fn log_records_wait_until_all_replicas_can_read_them() {
         querier.stop().await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_waits_until_the_joiner_can_read_it() {
+    let dir = TempDir::new().unwrap();
+    let cluster = Cluster::fixed(map(1, &[1], &[], 1, 1));
+    let first =
+        start_with(&cluster, dir.path(), 1, Config { log_keep_segments: 0, ..Config::default() }).await;
+    for shard in 0..SHARDS {
+        must_write(&cluster, shard, 0).await;
+    }
+    send_batch(&cluster, 0, record(), 3_000).await.unwrap();
+    first.service().flush(pb::FlushRequest::default()).await.unwrap();
+    let trimmed = || matches!(first.replicas.store.entries(ShardId(0), tricord_model::Seq(0), 1), Ok(None));
+    wait_until(trimmed).await;
+    let second = start(&cluster, dir.path(), 2).await;
+    let service = cluster.data_node(NodeId(2)).unwrap();
+    cluster.set_local(NodeId(2), Arc::new(Older(service.clone())));
+    cluster.set_map(map(100, &[1], &[2], 2, 1));
+    let joined = |config: &ShardConfig| config.in_sync.contains(&NodeId(2));
+    cluster.wait_for(DEADLINE, |map| map.shards.iter().skip(1).all(joined)).await.unwrap();
+    must_write(&cluster, 0, 1).await;
+    assert!(!joined(&cluster.map().shards[0]) && second.replicas.store.series_in(ShardId(0)) == 0);
+
+    cluster.set_local(NodeId(2), service);
+    cluster.wait_for(DEADLINE, |map| map.shards.iter().all(joined)).await.unwrap();
+    assert_eq!(read(&cluster, 2).await[&0], [0, 1]);
+    for querier in [first, second] {
+        querier.stop().await.unwrap();
+    }
+}

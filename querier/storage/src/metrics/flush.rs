@@ -33,10 +33,10 @@ struct Row {
 /// Writes the series of a job in the writer's class; answers how many samples there are.
 pub(super) fn flush(job: &Job, to: &mut Writer) -> Result<u64, Error> {
     let mut samples = 0;
-    for (number, (sets, series)) in &job.names.series {
+    for (number, excerpt) in &job.names.series {
         let is_in = |tenant: &&Tenant| job.classes.get(*tenant) == Some(&to.of.class);
         let Some(tenant) = job.names.tenants.get(number).filter(is_in) else { continue };
-        let rows = rows(job, series.iter().map(|(id, set)| (*id, sets.labels(*set))).collect());
+        let rows = rows(job, excerpt.series());
         samples += rows.iter().map(|row| row.points.len() as u64).sum::<u64>();
         to.write_series(&keys::tenant(to.of, job.shard, tenant), rows)?;
     }

@@ -7,6 +7,8 @@ use smallvec::SmallVec;
 use tricord_model::Labels;
 use tricord_model::codec::{Reader, Writer};
 
+use super::registry::FastMap;
+
 /// A label's name and value.
 pub(crate) type Pair = (Arc<str>, Arc<str>);
 
@@ -15,7 +17,7 @@ pub(crate) type Pair = (Arc<str>, Arc<str>);
 pub(crate) struct LabelSet(u32);
 
 /// Pairs, and sets of them.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(crate) struct LabelSets {
     pairs: Vec<Option<Pair>>,
     free: Vec<u32>,
@@ -74,5 +76,31 @@ impl LabelSets {
     /// Writes a set as [`Labels::encode`] does.
     pub(crate) fn encode(&self, set: LabelSet, out: &mut Writer<'_>) {
         Labels::encode_pairs(self.pairs(set).collect::<SmallVec<[_; 32]>>().into_iter(), out);
+    }
+}
+
+/// Some series of a tenant with their labels, apart from the shard and its lock.
+#[derive(Default)]
+pub(crate) struct Excerpt {
+    sets: LabelSets,
+    series: Vec<(u32, LabelSet)>,
+    /// The numbers that pairs have here, by those in the shard.
+    numbers: FastMap<u32, u32>,
+}
+
+impl Excerpt {
+    /// Copies the labels of a series.
+    pub(crate) fn add(&mut self, id: u32, from: &LabelSets, set: LabelSet) {
+        let copy = |number: u32| {
+            let pair = from.pairs.get(number as usize)?.as_ref()?;
+            Some(*self.numbers.entry(number).or_insert_with(|| self.sets.add_pair(pair.clone())))
+        };
+        let numbers: SmallVec<[u32; 32]> = from.numbers(set).filter_map(copy).collect();
+        self.series.push((id, self.sets.add(&numbers)));
+    }
+
+    /// The ids with their labels, as they were added.
+    pub(crate) fn series(&self) -> Vec<(u32, Labels)> {
+        self.series.iter().map(|(id, set)| (*id, self.sets.labels(*set))).collect()
     }
 }

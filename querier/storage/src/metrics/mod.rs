@@ -49,8 +49,11 @@ impl Stored for Metrics {
             let Some(found) = registry.get(*id) else { continue };
             let Some(tenant) = registry.tenant_name(found.tenant) else { continue };
             names.tenants.entry(found.tenant).or_insert_with(|| tenant.clone());
-            let begin = || (registry.label_sets(found.tenant).clone(), Vec::new());
-            names.series.entry(found.tenant).or_insert_with(begin).1.push((*id, found.labels));
+            names.series.entry(found.tenant).or_default().add(
+                *id,
+                registry.label_sets(found.tenant),
+                found.labels,
+            );
         }
     }
 

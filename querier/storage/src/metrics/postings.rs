@@ -14,7 +14,7 @@ use tricord_model::{Labels, MatchOp, Matcher};
 use super::label_sets::{LabelSet, LabelSets};
 
 /// About what a pair takes beside its value, and what it takes for each of its series.
-const PAIR_BYTES: usize = 220;
+const PAIR_BYTES: usize = 360;
 const POSTING_BYTES: usize = 5;
 /// Up to so many ids lie in a bitmap as a list.
 const FEW: u64 = 4096;

@@ -170,7 +170,7 @@ impl Reader {
         }
         let mut gathered = Gathered::new(max_samples, last.cloned());
         for handle in &self.handles {
-            self.check_cancel()?;
+            self.check_cancel_at(0)?;
             let (generations, mut deletes) = self.select_head(handle, matchers, range, &mut gathered)?;
             let key = (generations.len() >= MANY).then(|| self.having(handle, matchers, &generations));
             let known = key.and_then(|key| self.inner.cache.known_places(key));
@@ -219,9 +219,7 @@ impl Reader {
         let Gathered { series, mut blocks, .. } = gathered;
         let mut all = Vec::with_capacity(series.len());
         for (at, Series { labels, found, mut read, head }) in series.into_iter().enumerate() {
-            if at % 1024 == 0 {
-                self.check_cancel()?;
-            }
+            self.check_cancel_at(at)?;
             blocks.read(&found, &mut read)?;
             head.into_iter().for_each(|piece| read.push(piece));
             let mut points = read.finish();
@@ -328,9 +326,13 @@ impl Reader {
         Ok(!rows.is_empty())
     }
 
-    /// Looks whether to go on, now and then.
+    /// Looks whether to go on, now and then. No lock may be held.
     fn check_cancel_at(&self, at: usize) -> Result<(), Error> {
-        if at.is_multiple_of(1024) { self.check_cancel() } else { Ok(()) }
+        if !at.is_multiple_of(32) {
+            return Ok(());
+        }
+        (self.between)();
+        self.check_cancel()
     }
 
     /// Exemplars between `start_ms` and `end_ms` (both included) of the series that satisfy any of the alternatives

@@ -163,7 +163,7 @@ impl Inner {
         let (from, to) = range(Row::Series);
         // That of the row before.
         let mut tenant = 0;
-        self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
+        self.rocks.scan_once::<Error>(keys::STATE, &from, &to, &mut |key, row| {
             let input = &mut checked(row)?;
             let name = input.str()?;
             if shard.registry.tenant_name(tenant).is_none_or(|last| last.as_str() != name) {

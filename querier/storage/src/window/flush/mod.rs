@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tricord_model::{Seq, ShardId, Tenant};
 
 use super::keys::{self, Generation, Section};
-use crate::metrics::label_sets::{LabelSet, LabelSets};
+use crate::metrics::label_sets::Excerpt;
 use crate::metrics::registry::Registry;
 use crate::shard::handle::ShardHandle;
 use crate::shard::memtable::MemTable;
@@ -47,7 +47,7 @@ pub(crate) struct Job {
 #[derive(Default)]
 pub(crate) struct Names {
     /// By tenant, the ids of series with their labels; once for each memtable that has them.
-    pub(crate) series: BTreeMap<u32, (LabelSets, Vec<(u32, LabelSet)>)>,
+    pub(crate) series: BTreeMap<u32, Excerpt>,
     /// Whoever has something in the memtables.
     pub(crate) tenants: BTreeMap<u32, Tenant>,
 }
