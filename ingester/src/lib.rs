@@ -32,7 +32,7 @@ use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tricord_metadata_client::{Cluster, TenantUse};
 use tricord_model::{ShardId, Tenant};
-use tricord_runtime::{MemoryBudget, Seldom, Shutdown, now_ms};
+use tricord_runtime::{MemoryBudget, Seldom, Shutdown, fair, now_ms};
 use tricord_wire::{Error as WireError, ErrorKind};
 
 use forward::Forwarded;
@@ -141,11 +141,12 @@ impl Ingester {
         }
         let items = decoded.batch.samples() + decoded.batch.spans.len();
         let mut router = self.router(tenant, items * 256, deadline).await?;
+        let sender = tenant.clone();
         let routing = move || {
-            router.take(decoded);
+            fair::writing_for(&sender, || router.take(decoded));
             router.finish()
         };
-        let routed = compute(items * 64, routing).await;
+        let routed = compute(items * 512, routing).await;
         let sent = self.send(tenant, routed, deadline).await?;
         self.finish(sent, protocol)
     }
@@ -380,6 +381,7 @@ fn failure(
 
 /// Runs work on this thread when it is small, else on the pool for blocking work.
 pub(crate) async fn compute<R: Send + 'static>(bytes: usize, work: impl FnOnce() -> R + Send + 'static) -> R {
+    let _write = fair::Write::begin();
     if bytes <= INLINE_BYTES { work() } else { tricord_runtime::blocking(work).await }
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use bytes::Bytes;
-use futures::Stream;
+use futures::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
@@ -41,15 +41,20 @@ pub(crate) fn whole(text: Vec<u8>) -> Parts {
 
 /// One text behind the other.
 pub(crate) fn chain(mut first: Parts, mut second: Parts) -> Parts {
-    let mut is_first = true;
+    let (mut is_first, mut written) = (true, 0);
     Box::new(move |out| {
+        let before = out.len();
         if is_first && first(out)? {
+            written += out.len().saturating_sub(before);
             return Ok(true);
         }
         if is_first {
             is_first = false;
             // Large lists go as soon as they are written.
-            first = Box::new(|_| Ok(false));
+            let done = std::mem::replace(&mut first, Box::new(|_| Ok(false)));
+            if written > 4 * PIECE_BYTES {
+                drop_aside(done);
+            }
         }
         second(out)
     })
@@ -138,7 +143,14 @@ fn body_within(mut parts: Parts, held: Held, patience: Duration) -> Result<Body,
     let state = State { first, source: Source::Parts(parts), held, taken: Instant::now() };
     let shared = Arc::new(Shared { state: Mutex::new(state), watch: Mutex::default() });
     *shared.watch.lock() = Some(tokio::spawn(watch(Arc::downgrade(&shared), patience)).abort_handle());
-    Ok(Body::from_stream(Outgoing(shared)))
+    // A quick reader would keep this thread from all other connections until the last piece is written.
+    let by_turns = |piece| tokio::task::yield_now().map(|()| piece);
+    Ok(Body::from_stream(Outgoing(shared).then(by_turns)))
+}
+
+/// Frees what has very many parts off the async threads.
+pub(crate) fn drop_aside(large: impl Send + 'static) {
+    tokio::task::spawn_blocking(move || drop(large));
 }
 
 /// What is still to be written.
@@ -239,7 +251,6 @@ impl Stream for Outgoing {
 
 #[cfg(test)]
 mod tests {
-    use futures::StreamExt;
     use tricord_runtime::MemoryBudget;
 
     use super::*;

@@ -77,6 +77,7 @@ impl DataNode for Service {
     }
 
     async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error> {
+        let _write = fair::Write::begin();
         self.replicas.replicate(request).await
     }
 
@@ -165,6 +166,7 @@ impl Service {
         let finish = move |task: &Task| {
             let mut partial = task.finish()?;
             partial.stats.micros = started.elapsed().as_micros() as u64;
+            fair::let_others_pass();
             Outgoing::new(partial, max_bytes, form)
         };
         let work = work_off(task, &self.threads, self.metrics.cancelled.clone(), finish);

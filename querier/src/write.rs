@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use tricord_model::codec::Reader;
 use tricord_model::{BatchView, Deletion, Epoch, Seq, ShardId, Tenant};
 use tricord_replication::{Refusal, Shard};
-use tricord_runtime::{MemoryBudget, Metrics as Registry, Pool, Reservation, now_ms};
+use tricord_runtime::{MemoryBudget, Metrics as Registry, Pool, Reservation, fair, now_ms};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind};
 
@@ -101,7 +101,12 @@ impl Writer {
         self.metrics.write_bytes.observe(bytes as f64);
         let shards: Vec<u32> = request.shards.iter().map(|part| part.shard).collect();
         let job = self.admit(tenant, bytes)?;
-        let validate = move || request.shards.into_iter().map(|part| job.start(part)).collect();
+        let _write = fair::Write::begin();
+        let validate = move || {
+            fair::writing_for(&job.tenant, || {
+                request.shards.into_iter().map(|part| job.start(part)).collect()
+            })
+        };
         let answer = self.answer(shards, validate, started, request.timeout_ms).await;
         self.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
         Ok(answer)
@@ -217,6 +222,7 @@ impl Drop for WakeLog<'_> {
 impl Request {
     /// Validates one shard's part and appends it.
     fn start(&self, part: pb::ShardWrite) -> Started {
+        fair::offer_processor();
         self.try_start(part).unwrap_or_else(Started::Failed)
     }
 

@@ -65,6 +65,7 @@ pub(super) struct Parts {
 }
 
 impl Parts {
+    #[inline]
     pub(super) fn clear(&mut self) {
         let Self { samples, exemplars, rejected_samples, rejected_exemplars, reasons, broken_label, .. } =
             self;
@@ -144,6 +145,7 @@ fn sorted(pairs: &mut Vec<(&str, &str)>, broken: bool) -> Result<(), String> {
 }
 
 /// Reads a series from behind its leading labels on.
+#[inline]
 fn series<'a>(
     bytes: &'a [u8],
     from: usize,
@@ -159,6 +161,16 @@ fn series<'a>(
         parts.samples.push(sample);
         return Ok(());
     }
+    any_fields(rest, pairs, parts, allowance)
+}
+
+#[inline(never)]
+fn any_fields<'a>(
+    rest: &'a [u8],
+    pairs: &mut Vec<(&'a str, &'a str)>,
+    parts: &mut Parts,
+    allowance: &mut Allowance,
+) -> Result<(), Error> {
     let mut message = Message::new(rest);
     while let Some((number, field)) = message.next()? {
         match number {

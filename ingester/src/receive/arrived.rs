@@ -74,7 +74,7 @@ where
         let (memory, tenant, decode) = (ingester.memory.clone(), self.tenant.clone(), self.decode.clone());
         let work = move || {
             let routing = Routing { memory: &memory, tenant: &tenant, naming, router: &mut router };
-            let size = decode(&mut held, routing)?;
+            let size = tricord_runtime::fair::writing_for(&tenant, || decode(&mut held, routing))?;
             Ok((router.finish(), size, held))
         };
         compute(self.cost, work).await

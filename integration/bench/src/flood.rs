@@ -134,7 +134,9 @@ pub(crate) async fn run(server: &str, tenant: &str) -> Result<()> {
         greedy.spawn(async move {
             loop {
                 // What is refused or takes too long is tried again at once.
-                let answer = client.query(WORST[at % WORST.len()], None).await;
+                let answer = client.get("/api/v1/query", &[("query", WORST[at % WORST.len()])]).await;
+                // It is not parsed: that would take a third of a processor, which a real sender has of its own.
+                let answer = answer.and_then(|answer| answer.success());
                 counts[usize::from(answer.is_err())].fetch_add(1, Ordering::Relaxed);
             }
         });

@@ -17,13 +17,14 @@ use tricord_promql::eval::{
     EvalError, EvalOptions, EvalStats, Evaluated, StepSamples, evaluate, finish_columns, has_order,
 };
 use tricord_promql::value::{Annotations, Column, Grid, QueryValue};
-use tricord_runtime::MemoryBudget;
+use tricord_runtime::{MemoryBudget, fair};
 
 use crate::config::Settings;
 use crate::error::{Error, HOLD_FEWER_SAMPLES, TOO_MANY_SAMPLES};
 use crate::merge;
 use crate::merge::promql::{Columns, Merged};
 use crate::metrics::Metrics;
+use crate::outgoing::drop_aside;
 use crate::plan::promql::{Part, Plan, plan, plan_for_several};
 use crate::plan::pushdown;
 use crate::plan::tree::{Read, Step, tree};
@@ -286,10 +287,12 @@ impl Engine {
     ) -> Result<(), Error> {
         let (rest, grid) = (answer.plan.rest.clone(), request.grid);
         let is_heavy = columns.len() * grid.steps() > LIGHT_CELLS;
-        let finish = move || finish_columns(columns, &rest, grid, &options);
-        let finished = tricord_runtime::blocking_when(is_heavy, finish).await?;
-        answer.evaluation = finished.1;
-        answer.value = in_order(finished.0, &request.expr);
+        let is_ordered = has_order(&request.expr);
+        let finish = move || {
+            finish_columns(columns, &rest, grid, &options)
+                .map(|(value, stats)| (in_order(value, is_ordered), stats))
+        };
+        (answer.value, answer.evaluation) = tricord_runtime::blocking_when(is_heavy, finish).await?;
         Ok(())
     }
 
@@ -302,15 +305,15 @@ impl Engine {
         answer: &mut Answer,
     ) -> Result<(), Error> {
         let (rest, grid) = (Arc::new(answer.plan.rest.clone()), request.grid);
-        let options = Arc::new(options);
+        let (options, is_ordered) = (Arc::new(options), has_order(&request.expr));
         let mut fetched = Arc::new(Fetched::default());
         for _ in 0..MAX_ROUNDS {
             let work = (rest.clone(), options.clone(), columns.clone(), fetched.clone());
             let is_heavy = !fetched.is_empty() || is_heavy(&rest, columns.sizes().sum::<usize>(), grid);
             let evaluating = tricord_runtime::blocking_when(is_heavy, move || {
                 let (rest, options, columns, fetched) = work;
-                let result: Result<Evaluated, EvalError> =
-                    evaluate(&rest, grid, &*fetched, &*columns, &options);
+                let result = evaluate(&rest, grid, &*fetched, &*columns, &options)
+                    .map(|found| Evaluated { value: in_order(found.value, is_ordered), ..found });
                 (result, fetched.take_wanted())
             });
             let left = request.deadline.saturating_duration_since(Instant::now());
@@ -318,9 +321,12 @@ impl Engine {
                 tokio::time::timeout(left, evaluating).await.map_err(|_| crate::scatter::timed_out())?;
             if wanted.is_empty() {
                 let evaluated = result?;
-                answer.value = in_order(evaluated.value, &request.expr);
+                answer.value = evaluated.value;
                 answer.annotations = evaluated.annotations;
                 answer.evaluation = evaluated.stats;
+                if is_heavy {
+                    drop_aside((columns, fetched));
+                }
                 return Ok(());
             }
             let mut more = Fetched::clone(&fetched);
@@ -403,10 +409,10 @@ fn is_heavy(rest: &Expr, series: usize, grid: Grid) -> bool {
 }
 
 /// The engine takes every part for ordered; whether the answer is, the whole query tells.
-fn in_order(value: QueryValue, expr: &Expr) -> QueryValue {
+fn in_order(value: QueryValue, is_ordered: bool) -> QueryValue {
     match value {
-        QueryValue::Vector(mut columns) if !has_order(expr) => {
-            columns.sort_by(|a, b| a.labels.cmp(&b.labels));
+        QueryValue::Vector(mut columns) if !is_ordered => {
+            fair::sort_by(&mut columns, |a, b| a.labels.cmp(&b.labels));
             QueryValue::Vector(columns)
         }
         other => other,

@@ -13,6 +13,7 @@ use tricord_promql::eval::{self, AggregateParam, EvalError, EvalOptions, NoSourc
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{Selection, Storage, StorageError};
 use tricord_promql::value::Grid;
+use tricord_runtime::fair;
 use tricord_wire::ErrorKind;
 
 use super::Error;
@@ -105,14 +106,8 @@ impl Storage for Samples<'_> {
     fn select(&self, selection: &Selection<'_>) -> Result<Vec<(Labels, Points)>, StorageError> {
         let max_samples = selection.max_samples.min(self.budget.samples_left());
         let Selection { matchers, after_ms, until_ms, .. } = *selection;
-        let series = match selection.any_order {
-            _ if self.last.is_some() => {
-                self.reader.select_up_to(matchers, (after_ms, until_ms), max_samples, self.last)
-            }
-            true => self.reader.select_unsorted(matchers, after_ms, until_ms, max_samples),
-            false => self.reader.select(matchers, after_ms, until_ms, max_samples),
-        };
-        let series = series.map_err(|error| match error.kind() {
+        let series = self.reader.select_up_to(matchers, (after_ms, until_ms), max_samples, self.last);
+        let mut series = series.map_err(|error| match error.kind() {
             ErrorKind::Limit => StorageError::Limit(too_many_samples(self.budget.limits.max_samples)),
             ErrorKind::Cancelled => StorageError::Cancelled,
             kind => {
@@ -124,11 +119,14 @@ impl Storage for Samples<'_> {
             }
         })?;
         self.budget.read(&series).map_err(StorageError::Limit)?;
+        if !selection.any_order && self.last.is_none() {
+            fair::sort_by(&mut series, |(a, _), (b, _)| a.cmp(b));
+        }
         Ok(series)
     }
 
     fn between(&self) {
-        tricord_runtime::fair::let_others_pass();
+        fair::let_others_pass();
     }
 }
 

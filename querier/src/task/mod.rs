@@ -151,7 +151,7 @@ impl Task {
             if self.cancelled.load(Ordering::Relaxed) {
                 return Err(Error::new(tricord_wire::ErrorKind::Cancelled, "the query was cancelled"));
             }
-            let partial = self.batch(shards)?;
+            let (partial, has_read) = self.batch(shards)?;
             self.budget.keep(&partial)?;
             joined = Some(match joined {
                 Some(joined) => joined.with(partial)?,
@@ -165,7 +165,8 @@ impl Task {
             last = Some((shards.len(), took));
             if took * left as u32 > WORTH_HELP * shards.len().max(1) as u32 {
                 let (passed, computed) = clock.read();
-                call_helpers(if computed < passed / 2 { Help::ToWait } else { Help::ToCompute });
+                // Whoever has read no files has waited for a processor, and more threads would wait longer.
+                call_helpers(if has_read && computed < passed / 2 { Help::ToWait } else { Help::ToCompute });
             }
         }
         let Some(mut mine) = joined else { return Ok(progress) };
@@ -200,12 +201,18 @@ impl Task {
         }
     }
 
-    fn batch(&self, shards: &[ShardId]) -> Result<Partial, Error> {
-        let reader = self.store.reader(shards, &self.tenant, self.fragment.horizon_ms);
+    /// Also answers whether files may have been read for it.
+    fn batch(&self, shards: &[ShardId]) -> Result<(Partial, bool), Error> {
+        let reader = self
+            .store
+            .reader(shards, &self.tenant, self.fragment.horizon_ms)
+            .with_pauses(fair::let_others_pass);
         let reader =
             reader.with_cancel(Arc::clone(&self.cancelled)).without_logs(&self.fragment.past_logs)?;
         let (prepared, reached) = (self.prepared.as_ref(), &self.reached);
-        exec::over(&reader, &self.fragment, prepared, &self.budget, reached, &self.cancelled)
+        let partial = exec::over(&reader, &self.fragment, prepared, &self.budget, reached, &self.cancelled)?;
+        // Not all scans are counted, but all blocks of samples are.
+        Ok((partial, prepared.is_none() || reader.bytes_read() > 0))
     }
 
     /// The answer, once all threads are done without an error.
@@ -344,14 +351,14 @@ fn extend(body: &mut PartialBody, more: PartialBody) -> Result<(), Error> {
 /// The lists of all batches, sorted as one; names and label sets once each.
 fn sorted(mut body: PartialBody) -> PartialBody {
     match &mut body {
-        PartialBody::Columns(all) => all.sort_by(|a, b| a.labels.cmp(&b.labels)),
-        PartialBody::Raw(all) => all.sort_by(|a, b| a.0.cmp(&b.0)),
+        PartialBody::Columns(all) => fair::sort_by(all, |a, b| a.labels.cmp(&b.labels)),
+        PartialBody::Raw(all) => fair::sort_by(all, |a, b| a.0.cmp(&b.0)),
         PartialBody::Names(all) => {
             all.sort();
             all.dedup();
         }
         PartialBody::Series(all) => {
-            all.sort();
+            fair::sort_by(all, Ord::cmp);
             all.dedup();
         }
         PartialBody::LogStreams(all) => all.sort_by(|a, b| a.labels.cmp(&b.labels)),

@@ -4,11 +4,12 @@
 //! The work pauses by itself, where it holds no lock. Threads that the system prefers less would not: others would wait for
 //! the locks that such a thread holds while it has no processor.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
+use std::thread::{available_parallelism, yield_now};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
@@ -26,6 +27,10 @@ const PAUSE_FACTOR: u32 = 9;
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 /// Work that has not taken so long since its last pause goes on.
 const WORTH_PAUSE: Duration = Duration::from_micros(500);
+/// How often polite work offers its processor: a thread that wakes up behind it would wait for milliseconds.
+const OFFER_EVERY: Duration = Duration::from_micros(100);
+/// How often paused work looks whether writes are done, which do not take the time to wake it.
+const LOOK_EVERY: Duration = Duration::from_millis(1);
 /// The most who are remembered.
 const MAX_ASKERS: usize = 10_000;
 
@@ -35,6 +40,8 @@ tokio::task_local! {
 
 thread_local! {
     static AT_WORK: RefCell<Option<AtWork>> = const { RefCell::new(None) };
+    /// When a write of somebody greedy has last offered its processor.
+    static OFFERED: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// What a thread works on.
@@ -57,6 +64,53 @@ struct AtWork {
 static AHEAD: AtomicUsize = AtomicUsize::new(0);
 static PAUSED: Mutex<usize> = Mutex::new(0);
 static GO_ON: Condvar = Condvar::new();
+/// Writes under way.
+static WRITES: AtomicUsize = AtomicUsize::new(0);
+/// How many threads work that is behind has: one processor is always left to others.
+pub(crate) static BEHIND_THREADS: LazyLock<usize> =
+    LazyLock::new(|| available_parallelism().map_or(1, usize::from).saturating_sub(1).max(1));
+
+/// A write under way, whoever's it is. Greedy work pauses while there are so many that they would have to wait for processors.
+#[derive(Debug)]
+pub struct Write(());
+
+impl Write {
+    /// Counts one until it is dropped.
+    #[must_use]
+    pub fn begin() -> Self {
+        WRITES.fetch_add(1, Ordering::Relaxed);
+        Self(())
+    }
+}
+
+impl Drop for Write {
+    fn drop(&mut self) {
+        WRITES.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Computes something for a tenant's write. That never pauses, but where the tenant is greedy it heeds [`offer_processor`].
+pub fn writing_for<R>(tenant: &Tenant, work: impl FnOnce() -> R) -> R {
+    let now = Instant::now();
+    OFFERED.set(ACCOUNT.lock().is_greedy(tenant.as_str(), now).then_some(now));
+    let result = work();
+    OFFERED.set(None);
+    result
+}
+
+/// Lets threads run that wait for this processor, if it writes for somebody greedy.
+#[inline]
+pub fn offer_processor() {
+    if OFFERED.get().is_some_and(|offered| offered.elapsed() >= OFFER_EVERY) {
+        yield_now();
+        OFFERED.set(Some(Instant::now()));
+    }
+}
+
+/// Whether anybody should pass a thread, of which so many are ahead themselves.
+fn others_are_ahead(own: usize) -> bool {
+    AHEAD.load(Ordering::Acquire) > own || WRITES.load(Ordering::Relaxed) >= *BEHIND_THREADS
+}
 
 /// What somebody has used, and when that was true.
 #[derive(Clone, Copy, Debug)]
@@ -147,6 +201,18 @@ pub fn let_others_pass() {
     });
 }
 
+/// A stable sort that lets others pass: many label sets take many milliseconds.
+pub fn sort_by<T>(items: &mut [T], compare: impl Fn(&T, &T) -> std::cmp::Ordering) {
+    let mut compared = 0u32;
+    items.sort_by(|a, b| {
+        compared = compared.wrapping_add(1);
+        if compared.is_multiple_of(512) {
+            let_others_pass();
+        }
+        compare(a, b)
+    });
+}
+
 impl AtWork {
     fn new(asker: Arc<str>, is_behind: bool) -> Self {
         if !is_behind {
@@ -175,12 +241,18 @@ impl AtWork {
 
     fn come_by(&mut self) {
         // Whoever is not polite is ahead himself.
-        if AHEAD.load(Ordering::Relaxed) <= usize::from(!self.is_polite)
-            || self.looked.elapsed() < WORTH_PAUSE
-        {
+        let should_pause = others_are_ahead(usize::from(!self.is_polite));
+        let every = if self.is_polite { OFFER_EVERY } else { WORTH_PAUSE };
+        if !(should_pause || self.is_polite) || self.looked.elapsed() < every {
             return;
         }
+        if self.is_polite {
+            yield_now();
+        }
         self.looked = Instant::now();
+        if !should_pause {
+            return;
+        }
         let worked = cpu().saturating_sub(self.paused);
         if worked < WORTH_PAUSE {
             return;
@@ -190,7 +262,9 @@ impl AtWork {
             leave();
         }
         if self.is_polite {
-            pause(worked.saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE));
+            // Writes mostly wait for disks, and may never end: they take half of the time at most.
+            let factor = if AHEAD.load(Ordering::Relaxed) > 0 { PAUSE_FACTOR } else { 1 };
+            pause(worked.saturating_mul(factor).min(MAX_PAUSE));
         }
         self.paused = cpu();
     }
@@ -217,7 +291,9 @@ fn pause(most: Duration) {
     let until = Instant::now() + most;
     let mut paused = PAUSED.lock();
     *paused += 1;
-    while AHEAD.load(Ordering::Acquire) > 0 && !GO_ON.wait_until(&mut paused, until).timed_out() {}
+    while others_are_ahead(0) && Instant::now() < until {
+        GO_ON.wait_until(&mut paused, until.min(Instant::now() + LOOK_EVERY));
+    }
     *paused -= 1;
 }
 

@@ -12,11 +12,8 @@ use crate::counted::Counted;
 use crate::fair;
 use crate::metrics::Metrics;
 
-/// For work that runs behind, of whatever pool: one processor is always left to others.
-static BEHIND: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
-    let processors = available_parallelism().map_or(1, usize::from);
-    Arc::new(Semaphore::new(processors.saturating_sub(1).max(1)))
-});
+/// For work that runs behind, of whatever pool.
+static BEHIND: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(*fair::BEHIND_THREADS)));
 
 /// A bounded pool over tokio's blocking threads. Separate kinds of work take separate pools, so that queries cannot
 /// starve writes.

@@ -41,7 +41,7 @@ impl Evaluator<'_> {
         around: Around,
     ) -> Result<Vec<RangeSeries>> {
         let (inner, columns, _) = self.subquery_columns(subquery, around)?;
-        Ok(columns.into_iter().map(|column| to_series(column, inner)).collect())
+        columns.into_iter().map(|column| self.check_cancelled().map(|()| to_series(column, inner))).collect()
     }
 
     /// A subquery at the top of an instant query.
@@ -62,6 +62,9 @@ impl Evaluator<'_> {
 
 fn to_series(column: Column, grid: Grid) -> RangeSeries {
     let mut floats = Track::default();
+    let count = column.floats.iter().filter(|value| !is_absent(**value)).count();
+    floats.t_ms.reserve_exact(count);
+    floats.values.reserve_exact(count);
     for (step, value) in column.floats.iter().enumerate().filter(|(_, value)| !is_absent(**value)) {
         floats.t_ms.push(grid.time(step));
         floats.values.push(*value);
