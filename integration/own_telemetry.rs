@@ -54,7 +54,7 @@ async fn a_slow_query_names_its_dashboard() -> Result<()> {
     let tricord = Single::builder(BINARY).flags(["--proxy-slow-query=1ms"]).start().await?;
     let http = tricord_testkit::http().build()?;
     let url = tricord.client().url("/api/v1/query");
-    let asked = http.get(url).query(&[("query", "count_over_time(vector(4711)[20h:1s])")]);
+    let asked = http.get(url).query(&[("query", "count_over_time(vector(4711)[400h:1s])")]);
     let asked = asked.header("X-Dashboard-Uid", "board-1").header("X-Panel-Id", "7").send().await?;
     ensure!(asked.status() == 200, "{}", asked.status());
     let logged = || async {
@@ -72,7 +72,7 @@ async fn its_log_lines_are_logs_too() -> Result<()> {
     let flags = ["--own-telemetry=true", "--proxy-slow-query=1ms"];
     let tricord = Single::builder(BINARY).flags(flags).start().await?;
     let (client, own) = (tricord.client(), tricord.client().tenant("tricord"));
-    let slow = |number: u32| format!("count_over_time(vector({number})[20h:1s])");
+    let slow = |number: u32| format!("count_over_time(vector({number})[400h:1s])");
     let lines = async |query: &str| -> Result<Vec<Value>> {
         let answer = own.get("/loki/api/v1/query_range", &[("query", query)]).await?.success()?.json()?;
         Ok(answer["data"]["result"].as_array().context("no streams")?.clone())

@@ -21,7 +21,7 @@ const GROUPS: usize = 6;
 const PODS: usize = 6;
 const PHASES: usize = 6;
 /// Longer than any alert waits or lingers.
-const SETTLED: &str = "min_over_time(phase[5s])";
+const SETTLED: &str = "min_over_time(phase[7s])";
 const WRITE_EVERY: Duration = Duration::from_millis(500);
 
 fn pick<'a>(rng: &mut StdRng, all: &[&'a str]) -> &'a str {
@@ -41,7 +41,7 @@ fn group(rng: &mut StdRng, at: usize) -> String {
                 1 => format!("count({of} > {n}) or vector(0)"),
                 2 => format!("max without (pod) ({of}) - min without (pod) ({of})"),
                 3 => format!("{of} * {n}"),
-                4 => format!("topk(1, {of} + {n}) * 0"),
+                4 => format!("{of} == scalar(max({of}))"),
                 _ => format!("{of} unless on (zone) (load == {n})"),
             };
             let name = format!("g{at}:r{rule}");
@@ -91,13 +91,17 @@ async fn keep_writing(clients: [Client; 2], phase: usize, values: Vec<Option<f64
     }
 }
 
-/// What an answer says apart from times, each list in order.
+/// What an answer says apart from times and the wording of errors, each list in order.
 fn comparable(value: &mut Value) {
     match value {
         Value::Object(fields) => {
-            for field in ["evaluationTime", "lastEvaluation", "activeAt", "keepFiringSince", "file"] {
+            for field in
+                ["evaluationTime", "lastEvaluation", "activeAt", "keepFiringSince", "file", "lastError"]
+            {
                 fields.remove(field);
             }
+            // Prometheus 2 leaves out labels where a rule has none, and 3 does not.
+            fields.retain(|_, field| field.as_object().is_none_or(|inner| !inner.is_empty()));
             fields.values_mut().for_each(comparable);
         }
         Value::Array(values) => {
@@ -133,6 +137,7 @@ fn start_prometheus(dir: &Path, rules: &Path, alertmanager: &str) -> Result<(Pro
         format!("--config.file={}", config.display()),
         format!("--storage.tsdb.path={}", dir.join("data").display()),
         format!("--web.listen-address=127.0.0.1:{port}"),
+        "--rules.alert.resend-delay=4s".to_owned(),
         "--web.enable-remote-write-receiver".to_owned(),
     ];
     let process =
@@ -159,7 +164,8 @@ async fn random_rules_tell_alertmanagers_what_prometheus_tells_them() -> Result<
     let flags = [
         format!("--rule-files={}", rules.display()),
         format!("--alertmanager=http://{}", alertmanagers[0].address),
-        "--rules-query-offset=1s".to_owned(),
+        "--rules-query-offset=2s".to_owned(),
+        "--rules-resend-delay=4s".to_owned(),
         "--rules-hints=false".to_owned(),
         "--own-telemetry=false".to_owned(),
     ];
@@ -167,8 +173,9 @@ async fn random_rules_tell_alertmanagers_what_prometheus_tells_them() -> Result<
     let (_prometheus, theirs) = start_prometheus(dirs[1].path(), &rules, &alertmanagers[1].address)?;
     let ours = tricord.client();
     eventually(LIMIT, || async { theirs.get("/-/ready", &[]).await?.success() }).await?;
-    for phase in 1..=PHASES {
-        let values = values(rng);
+    for phase in 0..=PHASES {
+        // They start at different times: what fires without any data has to fire in both before there is some.
+        let values = if phase < 2 { vec![None; PODS] } else { values(rng) };
         let clients = [ours.clone(), theirs.clone()];
         let writing = tokio::spawn(keep_writing(clients, phase, values.clone()));
         let settled = eventually(LIMIT, || async {
@@ -180,7 +187,10 @@ async fn random_rules_tell_alertmanagers_what_prometheus_tells_them() -> Result<
             for (ours, theirs) in ours.iter().zip(&theirs) {
                 ensure!(ours == theirs, "Tricord:\n{ours:#}\nPrometheus:\n{theirs:#}");
             }
-            ensure!(!theirs[1].as_array().context("no series")?.is_empty(), "nothing was recorded");
+            ensure!(
+                phase < 2 || !theirs[1].as_array().context("no series")?.is_empty(),
+                "nothing was recorded"
+            );
             Ok(())
         });
         let settled = settled.await;

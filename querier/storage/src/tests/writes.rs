@@ -488,7 +488,7 @@ fn a_series_that_came_back_is_not_forgotten() {
 
 #[test]
 fn short_memory_forgets_series_that_are_written_out_and_not_in_use() {
-    let node = renewed(0, 50_000);
+    let node = renewed(0, 40_000);
     let after = |ms: i64| {
         node.store().maintain(NOW + ms).unwrap();
         node.append(0, batch(vec![series("next", 1, &[(T0 + ms, 1.0)])]), NOW + ms);
