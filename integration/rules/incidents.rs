@@ -14,7 +14,7 @@ use super::{BINARY, LIMIT, write};
 use crate::trace_apis::now_ns;
 
 const CONFIGURATION: &str = include_str!("../../deploy/monitoring/alertmanager.yaml");
-const PODS: usize = 100;
+const PODS: usize = 250;
 
 const RULES: &str = r#"
 groups:
