@@ -16,8 +16,8 @@ const STEP_MS: i64 = 15_000;
 const SERIES: [(&str, usize); 2] = [("modest", 1_000), ("greedy", 4_000)];
 /// Looks at the dashboard, and writes, in each phase: with and without the other one.
 const LOOKS: usize = 200;
-/// Looks before a quiet phase that do not count: caches fill, and what a flood has left behind ends.
-const UNCOUNTED: usize = 50;
+/// Looks at each server before a quiet phase that do not count: caches fill, and what a flood has left behind ends.
+const UNCOUNTED: usize = 25;
 /// The other one is there for so long before that counts.
 const WARM_UP: Duration = Duration::from_secs(10);
 /// How often the modest one looks at its dashboard.
@@ -62,25 +62,14 @@ struct Times {
 /// # Errors
 /// When the server does not start, or the modest one is refused anything.
 pub(crate) async fn run(tricord: &Path, rounds: usize) -> Result<(Vec<Seen>, Vec<Sent>)> {
-    let flags = ["--own-telemetry=false", "--retention=0"];
-    let mut server = Single::builder(tricord).flags(flags).start().await?;
-    let now_ms = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis() as i64;
-    for (tenant, series) in SERIES {
-        let client = server.client().tenant(tenant);
-        for from in (0..series).step_by(100) {
-            fill(&client, from..from + 100, now_ms).await?;
-        }
-    }
-    server.client().post("/api/v1/admin/flush", &[], vec![]).await?.success()?;
-    server.terminate().await?;
-    server
-        .restart_with(&[&format!("--ingester-limits-tenants={{greedy: {{rate: {RATE}, burst: {RATE}}}}}")])
-        .await?;
-    let modest = server.client().tenant("modest");
+    // Alone means on a server where the other one has never asked: where he has lately, a processor is kept free for him.
+    let (calm, server) = (filled(tricord).await?, filled(tricord).await?);
+    let (alone, modest) = (calm.client().tenant("modest"), server.client().tenant("modest"));
     let (mut quiet, mut beside, mut floods) = (Times::default(), Times::default(), Vec::new());
     for _ in 0..rounds {
         look(&modest, UNCOUNTED, &mut Times::default()).await?;
-        look(&modest, LOOKS, &mut quiet).await?;
+        look(&alone, UNCOUNTED, &mut Times::default()).await?;
+        look(&alone, LOOKS, &mut quiet).await?;
         let mut flood = Flood::begin(server.http(), "greedy", SENT)?;
         tokio::time::sleep(WARM_UP).await;
         flood.count_from_now().await?;
@@ -99,6 +88,25 @@ pub(crate) async fn run(tricord: &Path, rounds: usize) -> Result<(Vec<Seen>, Vec
     };
     let panels = seen("six panels", &quiet.panels, &beside.panels);
     Ok((vec![panels, seen("a write of 500 samples", &quiet.writes, &beside.writes)], floods))
+}
+
+/// A server with the data of both, and the limit of the greedy one.
+async fn filled(tricord: &Path) -> Result<Single> {
+    let flags = ["--own-telemetry=false", "--retention=0"];
+    let mut server = Single::builder(tricord).flags(flags).start().await?;
+    let now_ms = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis() as i64;
+    for (tenant, series) in SERIES {
+        let client = server.client().tenant(tenant);
+        for from in (0..series).step_by(100) {
+            fill(&client, from..from + 100, now_ms).await?;
+        }
+    }
+    server.client().post("/api/v1/admin/flush", &[], vec![]).await?.success()?;
+    server.terminate().await?;
+    server
+        .restart_with(&[&format!("--ingester-limits-tenants={{greedy: {{rate: {RATE}, burst: {RATE}}}}}")])
+        .await?;
+    Ok(server)
 }
 
 /// How many times its limit the greedy one offered in its weakest round.

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use rustix::time::{ClockId, clock_gettime};
+use tokio::sync::Semaphore;
 use tricord_model::Tenant;
 
 /// After this time what somebody has used counts half.
@@ -22,6 +23,10 @@ const HALF_LIFE_S: f64 = 10.0;
 const THERE_FOR: Duration = Duration::from_secs(60);
 /// Processor time, weighted by its age, below which nobody is greedy: a quarter of a processor all the time.
 const MODEST_S: f64 = 0.25 * HALF_LIFE_S / std::f64::consts::LN_2;
+/// What one piece of work takes beyond this time counts so many times when askers are compared. Whoever is held back uses little,
+/// and would otherwise soon change places with one whose many short queries he would keep waiting.
+const LONG_WORK: Duration = Duration::from_millis(50);
+const LONG_WORK_WEIGHT: f64 = 20.0;
 /// For so many times as long as it has worked, work pauses for others at most: it has a tenth of a thread even then.
 const PAUSE_FACTOR: u32 = 9;
 const MAX_PAUSE: Duration = Duration::from_millis(100);
@@ -31,6 +36,9 @@ const WORTH_PAUSE: Duration = Duration::from_micros(500);
 const OFFER_EVERY: Duration = Duration::from_micros(100);
 /// How often paused work looks whether writes are done, which do not take the time to wake it.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
+/// Writes mostly wait for disks, and may never end. So work pauses for them as long as it has worked, which it saves up to this:
+/// a write that comes now and then has the processors to itself.
+const MAX_SAVED: Duration = Duration::from_millis(50);
 /// The most who are remembered.
 const MAX_ASKERS: usize = 10_000;
 
@@ -47,7 +55,8 @@ thread_local! {
 /// What a thread works on.
 struct AtWork {
     asker: Arc<str>,
-    /// Its processor time that was counted so far, and that at the end of its last pause.
+    /// Its processor time when it began, what was counted so far, and that at the end of its last pause.
+    began: Duration,
     counted: Duration,
     paused: Duration,
     /// When it was last counted.
@@ -66,8 +75,10 @@ static PAUSED: Mutex<usize> = Mutex::new(0);
 static GO_ON: Condvar = Condvar::new();
 /// Writes under way.
 static WRITES: AtomicUsize = AtomicUsize::new(0);
+/// For how long greedy work may pause for them.
+static SAVED: Mutex<Duration> = Mutex::new(Duration::ZERO);
 /// How many threads work that is behind has: one processor is always left to others.
-pub(crate) static BEHIND_THREADS: LazyLock<usize> =
+static BEHIND_THREADS: LazyLock<usize> =
     LazyLock::new(|| available_parallelism().map_or(1, usize::from).saturating_sub(1).max(1));
 
 /// A write under way, whoever's it is. Greedy work pauses while there are so many that they would have to wait for processors.
@@ -113,16 +124,24 @@ fn others_are_ahead(own: usize) -> bool {
 }
 
 /// What somebody has used, and when that was true.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Used {
     cpu_s: f64,
+    /// The same with long work at its weight.
+    weighted_s: f64,
     at: Instant,
+    /// The threads for his work while he is greedy. They are his own: what a former one has left must not keep him waiting.
+    behind: Arc<Semaphore>,
 }
 
 impl Used {
-    fn now(self, now: Instant) -> f64 {
-        let passed = now.saturating_duration_since(self.at).as_secs_f64();
-        self.cpu_s * (-passed / HALF_LIFE_S).exp2()
+    /// For how much of itself it counts by now.
+    fn share(&self, now: Instant) -> f64 {
+        (-now.saturating_duration_since(self.at).as_secs_f64() / HALF_LIFE_S).exp2()
+    }
+
+    fn is_there(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.at) < THERE_FOR
     }
 }
 
@@ -131,25 +150,34 @@ impl Used {
 struct Account(HashMap<Arc<str>, Used>);
 
 impl Account {
-    fn add(&mut self, asker: &Arc<str>, cpu: Duration, now: Instant) {
+    /// `long` is the part of the processor time that was long work.
+    fn add(&mut self, asker: &Arc<str>, cpu: Duration, long: Duration, now: Instant) {
         if self.0.len() >= MAX_ASKERS && !self.0.contains_key(asker) {
-            self.0.retain(|_, used| now.saturating_duration_since(used.at) < THERE_FOR);
+            self.0.retain(|_, used| used.is_there(now));
         }
-        let used = self.0.entry(Arc::clone(asker)).or_insert(Used { cpu_s: 0.0, at: now });
-        *used = Used { cpu_s: used.now(now) + cpu.as_secs_f64(), at: now };
+        let used = self.0.entry(Arc::clone(asker)).or_insert_with(|| Used {
+            cpu_s: 0.0,
+            weighted_s: 0.0,
+            at: now,
+            behind: Arc::new(Semaphore::new(*BEHIND_THREADS)),
+        });
+        let (share, cpu_s) = (used.share(now), cpu.as_secs_f64());
+        used.cpu_s = used.cpu_s * share + cpu_s;
+        used.weighted_s = used.weighted_s * share + cpu_s + long.as_secs_f64() * (LONG_WORK_WEIGHT - 1.0);
+        used.at = now;
     }
 
-    /// Whether somebody takes more than all others, who are there, too.
+    /// What somebody has used, if he takes more than all others, who are there, too.
+    fn greedy(&self, asker: &str, now: Instant) -> Option<&Used> {
+        let own = self.0.get(asker).filter(|own| own.cpu_s * own.share(now) >= MODEST_S)?;
+        let weighted = |used: &Used| used.weighted_s * used.share(now);
+        let others = self.0.iter().filter(|(name, used)| &***name != asker && used.is_there(now));
+        let others = others.map(|(_, used)| weighted(used)).reduce(|sum, one| sum + one)?;
+        (weighted(own) > others).then_some(own)
+    }
+
     fn is_greedy(&self, asker: &str, now: Instant) -> bool {
-        let own = self.0.get(asker).map_or(0.0, |used| used.now(now));
-        if own < MODEST_S {
-            return false;
-        }
-        let others = || {
-            let is_there = |used: &&Used| now.saturating_duration_since(used.at) < THERE_FOR;
-            self.0.iter().filter(|(name, _)| &***name != asker).map(|(_, used)| used).filter(is_there)
-        };
-        others().next().is_some() && own > others().map(|used| used.now(now)).sum()
+        self.greedy(asker, now).is_some()
     }
 }
 
@@ -221,6 +249,7 @@ impl AtWork {
         let (cpu, now) = (cpu(), Instant::now());
         Self {
             asker,
+            began: cpu,
             counted: cpu,
             paused: cpu,
             counted_at: now,
@@ -234,7 +263,8 @@ impl AtWork {
     fn count(&mut self) -> bool {
         let (cpu, now) = (cpu(), Instant::now());
         let mut account = ACCOUNT.lock();
-        account.add(&self.asker, cpu.saturating_sub(self.counted), now);
+        let long = cpu.saturating_sub(self.counted.max(self.began + LONG_WORK));
+        account.add(&self.asker, cpu.saturating_sub(self.counted), long, now);
         (self.counted, self.counted_at) = (cpu, now);
         account.is_greedy(&self.asker, now)
     }
@@ -254,17 +284,16 @@ impl AtWork {
             return;
         }
         let worked = cpu().saturating_sub(self.paused);
-        if worked < WORTH_PAUSE {
+        if self.is_polite && AHEAD.load(Ordering::Relaxed) == 0 {
+            pause_for_writes(worked);
+        } else if worked < WORTH_PAUSE {
             return;
-        }
-        if !self.is_polite && self.count() {
+        } else if self.is_polite {
+            pause(worked.saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE), || others_are_ahead(0));
+        } else if self.count() {
             self.is_polite = true;
             leave();
-        }
-        if self.is_polite {
-            // Writes mostly wait for disks, and may never end: they take half of the time at most.
-            let factor = if AHEAD.load(Ordering::Relaxed) > 0 { PAUSE_FACTOR } else { 1 };
-            pause(worked.saturating_mul(factor).min(MAX_PAUSE));
+            return;
         }
         self.paused = cpu();
     }
@@ -273,9 +302,27 @@ impl AtWork {
 impl Drop for AtWork {
     fn drop(&mut self) {
         let _ = self.count();
-        if !self.is_polite {
-            leave();
+        match self.is_polite {
+            true => _ = save(self.counted.saturating_sub(self.paused)),
+            false => leave(),
         }
+    }
+}
+
+/// Adds to how long greedy work may pause for writes; answers that.
+fn save(worked: Duration) -> Duration {
+    let mut saved = SAVED.lock();
+    *saved = (*saved + worked).min(MAX_SAVED);
+    *saved
+}
+
+/// Waits until writes are done, as far as earlier work has paid for that.
+fn pause_for_writes(worked: Duration) {
+    let (most, began) = (save(worked), Instant::now());
+    if most >= WORTH_PAUSE {
+        pause(most, || AHEAD.load(Ordering::Acquire) == 0 && others_are_ahead(0));
+        let mut saved = SAVED.lock();
+        *saved = saved.saturating_sub(began.elapsed());
     }
 }
 
@@ -286,20 +333,21 @@ fn leave() {
     }
 }
 
-/// Waits until nobody is ahead, but no longer than that.
-fn pause(most: Duration) {
+/// Waits as long as there is a reason, but no longer than that.
+fn pause(most: Duration, has_reason: impl Fn() -> bool) {
     let until = Instant::now() + most;
     let mut paused = PAUSED.lock();
     *paused += 1;
-    while others_are_ahead(0) && Instant::now() < until {
+    while has_reason() && Instant::now() < until {
         GO_ON.wait_until(&mut paused, until.min(Instant::now() + LOOK_EVERY));
     }
     *paused -= 1;
 }
 
-/// Whether work for somebody should run behind that of others.
-pub(crate) fn is_greedy(asker: Option<&Arc<str>>) -> bool {
-    asker.is_some_and(|asker| ACCOUNT.lock().is_greedy(asker, Instant::now()))
+/// The threads for somebody's work, if it should run behind that of others.
+pub(crate) fn behind(asker: Option<&Arc<str>>) -> Option<Arc<Semaphore>> {
+    let asker = asker?;
+    ACCOUNT.lock().greedy(asker, Instant::now()).map(|used| Arc::clone(&used.behind))
 }
 
 /// Runs work on this thread for somebody.
@@ -328,13 +376,27 @@ mod tests {
         let (mut account, start) = (Account::default(), Instant::now());
         let [greedy, other]: [Arc<str>; 2] = ["greedy".into(), "other".into()];
         let later = |seconds| start + Duration::from_secs(seconds);
-        account.add(&greedy, Duration::from_secs(20), start);
+        account.add(&greedy, Duration::from_secs(20), Duration::ZERO, start);
         assert!(!account.is_greedy("greedy", start), "nobody else is there");
-        account.add(&other, Duration::from_millis(5), later(1));
+        account.add(&other, Duration::from_millis(5), Duration::ZERO, later(1));
         assert!(account.is_greedy("greedy", later(1)) && !account.is_greedy("other", later(1)));
         assert!(!account.is_greedy("greedy", later(40)), "that was long ago");
-        account.add(&greedy, Duration::from_secs(20), later(70));
+        account.add(&greedy, Duration::from_secs(20), Duration::ZERO, later(70));
         assert!(!account.is_greedy("greedy", later(70)), "the other one has gone");
+    }
+
+    #[test]
+    fn who_is_held_back_does_not_change_places_with_one_of_many_short_queries() {
+        let (mut account, start) = (Account::default(), Instant::now());
+        let [flood, panels]: [Arc<str>; 2] = ["flood".into(), "panels".into()];
+        for second in 0..60 {
+            let now = start + Duration::from_secs(second);
+            account.add(&flood, Duration::from_millis(400), Duration::from_millis(350), now);
+            account.add(&panels, Duration::from_millis(1_500), Duration::ZERO, now);
+            assert!(!account.is_greedy("panels", now), "after {second} s");
+        }
+        assert!(account.is_greedy("flood", start + Duration::from_secs(59)));
+        assert!(!Arc::ptr_eq(&account.0[&flood].behind, &account.0[&panels].behind));
     }
 
     #[test]
@@ -347,8 +409,8 @@ mod tests {
             super::asker()
         };
         assert_eq!(count_for(Some(Arc::clone(&asker)), false, work).as_deref(), Some("counted"));
-        let used = ACCOUNT.lock().0[&asker];
-        assert!(used.cpu_s >= 0.02, "{used:?}");
+        let cpu_s = ACCOUNT.lock().0[&asker].cpu_s;
+        assert!(cpu_s >= 0.02, "{cpu_s}");
         assert_eq!(super::asker(), None);
     }
 

@@ -2,18 +2,16 @@
 //! count of what waits.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, LazyLock, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::thread::available_parallelism;
 
 use prometheus_client::metrics::gauge::Gauge;
-use tokio::sync::Semaphore;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::counted::Counted;
 use crate::fair;
 use crate::metrics::Metrics;
-
-/// For work that runs behind, of whatever pool.
-static BEHIND: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(*fair::BEHIND_THREADS)));
 
 /// A bounded pool over tokio's blocking threads. Separate kinds of work take separate pools, so that queries cannot
 /// starve writes.
@@ -64,27 +62,63 @@ impl Pool {
     /// panic of the work becomes a panic of the caller.
     pub async fn run<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
         let asker = fair::asker();
-        let is_behind = fair::is_greedy(asker.as_ref());
-        let permits = if is_behind { &*BEHIND } else { &self.permits };
+        let behind = fair::behind(asker.as_ref());
+        let is_behind = behind.is_some();
         let permit = {
             let _waiting = Counted::new(&self.waiting_gauge);
             let _count = Waiting::new(&self.waiting);
-            permits.clone().acquire_owned().await
+            behind.unwrap_or_else(|| self.permits.clone()).acquire_owned().await
         };
-        let running = self.running_gauge.clone();
-        let span = tracing::Span::current();
-        let work = move || {
-            let _permit = permit;
-            let _running = Counted::new(&running);
-            fair::count_for(asker, is_behind, || span.in_scope(work))
-        };
-        match tokio::task::spawn_blocking(work).await {
+        match tokio::task::spawn_blocking(self.counted(permit.ok(), asker, is_behind, work)).await {
             Ok(result) => result,
             Err(error) => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
                 // The runtime is being torn down: there is nobody left to answer.
                 Err(_) => std::future::pending().await,
             },
+        }
+    }
+
+    /// As [`Pool::run`] for short work, but on the caller's thread where it can begin at once: nobody waits until another
+    /// thread wakes up, and then this one again. Other tasks go on elsewhere meanwhile; nothing else of the caller's does.
+    pub async fn run_in_place<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
+        let has_threads = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+        let asker = fair::asker();
+        match has_threads.then(|| self.permit_at_once(asker.as_ref())).flatten() {
+            Some(permit) => tokio::task::block_in_place(self.counted(Some(permit), asker, false, work)),
+            None => self.run(work).await,
+        }
+    }
+
+    /// Begins work that nobody waits for. Within a tokio runtime.
+    pub fn spawn(&self, work: impl FnOnce() + Send + 'static) {
+        let asker = fair::asker();
+        if let Some(permit) = self.permit_at_once(asker.as_ref()) {
+            tokio::task::spawn_blocking(self.counted(Some(permit), asker, false, work));
+        } else {
+            let pool = self.clone();
+            tokio::spawn(fair::working_on(asker, async move { pool.run(work).await }));
+        }
+    }
+
+    /// A free thread, unless the work has to run behind that of others.
+    fn permit_at_once(&self, asker: Option<&Arc<str>>) -> Option<OwnedSemaphorePermit> {
+        fair::behind(asker).is_none().then(|| self.permits.clone().try_acquire_owned().ok())?
+    }
+
+    /// The work with its permit, counted as running and for its asker.
+    fn counted<R, W: FnOnce() -> R>(
+        &self,
+        permit: Option<OwnedSemaphorePermit>,
+        asker: Option<Arc<str>>,
+        is_behind: bool,
+        work: W,
+    ) -> impl FnOnce() -> R + use<R, W> {
+        let (running, span) = (self.running_gauge.clone(), tracing::Span::current());
+        move || {
+            let _permit = permit;
+            let _running = Counted::new(&running);
+            fair::count_for(asker, is_behind, || span.in_scope(work))
         }
     }
 }
@@ -121,7 +155,7 @@ pub async fn blocking_when<R: Send + 'static>(
     is_heavy: bool,
     work: impl FnOnce() -> R + Send + 'static,
 ) -> R {
-    if is_heavy || fair::is_greedy(fair::asker().as_ref()) { blocking(work).await } else { work() }
+    if is_heavy || fair::behind(fair::asker().as_ref()).is_some() { blocking(work).await } else { work() }
 }
 
 /// Shows the common pool in a registry.
@@ -153,5 +187,20 @@ mod tests {
         assert_eq!(results.into_iter().map(Result::unwrap).sum::<i32>(), 120);
         assert!(most.load(Ordering::SeqCst) <= 2);
         assert_eq!(pool.waiting(), 0);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn work_in_place_keeps_neither_other_tasks_waiting_nor_passes_the_bound() {
+        let pool = Pool::new(1);
+        let asking = tokio::spawn(async move {
+            let (caller, second) = (std::thread::current().id(), pool.clone());
+            pool.run_in_place(move || {
+                let (tell, told) = std::sync::mpsc::channel();
+                tokio::spawn(async move { tell.send(second.permit_at_once(None).is_some()) });
+                (std::thread::current().id() == caller, told.recv().unwrap())
+            })
+            .await
+        });
+        assert_eq!(asking.await.unwrap(), (true, false));
     }
 }
