@@ -108,7 +108,9 @@ impl Process {
     /// Names the routes of what this process does. Only the first call counts.
     pub(crate) fn open(&self, role: Role, router: Router) {
         let router = tricord_runtime::telemetry::traced(router, &self.metrics);
-        let _ = self.routes.0.set(router.fallback(move |request| doors::not_found(role, request)));
+        let router = router.fallback(move |request| doors::not_found(role, request));
+        // As in `serve_with`, so that handlers get their layers once.
+        let _ = self.routes.0.set(router.with_state(()));
     }
 
     /// Runs work that ends on `front`.

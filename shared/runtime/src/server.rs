@@ -138,7 +138,8 @@ pub async fn serve_with(
     limits: ServerLimits,
     web: Web,
 ) -> Result<(), Error> {
-    let router = web.guard(router);
+    // Until it has its state, a router puts the layers around a handler together anew for each request.
+    let router = web.guard(router).with_state(());
     let builder = Arc::new(connection_builder(limits));
     let room = Arc::new(Semaphore::new(limits.connections));
     let mut connections = JoinSet::new();
