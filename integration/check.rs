@@ -188,7 +188,12 @@ async fn damage_is_named_and_fenced() -> Result<()> {
     let of_log = |found: &[Value]| found.iter().any(|one| one["place"].to_string().contains("/log/"));
     ensure!(!of_log(&findings(&dir)?), "what a kill leaves of the log is no damage");
     let copy = Copied::of(&dir)?;
-    copy.change("store/log/", |bytes| flip(bytes))?;
+    // Behind the records are zeros that were written ahead.
+    let written = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+    copy.change("store/log/", |bytes| {
+        let end = written(bytes);
+        flip(&mut bytes[..end]);
+    })?;
     let found = findings(copy.dir.path())?;
     ensure!(of_log(&found), "{found:?}");
     Ok(())

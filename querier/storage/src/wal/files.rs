@@ -1,7 +1,7 @@
 //! The file system as the log uses it, so that a test can take away what was not synced.
 
 use std::fs::{File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom, Write};
+use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -45,14 +45,28 @@ pub trait LogFile: Send {
     fn append(&mut self, bytes: &[u8]) -> Result<(), Error>;
     /// Makes everything appended durable.
     fn sync(&mut self) -> Result<(), Error>;
+    /// Has the file end with what was appended and synced, durably. Until then zeros may follow.
+    fn finish(&mut self) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
 /// The real file system.
 pub struct RealFiles;
 
+/// Zeros that are written ahead at a time. A sync of bytes in their place writes neither a new length nor new blocks of the
+/// file, and takes half as long.
+static AHEAD: [u8; 512 << 10] = [0; 512 << 10];
+/// Of larger appends that is a small part, and writing all twice would cost more.
+const MAX_SMALL_BYTES: usize = 96 << 10;
+
 struct RealFile {
     file: File,
     path: PathBuf,
+    /// The end of what was appended.
+    len: u64,
+    /// The end of the zeros behind it.
+    zeroed: u64,
 }
 
 impl Files for RealFiles {
@@ -68,20 +82,19 @@ impl Files for RealFiles {
     }
 
     fn create(&self, path: &Path) -> Result<Box<dyn LogFile>, Error> {
-        let file = OpenOptions::new().append(true).create_new(true).open(path);
+        let file = OpenOptions::new().write(true).create_new(true).open(path);
         let file = file.map_err(|error| Error::io("create", path, &error))?;
-        Ok(Box::new(RealFile { file, path: path.to_owned() }))
+        Ok(Box::new(RealFile { file, path: path.to_owned(), len: 0, zeroed: 0 }))
     }
 
     fn open_at(&self, path: &Path, len: u64) -> Result<Box<dyn LogFile>, Error> {
         let failed = |error: std::io::Error| Error::io("open", path, &error);
-        let mut file = OpenOptions::new().append(true).open(path).map_err(failed)?;
+        let file = OpenOptions::new().write(true).open(path).map_err(failed)?;
         if file.metadata().map_err(failed)?.len() != len {
             file.set_len(len).map_err(failed)?;
             file.sync_all().map_err(failed)?;
         }
-        file.seek(SeekFrom::End(0)).map_err(failed)?;
-        Ok(Box::new(RealFile { file, path: path.to_owned() }))
+        Ok(Box::new(RealFile { file, path: path.to_owned(), len, zeroed: len }))
     }
 
     fn read(&self, path: &Path) -> Result<Vec<u8>, Error> {
@@ -127,10 +140,27 @@ impl Files for RealFiles {
 
 impl LogFile for RealFile {
     fn append(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        self.file.write_all(bytes).map_err(|error| Error::io("write", &self.path, &error))
+        self.file.write_all_at(bytes, self.len).map_err(|error| Error::io("write", &self.path, &error))?;
+        let is_first = self.len == 0;
+        self.len += bytes.len() as u64;
+        if self.len > self.zeroed && bytes.len() <= MAX_SMALL_BYTES && !is_first {
+            // A disk without room for them may have some for the next entries.
+            let _ = self.file.write_all_at(&AHEAD, self.len);
+            self.zeroed = self.len + AHEAD.len() as u64;
+        }
+        Ok(())
     }
 
     fn sync(&mut self) -> Result<(), Error> {
         self.file.sync_data().map_err(|error| Error::io("sync", &self.path, &error))
+    }
+
+    fn finish(&mut self) -> Result<(), Error> {
+        if self.zeroed > self.len {
+            self.file.set_len(self.len).map_err(|error| Error::io("cut", &self.path, &error))?;
+            self.zeroed = self.len;
+            self.sync()?;
+        }
+        Ok(())
     }
 }

@@ -134,6 +134,8 @@ fn scan(bytes: &[u8], path: &Path, is_last: bool) -> Result<Scanned, Error> {
                 scanned.len = record.offset + u64::from(record.len);
                 scanned.records.push(record);
             }
+            // They were written ahead.
+            Err((at, _)) if is_last && bytes[at as usize..].iter().all(|byte| *byte == 0) => {}
             Err((at, _)) if is_last && !synced_record_follows(&bytes[at as usize..]) => {
                 tracing::warn!(path = %path.display(), at, bytes = bytes.len() as u64 - at, "torn tail of the log is cut");
             }

@@ -395,3 +395,30 @@ fn real_files_do_as_well() {
         (1..=20).for_each(|n| log.append_and_wait(vec![entry(0, round * 20 + n)]).unwrap());
     }
 }
+
+#[test]
+fn zeros_written_ahead_are_no_records_and_stay_in_no_closed_segment() {
+    let (dir, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let open = |dir: &Path| {
+        let config = LogConfig { dir: dir.to_owned(), ..config(FsyncMode::Always, 500) };
+        Opened::open(config, Arc::new(RealFiles)).unwrap().start(Box::new(Seen::default())).unwrap()
+    };
+    let on_disk = |dir: &Path| -> Vec<u64> {
+        let segments = segment::list(&RealFiles, dir).unwrap();
+        segments.iter().map(|segment| segment.path.metadata().unwrap().len()).collect()
+    };
+    let log = open(dir.path());
+    (1..=20).for_each(|seq| log.append_and_wait(vec![entry(0, seq)]).unwrap());
+    let lens = on_disk(dir.path());
+    let (last, closed) = lens.split_last().unwrap();
+    assert!(closed.len() > 1 && closed.iter().all(|len| *len < 600) && *last > 100_000, "{lens:?}");
+    for path in RealFiles.list(dir.path()).unwrap() {
+        std::fs::copy(&path, crashed.path().join(path.file_name().unwrap())).unwrap();
+    }
+    let bytes = log.bytes();
+    drop(log);
+    assert_eq!(on_disk(dir.path()).iter().sum::<u64>(), bytes, "a stop leaves none");
+    open(crashed.path()).append_and_wait(vec![entry(0, 21)]).unwrap();
+    let all = open(crashed.path()).entries(ShardId(0), Seq(0), usize::MAX).unwrap().unwrap();
+    assert_eq!(all, (1..=21).map(|seq| entry(0, seq)).collect::<Vec<_>>());
+}

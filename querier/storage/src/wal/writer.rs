@@ -277,7 +277,7 @@ impl Writer {
                 self.shared.fail(&Error::Closed("the thread that applies entries has ended".to_owned()));
             }
         }
-        if let Err(error) = self.sync() {
+        if let Err(error) = self.sync().and_then(|()| self.file.finish()) {
             self.shared.fail(&error);
         }
     }
@@ -399,6 +399,8 @@ impl Writer {
     }
 
     fn roll(&mut self) -> Result<(), Error> {
+        // Only the last segment may have anything behind its records.
+        self.file.finish()?;
         let config = &self.shared.config;
         let number = self.number + 1;
         let path = segment::path(&config.dir, number);
