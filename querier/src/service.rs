@@ -15,7 +15,7 @@ use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
 use crate::metrics::Metrics;
 use crate::outgoing::{Form, Outgoing};
 use crate::replica::Replicas;
-use crate::task::{Task, Threads, work_off};
+use crate::task::{Quick, Task, Threads, work_off};
 use crate::write::Writer;
 use tricord_storage::{self as storage, CleanReport, MergeReport, Store};
 
@@ -31,6 +31,7 @@ pub(crate) struct Service {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) writer: Writer,
     pub(crate) threads: Threads,
+    pub(crate) quick: Quick,
     pub(crate) max_queued: usize,
     pub(crate) metrics: Metrics,
     pub(crate) draining: Arc<AtomicBool>,
@@ -161,7 +162,9 @@ impl Service {
         let ids: Vec<ShardId> = shards.iter().map(|(shard, _)| *shard).collect();
         let store = self.replicas.store.clone();
         let max_bytes = fragment.limits.max_bytes;
-        let task = Task::new(store, tenant, &ids, fragment, cancelled)?;
+        let shape = self.quick.shape(&tenant, ids.len(), &fragment.body);
+        let was_quick = shape.is_some_and(|shape| self.quick.begin(shape));
+        let task = Task::new(store, tenant, &ids, fragment, cancelled)?.expected_quick(was_quick);
         let started = Instant::now();
         let finish = move |task: &Task| {
             let mut partial = task.finish()?;
@@ -172,6 +175,7 @@ impl Service {
         let work = work_off(task, &self.threads, self.metrics.cancelled.clone(), finish);
         let late = |_| Error::new(ErrorKind::Timeout, format!("a query fragment took longer than {limit:?}"));
         let answer = timeout(limit, work).await.map_err(late)??;
+        shape.into_iter().for_each(|shape| self.quick.end(shape, started.elapsed()));
         // This process may have been stopped meanwhile, and others may have gone on without it.
         self.replicas.all_readable(&shards, may_be_behind)?;
         Ok(answer)

@@ -24,6 +24,8 @@ use tricord_storage::{self as storage, Counts, Entry, SeriesRoom, Store, Validat
 
 /// What is written on the way takes about so many times the room of a batch.
 const DECODED_FACTOR: u64 = 3;
+/// Up to so many bytes are validated on the thread that received them: that takes about as long as to hand them over.
+const SMALL_BYTES: u64 = 256 << 10;
 /// When a caller should come back that met a bound.
 const COME_BACK: Duration = Duration::from_millis(500);
 
@@ -107,7 +109,7 @@ impl Writer {
                 request.shards.into_iter().map(|part| job.start(part)).collect()
             })
         };
-        let answer = self.answer(shards, validate, started, request.timeout_ms).await;
+        let answer = self.answer(shards, bytes <= SMALL_BYTES, validate, started, request.timeout_ms).await;
         self.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
         Ok(answer)
     }
@@ -126,13 +128,14 @@ impl Writer {
         let shards: Vec<u32> = request.shards.iter().map(|of| of.shard).collect();
         let job = self.admit(tenant, request.deletion.len() as u64)?;
         let validate = move || request.shards.into_iter().map(|of| job.start_delete(of, &deletion)).collect();
-        Ok(self.answer(shards, validate, started, request.timeout_ms).await)
+        Ok(self.answer(shards, false, validate, started, request.timeout_ms).await)
     }
 
     /// Validates a request's parts, and waits until each is acknowledged.
     async fn answer(
         &self,
         shards: Vec<u32>,
+        is_small: bool,
         validate: impl FnOnce() -> Vec<Started> + Send + 'static,
         started: Instant,
         timeout_ms: u64,
@@ -145,7 +148,10 @@ impl Writer {
             let _wake = WakeLog(&replicas.store);
             validate()
         };
-        let parts = self.pool.run(validate).await;
+        let parts = match is_small {
+            true => self.pool.run_in_place(validate).await,
+            false => self.pool.run(validate).await,
+        };
         let mut results = Vec::with_capacity(parts.len());
         for (shard, part) in shards.into_iter().zip(parts) {
             let outcome = self.finish(part, deadline).await;

@@ -219,7 +219,17 @@ impl Replicas {
     /// Whether the shard may answer a query that was planned under `epoch` now. With `may_be_behind` an in-sync replica
     /// may also where it cannot know whether others go on without it: it has all that was acknowledged until they did.
     pub(crate) fn readable(&self, shard: ShardId, epoch: Epoch, may_be_behind: bool) -> Result<(), Error> {
-        let (handle, now_ms) = (self.shard(shard).ok_or_else(|| not_here(shard))?, self.now_ms());
+        self.all_readable(&[(shard, epoch)], may_be_behind)
+    }
+
+    fn may_answer(
+        &self,
+        handle: &ReplicaHandle,
+        epoch: Epoch,
+        now_ms: u64,
+        may_be_behind: bool,
+    ) -> Result<(), Error> {
+        let shard = handle.id;
         let (known, may_read) = handle.peek(|machine| (machine.stored_epoch(), machine.may_read(now_ms)));
         if known != epoch {
             let text = format!("shard {shard} is under epoch {known} here, not {epoch}");
@@ -239,7 +249,12 @@ impl Replicas {
 
     /// The same for all shards of a fragment.
     pub(crate) fn all_readable(&self, all: &[(ShardId, Epoch)], may_be_behind: bool) -> Result<(), Error> {
-        all.iter().try_for_each(|(shard, epoch)| self.readable(*shard, *epoch, may_be_behind))
+        // One time for all: each lease has to reach beyond the beginning of this call.
+        let now_ms = self.now_ms();
+        all.iter().try_for_each(|(shard, epoch)| {
+            let handle = self.shard(*shard).ok_or_else(|| not_here(*shard))?;
+            self.may_answer(&handle, *epoch, now_ms, may_be_behind)
+        })
     }
 
     /// Lets the other replicas go on without this node, as far as that is possible in time: they lead the shards that it

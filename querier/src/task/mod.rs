@@ -5,6 +5,7 @@
 //! folded.
 
 mod clock;
+mod quick;
 mod workers;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use tricord_wire::Error;
 use crate::exec::promql::{Budget, Prepared};
 use crate::exec::{self, invalid, labels};
 use clock::Clock;
+pub(crate) use quick::Quick;
 pub(crate) use workers::{Threads, work_off};
 
 /// How many batches the shards are cut into at most: enough for the threads to finish together, and few enough that
@@ -31,6 +33,8 @@ pub(crate) use workers::{Threads, work_off};
 const BATCHES: usize = 16;
 /// Work that takes longer is shared with other threads; to wake them for less takes longer than it saves.
 const WORTH_HELP: Duration = Duration::from_micros(400);
+/// What a batch should take at most: then the samples that it has read are still in the processor's cache when they are used.
+const LONG_BATCH: Duration = Duration::from_micros(1_500);
 /// After a quick batch the next one has so many times as many shards at most: series may lie on a few of them only.
 const GROWTH: usize = 4;
 /// Over a longer time a few series take long enough to be shared between threads, wherever they lie.
@@ -50,8 +54,26 @@ pub(crate) enum Help {
 pub(crate) enum Progress {
     /// Nothing is left to begin.
     Done,
-    /// The rest should run behind the work of others.
+    /// The rest should run on another thread: behind the work of others, or since it is not as quick as expected.
     StepsBack,
+}
+
+/// What a thread has done of a task so far.
+#[derive(Clone, Copy, Debug, Default)]
+struct Worked {
+    shards: usize,
+    took: Duration,
+}
+
+impl Worked {
+    fn add(&mut self, shards: usize, took: Duration) {
+        *self = Self { shards: self.shards + shards, took: self.took + took };
+    }
+
+    /// How many more shards would take about so long.
+    fn shards_in(self, time: Duration) -> usize {
+        (self.shards as u128 * time.as_nanos() / self.took.as_nanos().max(1)) as usize
+    }
 }
 
 /// A fragment at work.
@@ -63,6 +85,8 @@ pub(crate) struct Task {
     shards: Vec<ShardId>,
     /// How many shards a batch has, unless those before were quick.
     size: usize,
+    /// Whether the same was quick the last time.
+    is_quick: bool,
     /// The place of the first shard that nobody has begun with.
     next: AtomicUsize,
     budget: Budget,
@@ -92,7 +116,26 @@ impl Task {
         let budget = Budget::new(fragment.limits);
         let (next, done) = (AtomicUsize::new(0), Mutex::new(None));
         let reached = labels::Reached::default();
-        Ok(Self { store, tenant, fragment, prepared, shards, size, next, budget, reached, cancelled, done })
+        let is_quick = false;
+        Ok(Self {
+            store,
+            tenant,
+            fragment,
+            prepared,
+            shards,
+            size,
+            is_quick,
+            next,
+            budget,
+            reached,
+            cancelled,
+            done,
+        })
+    }
+
+    /// The same where it is known whether it was quick the last time.
+    pub(crate) fn expected_quick(self, is_quick: bool) -> Self {
+        Self { is_quick, ..self }
     }
 
     /// How many threads it can use.
@@ -100,15 +143,17 @@ impl Task {
         self.shards.len().div_ceil(self.size)
     }
 
-    /// Takes the shards of the next batch, and how many are left behind it. `last` says how many the thread had before, and how
-    /// long they took.
-    fn next_batch(&self, last: Option<(usize, Duration)>) -> Option<(&[ShardId], usize)> {
-        let size = match last {
+    /// Takes the shards of the next batch, and how many are left behind it.
+    fn next_batch(&self, before: Option<Worked>) -> Option<(&[ShardId], usize)> {
+        let size = match before {
+            // A list is bounded by its limit however many shards it is of.
+            None if self.is_quick && self.prepared.is_none() => self.shards.len().max(1),
+            None if self.is_quick => self.size * GROWTH,
             // The first is small: by it the thread that begins sees what the others will take.
             None if self.size < self.shards.len() => self.size.div_ceil(4),
-            Some((count, took)) if may_grow(&self.fragment.body) => {
-                let quick = WORTH_HELP.as_nanos() / took.as_nanos().max(1);
-                count.saturating_mul(GROWTH.min(quick as usize)).max(self.size)
+            Some(worked) if may_grow(&self.fragment.body) => {
+                let least = worked.shards_in(LONG_BATCH).clamp(1, self.size);
+                worked.shards_in(WORTH_HELP).min(worked.shards.saturating_mul(GROWTH)).max(least)
             }
             _ => self.size,
         };
@@ -119,34 +164,34 @@ impl Task {
     }
 
     /// Works batches off until none is left; any number of threads may do so. Others are called with `call_helpers`,
-    /// perhaps more than once, where that is worth it.
+    /// perhaps more than once, where that is worth it. No further batch is begun after `most`.
     ///
     /// # Errors
     /// `Limit` where the fragment passes one of its limits or its series do not allow the operation, `Invalid` where it
     /// makes no sense, `Cancelled` once the flag is set, and what storage fails with. Other threads stop then.
-    pub(crate) fn work(&self, call_helpers: &dyn Fn(Help)) -> Result<Progress, Error> {
-        let result = self.work_off(call_helpers);
+    pub(crate) fn work(&self, call_helpers: &dyn Fn(Help), most: Duration) -> Result<Progress, Error> {
+        let result = self.work_off(call_helpers, most);
         if result.is_err() {
             self.next.store(self.shards.len(), Ordering::Relaxed);
         }
         result
     }
 
-    fn work_off(&self, call_helpers: &dyn Fn(Help)) -> Result<Progress, Error> {
+    fn work_off(&self, call_helpers: &dyn Fn(Help), most: Duration) -> Result<Progress, Error> {
         let mut joined: Option<Joined> = None;
         let mut progress = Progress::Done;
-        let mut last = None;
+        let mut worked: Option<Worked> = None;
         let clock = Clock::start();
         loop {
-            if joined.is_some()
+            if let Some(worked) = worked
                 && self.next.load(Ordering::Relaxed) < self.shards.len()
-                && fair::should_step_back()
+                && (worked.took > most || fair::should_step_back())
             {
                 progress = Progress::StepsBack;
                 break;
             }
             fair::let_others_pass();
-            let Some((shards, left)) = self.next_batch(last) else { break };
+            let Some((shards, left)) = self.next_batch(worked) else { break };
             let began = Instant::now();
             if self.cancelled.load(Ordering::Relaxed) {
                 return Err(Error::new(tricord_wire::ErrorKind::Cancelled, "the query was cancelled"));
@@ -162,7 +207,7 @@ impl Task {
                 self.keep_first(body);
             }
             let took = began.elapsed();
-            last = Some((shards.len(), took));
+            worked.get_or_insert_default().add(shards.len(), took);
             if took * left as u32 > WORTH_HELP * shards.len().max(1) as u32 {
                 let (passed, computed) = clock.read();
                 // Whoever has read no files has waited for a processor, and more threads would wait longer.
