@@ -1,7 +1,8 @@
-//! The threads that keep the store in order: one seals old windows, applies retention and trims the log; one merges
-//! windows that are over, and removes what was deleted or is past by a rule, no faster than the settings allow; one reads the
-//! newest indexes after a start.
+//! The threads that keep the store in order: one finishes the replay of the log, then seals old windows, applies retention
+//! and trims the log; one merges windows that are over, and removes what was deleted or is past by a rule, no faster than the
+//! settings allow; one reads the newest indexes after a start.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
 use std::thread::JoinHandle;
@@ -11,7 +12,7 @@ use tricord_runtime::{MemoryBudget, Throttle, now_ms};
 
 use crate::Error;
 use crate::metrics::Metrics;
-use tricord_storage::{self as storage, Store};
+use tricord_storage::{self as storage, Progress, Store};
 
 const EVERY: Duration = Duration::from_secs(2);
 /// How often merges are looked for: windows end every half an hour.
@@ -20,6 +21,37 @@ const MERGE_EVERY: Duration = Duration::from_secs(60);
 const CLEAN_EVERY_MS: i64 = 86_400_000;
 /// So long after midnight (UTC) windows of the day before are merged, and need not be cleaned one by one.
 const CLEAN_AFTER_MS: i64 = 2 * 3_600_000;
+
+/// A replay that takes longer tells how far it is every so often.
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+
+/// Says now and then how far the replay of the log is.
+pub(crate) fn tell_progress() -> impl Fn(Progress) {
+    let last = Cell::new(Instant::now());
+    move |Progress { done_bytes, total_bytes }| {
+        if last.get().elapsed() >= PROGRESS_EVERY {
+            last.set(Instant::now());
+            let percent = done_bytes * 100 / total_bytes.max(1);
+            tracing::info!(percent, done = done_bytes, total = total_bytes, "replaying the log");
+        }
+    }
+}
+
+/// Reads the shards back that nobody has needed yet, until it is stopped.
+fn finish_replay(store: &Store, stopped: &Receiver<()>) -> Result<(), storage::Error> {
+    if store.is_replayed() {
+        return Ok(());
+    }
+    let (started, tell) = (Instant::now(), tell_progress());
+    store.replay(&|progress| {
+        tell(progress);
+        matches!(stopped.try_recv(), Err(TryRecvError::Empty))
+    })?;
+    if store.is_replayed() {
+        tracing::info!(took = ?started.elapsed(), "the log is replayed");
+    }
+    Ok(())
+}
 
 /// The running threads.
 pub(crate) struct Maintenance {
@@ -38,6 +70,10 @@ impl Maintenance {
         let (kept, failures) = (Arc::clone(&store), metrics.clone());
         started.warm(Arc::clone(&store))?;
         started.spawn("store-maintenance", move |stopped| {
+            if let Err(error) = finish_replay(&kept, stopped) {
+                failures.maintenance_failures.inc();
+                tracing::error!(%error, "the log could not be replayed for all shards");
+            }
             while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(EVERY) {
                 if let Err(error) = kept.maintain(now_ms()) {
                     failures.maintenance_failures.inc();
@@ -60,6 +96,9 @@ impl Maintenance {
             };
             let mut cleaned = None;
             while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(MERGE_EVERY) {
+                if !store.is_replayed() {
+                    continue;
+                }
                 match store.merge(now_ms(), false, &pace) {
                     Ok(report) if report.windows > 0 => {
                         tracing::info!(windows = report.windows, bytes = report.bytes, "windows are merged");

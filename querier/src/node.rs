@@ -14,19 +14,17 @@ use tricord_runtime::{Health, MemoryBudget, Metrics as Registry, Rates, Shutdown
 use tricord_wire::{DataNode, DataNodeServer};
 
 use crate::door::Door;
-use crate::maintain::Maintenance;
+use crate::maintain::{Maintenance, tell_progress};
 use crate::metrics::{Metrics, StoreCollector};
 use crate::replica::{Parts, Replicas};
 use crate::service::Service;
-use crate::task::Threads;
+use crate::task::{Quick, Threads};
 use crate::write::Writer;
 use crate::{Config, Error, TraceRules, sampling, span_metrics};
-use tricord_storage::{Progress, Store};
+use tricord_storage::{FlushReport, Store};
 
 /// How long a start waits for metadata before it gives up.
 const REGISTER_LIMIT: Duration = Duration::from_secs(120);
-/// A replay that takes longer tells how far it is every so often.
-const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
 /// How long a stop writes out what is in memory: the rest is read from the log at the next start, and orchestrators wait two
 /// minutes.
@@ -81,7 +79,8 @@ pub async fn start_behind(
 ) -> Result<Querier, Error> {
     let metrics = Metrics::new(&deps.metrics);
     let timing = config.timing()?;
-    let store = open(&config).await?;
+    // In a cluster other copies answer meanwhile, and their writes would wait for this one if it took part before it can.
+    let store = open(&config, deps.address.role == "all").await?;
     deps.metrics.registry().register_collector(Box::new(StoreCollector(store.clone())));
     let dir = config.data_dir.join("querier");
     std::fs::create_dir_all(&dir)
@@ -110,6 +109,7 @@ pub async fn start_behind(
         replicas: replicas.clone(),
         writer,
         threads: Threads::new(config.max_concurrent_queries, &deps.metrics),
+        quick: Quick::default(),
         max_queued: config.max_queued_queries,
         metrics: metrics.clone(),
         draining: draining.clone(),
@@ -173,7 +173,11 @@ impl Querier {
         let (store, maintenance) = (self.replicas.store.clone(), self.maintenance);
         let flushed = blocking(move || {
             maintenance.stop();
-            let flushed = store.flush_within(FLUSH_AT_STOP);
+            let flushed = match store.is_replayed() {
+                true => store.flush_within(FLUSH_AT_STOP),
+                // A stop must not wait for the end of a long replay.
+                false => Ok(FlushReport::default()),
+            };
             store.close();
             flushed
         });
@@ -209,28 +213,13 @@ pub async fn run(config: Config, listener: TcpListener, deps: Deps, shutdown: Sh
     served.map_err(|error| Error::Io(error.to_string()))
 }
 
-async fn open(config: &Config) -> Result<Arc<Store>, Error> {
+/// Opens the store; `early` leaves it to maintenance to read the shards back, and requests wait for those that they need.
+async fn open(config: &Config, early: bool) -> Result<Arc<Store>, Error> {
     let store = config.store()?;
     std::fs::create_dir_all(&store.dir)
         .map_err(|error| Error::Io(format!("cannot make {}: {error}", store.dir.display())))?;
-    let opened = blocking(move || {
-        let last = parking_lot::Mutex::new(std::time::Instant::now());
-        let progress = |progress: Progress| {
-            let mut last = last.lock();
-            if last.elapsed() >= PROGRESS_EVERY {
-                *last = std::time::Instant::now();
-                let percent = progress.done_bytes * 100 / progress.total_bytes.max(1);
-                tracing::info!(
-                    percent,
-                    done = progress.done_bytes,
-                    total = progress.total_bytes,
-                    "replaying the log"
-                );
-            }
-        };
-        Store::open(store, &progress)
-    });
-    Ok(opened.await?)
+    let open = move || if early { Store::open_early(store) } else { Store::open(store, &tell_progress()) };
+    Ok(blocking(open).await?)
 }
 
 /// What heartbeats tell, made again and again on another thread than theirs: the store may keep whoever asks it

@@ -18,6 +18,7 @@ mod open;
 mod phases;
 mod reader;
 mod recovery;
+mod replay;
 mod shard;
 mod side_by_side;
 mod signal;

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::num::NonZeroU64;
-use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, OnceLock};
 
 use rustix::fs::Advice::WillNeed;
@@ -17,12 +16,11 @@ use crate::recovery::lost_files::{self, LostFiles};
 use crate::recovery::manifest_copy::{self, Account, ManifestCopy};
 use crate::recovery::repair::RowsHealth;
 use crate::shard::Shard;
-use crate::shard::handle::{ShardHandle, Shards};
+use crate::shard::handle::{ShardHandle, Shards, Unread};
 use crate::shard::state::{Meta, StoredShard, stored_shards};
-use crate::side_by_side::side_by_side;
 use crate::store::{Applier, Inner};
 use crate::wal::files::{Files, RealFiles};
-use crate::wal::{self, Log, LogConfig, Opened};
+use crate::wal::{self, LogConfig, Opened};
 use crate::window::cache::ReadCache;
 use crate::window::classes::Classes;
 use crate::window::compact::{Merges, Retired};
@@ -46,10 +44,32 @@ impl Store {
         Self::open_with(config, Arc::new(RealFiles), progress)
     }
 
+    /// As [`Store::open`], but it returns once the log is checked, before the shards are back in memory. All calls answer
+    /// as they would after that, and those that need a shard's data wait for it. [`Store::replay`] reads the others.
+    ///
+    /// # Errors
+    /// As [`Store::open`].
+    pub fn open_early(config: StoreConfig) -> Result<Arc<Self>, Error> {
+        Self::open_around(config, Arc::new(RealFiles), &|_| Ok(()))
+    }
+
     pub(crate) fn open_with(
         config: StoreConfig,
         files: Arc<dyn Files>,
         progress: &dyn Fn(Progress),
+    ) -> Result<Arc<Self>, Error> {
+        let go_on = |so_far| {
+            progress(so_far);
+            true
+        };
+        Self::open_around(config, files, &|store| store.replay(&go_on))
+    }
+
+    /// `replay` is called once the log is open, before the directory says anything new.
+    pub(crate) fn open_around(
+        config: StoreConfig,
+        files: Arc<dyn Files>,
+        replay: &dyn Fn(&Self) -> Result<(), Error>,
     ) -> Result<Arc<Self>, Error> {
         check(&config)?;
         std::fs::create_dir_all(&config.dir)
@@ -88,13 +108,13 @@ impl Store {
             inner.damages.count();
         }
         let void = inner.restore(&mut opened, &manifest_copy, &lost)?;
-        inner.replay(&opened, progress)?;
         let log = Arc::new(opened.start(Box::new(Applier(Arc::clone(&inner))))?);
         // Nobody else has seen the store yet.
         let _ = inner.log.set(log);
         // From here on a failure closes the log, and lets go of the directory.
         let store = Arc::new(Self { inner });
         let inner = &store.inner;
+        replay(&store)?;
         inner.write_manifest_copy()?;
         inner.settle(&lost)?;
         // Only now: as long as the manifest copy names a shard it must be void, and not without rows.
@@ -241,24 +261,21 @@ impl Inner {
             });
         }
         let mut handles = BTreeMap::new();
-        let log = &*opened;
-        let revived = side_by_side(stored.into_iter(), usize::MAX, |stored, ()| {
-            let account = manifest_copy.shards.get(&stored.id);
-            (stored.id, (!stored.is_void).then(|| self.revive(stored, account, log)))
-        });
-        for (id, shard) in revived {
+        for stored in stored {
+            let (id, account) = (stored.id, manifest_copy.shards.get(&stored.id));
             let of_shard = manifest.remove(&id).unwrap_or_default();
-            let Some(mut shard) = shard.transpose()? else {
+            if stored.is_void {
                 tracing::warn!(shard = id.0, "a copy of the shard was not complete: it is removed");
                 void.insert(id);
                 continue;
-            };
+            }
+            let (mut shard, has_rows) = self.revive(stored, account, opened)?;
             let through = of_shard.values().flatten().map(|listed| listed.through).max().unwrap_or(Seq(0));
             shard.manifest = of_shard;
             // Only committed entries are written out.
             shard.committed = shard.committed.max(through);
             opened.set_base(id, shard.base)?;
-            let account = manifest_copy.shards.get(&id).filter(|account| account.last > opened.last(id));
+            let account = account.filter(|account| account.last > opened.last(id));
             if let Some(Account { last, .. }) = account {
                 return Err(Error::corrupt(format!(
                     "the log of shard {id} ends at entry {}, and entry {last} had been stored: restore the log, or give \
@@ -266,7 +283,8 @@ impl Inner {
                     opened.last(id)
                 )));
             }
-            handles.insert(id, ShardHandle::new(shard));
+            let (through, bytes) = opened.unread(id, shard.base.seq);
+            handles.insert(id, ShardHandle::unread(shard, Unread { has_rows, through, bytes }));
         }
         for shard in opened.shards() {
             if !handles.contains_key(&shard) {
@@ -279,13 +297,14 @@ impl Inner {
     }
 
     /// A shard as its rows say, without its windows; fenced as a whole where they cannot be read, or are older ones than
-    /// the manifest copy knows and the log does not make up for it.
+    /// the manifest copy knows and the log does not make up for it. Also answers whether all rows but its own are still to be
+    /// read: they can wait where their damage would change nothing that is decided here.
     fn revive(
         &self,
         stored: StoredShard,
         account: Option<&Account>,
         opened: &Opened,
-    ) -> Result<Shard, Error> {
+    ) -> Result<(Shard, bool), Error> {
         let id = stored.id;
         let read = self.rows_health.note(stored.meta);
         // Whatever says under which epoch it may have answered, and where its log begins.
@@ -302,20 +321,17 @@ impl Inner {
                 );
                 return Err(Error::corrupt(why));
             }
-            self.load(id, meta)
+            match account.is_some() && meta.base == base {
+                true => Ok((self.without_rows(id, meta), true)),
+                false => Ok((self.load(id, meta)?, false)),
+            }
         });
         match loaded {
             Err(error) if error.is_damage() && account.is_none() => Err(unknown(id, &error)),
             Err(error) if error.is_damage() => {
-                tracing::error!(
-                    shard = id.0, %error,
-                    "the shard's rows are damaged: it is fenced until it is restored or copied again from another \
-                     replica. Look at the directory with `tricord check`"
-                );
-                self.damages.count();
                 let mut shard = Shard::new(id, base, epoch, self.config.window_ms);
-                shard.damage = Some(error);
-                Ok(shard)
+                self.fence_rows(&mut shard, error);
+                Ok((shard, false))
             }
             loaded => loaded,
         }
@@ -375,76 +391,5 @@ impl Inner {
             batch.delete_range(keys::INDEX, &prefix, &keys::after(&prefix));
         }
         Ok(self.rocks.write(batch, true)?)
-    }
-
-    /// Applies what is in the log, shards side by side. Each is done in one go, while its series are in the processor's cache.
-    fn replay(&self, opened: &Opened, progress: &dyn Fn(Progress)) -> Result<(), Error> {
-        let total_bytes = opened.bytes();
-        let replay = |handle: Arc<ShardHandle>, tell: &Sender<u64>| {
-            let base = handle.state.read().base.seq;
-            opened.replay_shard(handle.id, base, &mut |entries, bytes| {
-                // A shard that cannot be applied is fenced, and the others are not held up.
-                entries.iter().for_each(|entry| drop(self.apply(entry)));
-                // It is listened to until all are done.
-                let _ = tell.send(bytes);
-                Ok(())
-            })
-        };
-        let (tell, told) = channel();
-        let replayed = std::thread::scope(|scope| {
-            let handles = self.handles().into_iter();
-            let all =
-                scope.spawn(move || side_by_side(handles, usize::MAX, |handle, ()| replay(handle, &tell)));
-            let mut done_bytes = 0;
-            for bytes in told {
-                done_bytes += bytes;
-                progress(Progress { done_bytes, total_bytes });
-            }
-            all.join().map_err(|_| Error::Io("a thread that replays the log panicked".to_owned()))
-        });
-        replayed?.into_iter().collect::<Result<(), Error>>()?;
-        progress(Progress { done_bytes: total_bytes, total_bytes });
-        Ok(())
-    }
-
-    /// Puts a shard together again from its rows and what is left of its log. Where that fails it is fenced, as it has
-    /// what the log has no more.
-    pub(crate) fn rebuild(&self, handle: &Arc<ShardHandle>) -> Result<(), Error> {
-        {
-            let mut state = handle.state.write();
-            match self.rebuilt(&state) {
-                Ok(shard) => *state = shard,
-                Err(error) => {
-                    state.damage = Some(error.clone());
-                    return Err(error);
-                }
-            }
-        }
-        handle.measure();
-        Ok(())
-    }
-
-    fn rebuilt(&self, state: &Shard) -> Result<Shard, Error> {
-        let meta = self.rocks.get(keys::STATE, &keys::row(state.id, keys::Row::Meta)).map_err(Error::from);
-        let meta = self.rows_health.note(meta)?;
-        let meta = meta.ok_or_else(|| Error::corrupt(format!("shard {} has no row", state.id)))?;
-        let meta = Meta::decode(&meta)?;
-        let mut shard = self.load(state.id, meta)?;
-        shard.manifest = state.manifest.clone();
-        shard.committed = state.committed;
-        shard.epoch = state.epoch;
-        shard.registry.raise_next_id(state.registry.next_id());
-        let mut after = shard.base.seq;
-        let log: &Arc<Log> = self.log()?;
-        loop {
-            let entries = log.entries(state.id, after, 8 << 20)?;
-            let entries =
-                entries.ok_or_else(|| Error::corrupt(format!("the log of shard {} has a gap", state.id)))?;
-            let Some(last) = entries.last() else { return Ok(shard) };
-            after = last.seq;
-            for entry in &entries {
-                shard.apply(entry)?;
-            }
-        }
     }
 }

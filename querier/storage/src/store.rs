@@ -86,8 +86,10 @@ pub struct Store {
 }
 
 impl Inner {
+    /// A shard with all that it has in memory, which may have to be read first after a start. What needs no more than epochs,
+    /// positions and manifests, or counts for people, asks `shards` instead and never waits for that.
     pub(crate) fn find(&self, shard: ShardId) -> Option<Arc<ShardHandle>> {
-        self.shards.find(shard)
+        self.shards.find(shard).inspect(|handle| _ = self.read_back(handle))
     }
 
     pub(crate) fn handle(&self, shard: ShardId) -> Result<Arc<ShardHandle>, Error> {
@@ -95,7 +97,9 @@ impl Inner {
     }
 
     pub(crate) fn handles(&self) -> Vec<Arc<ShardHandle>> {
-        self.shards.all()
+        let all = self.shards.all();
+        all.iter().for_each(|handle| _ = self.read_back(handle));
+        all
     }
 
     /// Where files are written before they become part of the database; on the same file system.
@@ -124,7 +128,7 @@ impl Inner {
     /// Shards that cannot be used at all, beside those in which windows are damaged.
     fn fenced_shards(&self) -> u64 {
         let is_fenced = |handle: &Arc<ShardHandle>| handle.state.read().damage.is_some();
-        let fenced = self.handles().into_iter().filter(is_fenced);
+        let fenced = self.shards.all().into_iter().filter(is_fenced);
         fenced.filter(|handle| self.damages.of_shard(handle.id).is_none()).count() as u64
     }
 
@@ -136,7 +140,10 @@ impl Inner {
     /// Applies an entry to its shard's head. Where that fails the shard alone is fenced.
     pub(crate) fn apply(&self, entry: &Entry) -> Result<(), Error> {
         // A shard dropped meanwhile needs nothing.
-        let Some(handle) = self.find(entry.shard) else { return Ok(()) };
+        self.find(entry.shard).map_or(Ok(()), |handle| self.apply_to(&handle, entry))
+    }
+
+    pub(crate) fn apply_to(&self, handle: &ShardHandle, entry: &Entry) -> Result<(), Error> {
         let (applied, bytes) = {
             let mut shard = handle.state.write();
             shard.check()?;
@@ -191,7 +198,7 @@ impl Store {
     /// # Errors
     /// [`Error`] when the disk fails.
     pub fn create_shard(&self, shard: ShardId) -> Result<(), Error> {
-        if self.inner.find(shard).is_some() {
+        if self.inner.shards.find(shard).is_some() {
             return Ok(());
         }
         if self.inner.has_rows(shard)? {
@@ -232,13 +239,13 @@ impl Store {
     /// The last entry known to be committed.
     #[must_use]
     pub fn committed(&self, shard: ShardId) -> Seq {
-        self.inner.find(shard).map_or(Seq(0), |handle| handle.state.read().committed)
+        self.inner.shards.find(shard).map_or(Seq(0), |handle| handle.state.read().committed)
     }
 
     /// The highest epoch seen.
     #[must_use]
     pub fn stored_epoch(&self, shard: ShardId) -> Epoch {
-        self.inner.find(shard).map_or(Epoch(0), |handle| handle.state.read().epoch)
+        self.inner.shards.find(shard).map_or(Epoch(0), |handle| handle.state.read().epoch)
     }
 
     /// Stores the highest epoch seen, durably; an older one than is stored changes nothing.
@@ -246,7 +253,7 @@ impl Store {
     /// # Errors
     /// [`Error::UnknownShard`], or the disk's failure.
     pub fn store_epoch(&self, shard: ShardId, epoch: Epoch) -> Result<(), Error> {
-        let handle = self.inner.handle(shard)?;
+        let handle = self.inner.shards.find(shard).ok_or(Error::UnknownShard(shard))?;
         let (before, is_fenced) = {
             let mut state = handle.state.write();
             if state.epoch >= epoch {
@@ -298,7 +305,7 @@ impl Store {
 
     /// Entries up to this one are committed: they may be written out.
     pub fn commit(&self, shard: ShardId, seq: Seq) {
-        if let Some(handle) = self.inner.find(shard) {
+        if let Some(handle) = self.inner.shards.find(shard) {
             let mut state = handle.state.write();
             state.committed = state.committed.max(seq);
         }
@@ -363,7 +370,7 @@ impl Store {
     /// Says after which entry a replica that lags wants a shard's log (`None`: none lacks any), so that it can catch up
     /// without a snapshot.
     pub fn hold(&self, shard: ShardId, after: Option<Seq>) {
-        if let Some(handle) = self.inner.find(shard) {
+        if let Some(handle) = self.inner.shards.find(shard) {
             handle.hold(after);
         }
     }
@@ -377,12 +384,12 @@ impl Store {
     /// Series in memory of one shard.
     #[must_use]
     pub fn series_in(&self, shard: ShardId) -> u64 {
-        self.inner.find(shard).map_or(0, |handle| handle.state.read().registry.len() as u64)
+        self.inner.shards.find(shard).map_or(0, |handle| handle.state.read().registry.len() as u64)
     }
 
     /// Adds each tenant's series in use in a shard.
     pub fn add_series_by_tenant(&self, shard: ShardId, to: &mut BTreeMap<Tenant, u64>) {
-        let Some(handle) = self.inner.find(shard) else { return };
+        let Some(handle) = self.inner.shards.find(shard) else { return };
         for (tenant, series) in handle.state.read().registry.series_by_tenant() {
             match to.get_mut(tenant) {
                 Some(sum) => *sum += series,
@@ -420,7 +427,8 @@ impl Store {
             damage_found: damaged.found,
             tombstones: self
                 .inner
-                .handles()
+                .shards
+                .all()
                 .iter()
                 .map(|handle| handle.state.read().tombstones.hiding(Seq(u64::MAX)))
                 .sum(),
@@ -438,7 +446,7 @@ impl Store {
             let dropped = inner.classes.dropped_of(number);
             stats.insert(number, ClassStats { name, dropped, ..ClassStats::default() });
         }
-        for handle in inner.handles() {
+        for handle in inner.shards.all() {
             for listed in handle.state.read().manifest.values().flatten() {
                 if let Some(of) = stats.get_mut(&listed.class) {
                     of.add(listed.records);
@@ -459,7 +467,7 @@ impl Store {
     /// What is damaged of a shard; `None` where nothing is known to be.
     #[must_use]
     pub fn damage(&self, shard: ShardId) -> Option<Error> {
-        let of_all = self.inner.find(shard).and_then(|handle| handle.state.read().damage.clone());
+        let of_all = self.inner.shards.find(shard).and_then(|handle| handle.state.read().damage.clone());
         of_all.or_else(|| self.inner.damages.of_shard(shard))
     }
 

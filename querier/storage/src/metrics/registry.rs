@@ -52,6 +52,8 @@ pub(crate) struct Series {
     pub(crate) parts: u32,
     /// Whether it is forgotten but for those parts.
     pub(crate) evicted: bool,
+    /// Whether it was read from its row, which need not be written again then.
+    pub(crate) has_row: bool,
     /// When it was last written, by the clock of the primary; only there.
     pub(crate) used_ms: i64,
     /// The newest window, by its start, that has let go of it since its samples are written out or deleted;
@@ -61,8 +63,8 @@ pub(crate) struct Series {
 
 impl Series {
     fn new(id: u32, tenant: u32, labels: LabelSet, fingerprint: u128, announced: Epoch) -> Self {
-        let (used_ms, left_ms) = (i64::MIN, i64::MAX);
-        Self { id, tenant, labels, fingerprint, announced, parts: 0, evicted: false, used_ms, left_ms }
+        let (evicted, has_row, used_ms, left_ms) = (false, false, i64::MIN, i64::MAX);
+        Self { id, tenant, labels, fingerprint, announced, parts: 0, evicted, has_row, used_ms, left_ms }
     }
 }
 
@@ -220,22 +222,24 @@ impl Registry {
         fingerprint: u128,
         epoch: Epoch,
     ) -> Option<u32> {
-        self.announce(id, tenant, fingerprint, epoch).or_else(|| {
+        self.announce(id, tenant, fingerprint, epoch, u32::MAX).or_else(|| {
             let labels = self.index(tenant, |postings| postings.add(id, labels.iter()))?;
             Some(self.put(Series::new(id, tenant, labels, fingerprint, epoch)))
         })
     }
 
     /// As [`Registry::insert`], with labels as [`Labels::encode`] wrote them: those of a known series are not read.
+    /// `guess` is where it is looked for first.
     pub(crate) fn insert_encoded(
         &mut self,
         id: u32,
         tenant: u32,
         labels: &[u8],
         epoch: Epoch,
+        guess: u32,
     ) -> Result<Option<u32>, CodecError> {
         let fingerprint = Labels::fingerprint_of_encoded(labels);
-        if let Some(slot) = self.announce(id, tenant, fingerprint, epoch) {
+        if let Some(slot) = self.announce(id, tenant, fingerprint, epoch, guess) {
             return Ok(Some(slot));
         }
         let labels = self.index(tenant, |postings| postings.add_encoded(id, labels)).transpose()?;
@@ -243,8 +247,8 @@ impl Registry {
     }
 
     /// Takes note that a known series was introduced again; answers its slot.
-    fn announce(&mut self, id: u32, tenant: u32, fingerprint: u128, epoch: Epoch) -> Option<u32> {
-        let slot = self.slot(id, u32::MAX)?;
+    fn announce(&mut self, id: u32, tenant: u32, fingerprint: u128, epoch: Epoch, guess: u32) -> Option<u32> {
+        let slot = self.slot(id, guess)?;
         let known = self.in_slot(slot)?;
         if known.fingerprint != fingerprint || known.tenant != tenant {
             // The id belonged to a series of an entry that was cut.
@@ -345,7 +349,7 @@ impl Registry {
     pub(crate) fn retire(&mut self, id: u32, epoch: Epoch) {
         let Some(slot) = self.slot(id, u32::MAX) else { return };
         let Some(series) = self.in_slot(slot) else { return };
-        series.evicted = true;
+        (series.evicted, series.has_row) = (true, false);
         series.announced = series.announced.max(epoch);
         let (tenant, fingerprint) = (series.tenant, series.fingerprint);
         self.unname(tenant, fingerprint, slot);

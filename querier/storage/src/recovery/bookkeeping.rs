@@ -54,7 +54,7 @@ impl Inner {
         let Some(log) = self.log.get() else { return Ok(()) };
         let changes = self.bookkeeping.changes.load(Ordering::Acquire);
         let mut manifest_copy = ManifestCopy { log_end: log.end(), ..ManifestCopy::default() };
-        let handles = self.handles();
+        let handles = self.shards.all();
         for handle in &handles {
             manifest_copy.shards.insert(handle.id, self.account(handle, log.position(handle.id).seq));
         }

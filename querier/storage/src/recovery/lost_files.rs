@@ -195,7 +195,7 @@ impl Inner {
     /// the next start.
     pub(crate) fn remove_lost_manifest_entries(&self) -> Result<(), Error> {
         let mut batch = self.rocks.batch();
-        for handle in self.handles() {
+        for handle in self.shards.all() {
             for (window_ms, listed) in self.damages.lost_of(handle.id) {
                 batch.delete(keys::DATA, &keys::manifest_entry(listed.generation(window_ms), handle.id));
             }

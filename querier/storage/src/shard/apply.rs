@@ -218,8 +218,11 @@ impl Shard {
         let id = series.id;
         let slot = match series.labels {
             Some(labels) => {
-                self.rows.push_series(entry.seq, id);
-                self.registry.insert_encoded(id, tenant, labels, entry.epoch)?
+                let slot = self.registry.insert_encoded(id, tenant, labels, entry.epoch, cursor.slot)?;
+                if !slot.and_then(|slot| self.registry.in_slot(slot)).is_some_and(|series| series.has_row) {
+                    self.rows.push_series(entry.seq, id);
+                }
+                slot
             }
             None => self.registry.slot(id, cursor.slot),
         };

@@ -1,15 +1,16 @@
 //! A shard with its lock, and what is known of it without taking that.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 use tricord_model::{Seq, ShardId};
 
 use super::Shard;
+use crate::Error;
 
-/// The shards of a store.
+/// The shards of a store, whether they are back in memory after a start or not.
 #[derive(Default)]
 pub(crate) struct Shards(RwLock<BTreeMap<ShardId, Arc<ShardHandle>>>);
 
@@ -57,10 +58,24 @@ impl Shards {
     }
 }
 
+/// What a start has left to be read of a shard.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Unread {
+    /// Whether its rows are among that.
+    pub(crate) has_rows: bool,
+    /// The last entry.
+    pub(crate) through: Seq,
+    /// Bytes of the entries.
+    pub(crate) bytes: u64,
+}
+
 /// A shard with its lock.
 pub(crate) struct ShardHandle {
     pub(crate) id: ShardId,
     pub(crate) state: RwLock<Shard>,
+    pub(crate) unread: Unread,
+    /// How reading that has gone, once it has.
+    pub(crate) read_back: OnceLock<Result<(), Error>>,
     /// The shard's memory as last measured, so that the sum needs no locks.
     bytes: AtomicU64,
     /// The entry after which a replica that lags wants the log; `u64::MAX` while none does.
@@ -70,9 +85,20 @@ pub(crate) struct ShardHandle {
 }
 
 impl ShardHandle {
+    /// Of a shard that is whole.
     pub(crate) fn new(shard: Shard) -> Arc<Self> {
+        Self::of(shard, Unread::default(), Ok(()).into())
+    }
+
+    /// Of a shard that is not back in memory yet.
+    pub(crate) fn unread(shard: Shard, unread: Unread) -> Arc<Self> {
+        Self::of(shard, unread, OnceLock::new())
+    }
+
+    fn of(shard: Shard, unread: Unread, read_back: OnceLock<Result<(), Error>>) -> Arc<Self> {
         let (bytes, held, copied_base) = (AtomicU64::new(0), AtomicU64::new(u64::MAX), AtomicU64::new(0));
-        let handle = Self { id: shard.id, state: RwLock::new(shard), bytes, held, copied_base };
+        let (id, state) = (shard.id, RwLock::new(shard));
+        let handle = Self { id, state, unread, read_back, bytes, held, copied_base };
         handle.measure();
         Arc::new(handle)
     }

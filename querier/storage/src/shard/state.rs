@@ -45,7 +45,7 @@ pub(crate) struct StoredShard {
 }
 
 impl Meta {
-    fn of(shard: &Shard) -> Self {
+    pub(crate) fn of(shard: &Shard) -> Self {
         Self { epoch: shard.epoch, base: shard.base, next_id: shard.registry.next_id() }
     }
 
@@ -156,9 +156,15 @@ impl Inner {
         self.rows_health.note(self.read_rows(id, meta))
     }
 
-    fn read_rows(&self, id: ShardId, meta: Meta) -> Result<Shard, Error> {
+    /// A shard as its own row says.
+    pub(crate) fn without_rows(&self, id: ShardId, meta: Meta) -> Shard {
         let mut shard = Shard::new(id, meta.base, meta.epoch, self.config.window_ms);
         shard.registry.raise_next_id(meta.next_id);
+        shard
+    }
+
+    fn read_rows(&self, id: ShardId, meta: Meta) -> Result<Shard, Error> {
+        let mut shard = self.without_rows(id, meta);
         let range = |row| (keys::row(id, row), keys::after(&keys::row(id, row)));
         let (from, to) = range(Row::Series);
         // That of the row before.
@@ -170,7 +176,11 @@ impl Inner {
                 let name = Tenant::new(name).map_err(|error| Error::corrupt(error.to_string()))?;
                 tenant = shard.registry.tenant(&name);
             }
-            shard.registry.insert_encoded(id_of(key)?, tenant, input.rest(), Epoch(0))?;
+            let slot =
+                shard.registry.insert_encoded(id_of(key)?, tenant, input.rest(), Epoch(0), u32::MAX)?;
+            if let Some(series) = slot.and_then(|slot| shard.registry.in_slot(slot)) {
+                series.has_row = true;
+            }
             Ok(true)
         })?;
         let (from, to) = range(Row::Delta);

@@ -14,6 +14,7 @@ mod merges;
 mod model;
 mod parts;
 mod removal;
+mod replay;
 mod replicas;
 mod rows;
 mod sampling;

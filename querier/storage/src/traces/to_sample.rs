@@ -101,7 +101,7 @@ impl Store {
     #[must_use]
     pub fn has_room_to_sample(&self) -> bool {
         let bytes = |handle: &Arc<ShardHandle>| handle.state.read().tombstones.sampled_bytes();
-        self.inner.handles().iter().map(bytes).sum::<usize>() < MAX_SAMPLED_BYTES
+        self.inner.shards.all().iter().map(bytes).sum::<usize>() < MAX_SAMPLED_BYTES
     }
 
     /// The pins that a tenant's traces with spans in some time may have, which may lie around that: each from one millisecond to

@@ -162,11 +162,6 @@ impl Index {
         places.range(from..).take_while(|place| place.segment == segment).copied().collect()
     }
 
-    /// The entry before the first one of a shard.
-    pub(crate) fn base(&self, shard: ShardId) -> Seq {
-        self.shards.get(&shard).map_or(Seq(0), |shard| shard.base.seq)
-    }
-
     pub(crate) fn last(&self, shard: ShardId) -> Position {
         self.shards.get(&shard).map(ShardIndex::last).unwrap_or_default()
     }

@@ -28,9 +28,6 @@ use index::Index;
 pub(crate) use record::{Kind, Record};
 use writer::{Shared, Submission, Work};
 
-/// Bytes of entries that are read before they are replayed: processors still have them in their caches then.
-const REPLAYED_AT_ONCE: usize = 256 << 10;
-
 /// Called once with how an append ended; it must not wait for the log.
 pub type Done = Box<dyn FnOnce(Result<(), Error>) + Send>;
 
@@ -160,24 +157,10 @@ impl Opened {
         Ok(())
     }
 
-    /// The same for a shard's entries after one, some at a time. They have just been checked, so the kernel mostly has them
-    /// at hand.
-    pub(crate) fn replay_shard(
-        &self,
-        shard: ShardId,
-        after: Seq,
-        visit: &mut dyn FnMut(Vec<Entry>, u64) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let mut after = after.max(self.index.base(shard));
-        loop {
-            let places = self.index.places(shard, after, REPLAYED_AT_ONCE).unwrap_or_default();
-            if places.is_empty() {
-                return Ok(());
-            }
-            after.0 += places.len() as u64;
-            let bytes = places.iter().map(|place| u64::from(place.len)).sum();
-            visit(segment::entries(&*self.files, &self.config.dir, shard, &places)?, bytes)?;
-        }
+    /// The last of a shard's entries after one, or that one where there are none, and their bytes.
+    pub(crate) fn unread(&self, shard: ShardId, after: Seq) -> (Seq, u64) {
+        let places = self.index.places(shard, after, usize::MAX).unwrap_or_default();
+        (Seq(after.0 + places.len() as u64), places.iter().map(|place| u64::from(place.len)).sum())
     }
 
     /// Starts the threads: from now on the log takes writes.

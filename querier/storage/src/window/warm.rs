@@ -44,7 +44,7 @@ impl Store {
     fn generations(&self) -> Vec<Generation> {
         let of =
             |handle: &Arc<ShardHandle>| generations_of(&handle.state.read().manifest).collect::<Vec<_>>();
-        let all: BTreeSet<Generation> = self.inner.handles().iter().flat_map(of).collect();
+        let all: BTreeSet<Generation> = self.inner.shards.all().iter().flat_map(of).collect();
         let mut all: Vec<Generation> = all.into_iter().collect();
         all.sort_by_key(|of| Reverse(of.window_ms));
         all

@@ -27,7 +27,7 @@ fn what_is_forgotten_stays_so_until_a_later_epoch_introduces_it() {
     assert_eq!(registry.find(tenant, fingerprint, 0), None);
     let slot = registry.insert(6, tenant, &labels(1), fingerprint, Epoch(3));
     // Applied.
-    assert!(registry.insert_encoded(5, tenant, &encoded, Epoch(3)).unwrap().is_some());
+    assert!(registry.insert_encoded(5, tenant, &encoded, Epoch(3), 0).unwrap().is_some());
     assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
     let first = registry.slot(5, 0).unwrap();
     registry.in_slot(first).unwrap().parts += 1;
@@ -38,7 +38,7 @@ fn what_is_forgotten_stays_so_until_a_later_epoch_introduces_it() {
     assert!(registry.get(5).is_none());
     // What forgets 6 is cut.
     registry.retire(6, Epoch(3));
-    assert_eq!(registry.insert_encoded(6, tenant, &encoded, Epoch(4)).unwrap(), slot);
+    assert_eq!(registry.insert_encoded(6, tenant, &encoded, Epoch(4), 0).unwrap(), slot);
     assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
 }
 
@@ -85,7 +85,7 @@ proptest! {
                 (_, Some(id)) => {
                     let mut encoded = Vec::new();
                     labels(n).encode(&mut tricord_model::codec::Writer::new(&mut encoded));
-                    prop_assert!(registry.insert_encoded(id, tenant, &encoded, Epoch(2)).unwrap().is_some());
+                    prop_assert!(registry.insert_encoded(id, tenant, &encoded, Epoch(2), 0).unwrap().is_some());
                 }
                 (_, None) => {}
             }

@@ -1,0 +1,172 @@
+//! Bringing shards back into memory after a start: their rows, then their entries in the log.
+//!
+//! A store is open before that. Whoever needs what a shard has in memory reads it back himself, or waits for the thread that
+//! does, so nobody sees a part of it. Epoch, base and manifest of a shard are known from the beginning.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Sender, channel};
+
+use tricord_model::{Seq, ShardId};
+
+use crate::shard::Shard;
+use crate::shard::handle::{ShardHandle, Unread};
+use crate::shard::state::Meta;
+use crate::side_by_side::side_by_side;
+use crate::store::Inner;
+use crate::window::keys;
+use crate::{Entry, Error, Progress, Store};
+
+/// Bytes of entries that are read before they are applied: processors still have them in their caches then.
+const AT_ONCE: usize = 256 << 10;
+
+impl Store {
+    /// Reads all shards back into memory, side by side, as long as `go_on` says so. It is asked after each shard.
+    ///
+    /// # Errors
+    /// [`Error`] when the disk fails. The shard is fenced then, and the others are read all the same.
+    pub fn replay(&self, go_on: &dyn Fn(Progress) -> bool) -> Result<(), Error> {
+        let inner = &*self.inner;
+        let handles = inner.shards.all();
+        let total_bytes = handles.iter().map(|handle| handle.unread.bytes).sum();
+        let is_stopped = AtomicBool::new(false);
+        let read = |handle: Arc<ShardHandle>, tell: &Sender<u64>| {
+            if is_stopped.load(Ordering::Relaxed) {
+                return Ok(());
+            }
+            let read = inner.read_back(&handle).clone();
+            // It is listened to until all are done.
+            let _ = tell.send(handle.unread.bytes);
+            read
+        };
+        let (tell, told) = channel();
+        let replayed = std::thread::scope(|scope| {
+            let handles = handles.into_iter();
+            let all =
+                scope.spawn(move || side_by_side(handles, usize::MAX, |handle, ()| read(handle, &tell)));
+            let mut done_bytes = 0;
+            for bytes in told {
+                done_bytes += bytes;
+                is_stopped.fetch_or(!go_on(Progress { done_bytes, total_bytes }), Ordering::Relaxed);
+            }
+            all.join().map_err(|_| Error::Io("a thread that replays the log panicked".to_owned()))
+        });
+        replayed?.into_iter().collect()
+    }
+
+    /// Whether all shards are back in memory.
+    #[must_use]
+    pub fn is_replayed(&self) -> bool {
+        self.inner.shards.all().iter().all(|handle| handle.read_back.get().is_some())
+    }
+}
+
+impl Inner {
+    /// Has a shard in memory on return; answers how that went. Not while the shard's state is locked.
+    #[inline]
+    pub(crate) fn read_back<'h>(&self, handle: &'h ShardHandle) -> &'h Result<(), Error> {
+        handle.read_back.get_or_init(|| {
+            let read = self.read_rows_back(handle).and_then(|()| self.apply_unread(handle));
+            if let Err(error) = &read {
+                tracing::error!(shard = handle.id.0, %error, "the shard cannot be read: it is fenced");
+                handle.state.write().damage = Some(error.clone());
+            }
+            handle.measure();
+            read
+        })
+    }
+
+    fn read_rows_back(&self, handle: &ShardHandle) -> Result<(), Error> {
+        if !handle.unread.has_rows {
+            return Ok(());
+        }
+        let meta = Meta::of(&handle.state.read());
+        let loaded = self.load(handle.id, meta);
+        let state = &mut *handle.state.write();
+        match loaded {
+            Ok(mut shard) => {
+                shard.succeed(state);
+                *state = shard;
+            }
+            Err(error) if error.is_damage() => self.fence_rows(state, error),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Fences a shard whose rows are damaged.
+    pub(crate) fn fence_rows(&self, shard: &mut Shard, error: Error) {
+        tracing::error!(
+            shard = shard.id.0, %error,
+            "the shard's rows are damaged: it is fenced until it is restored or copied again from another replica. Look at \
+             the directory with `tricord check`"
+        );
+        self.damages.count();
+        shard.damage = Some(error);
+    }
+
+    /// Applies the entries that were in the log at the start. Later ones come from the log's own thread.
+    fn apply_unread(&self, handle: &ShardHandle) -> Result<(), Error> {
+        let Unread { through, .. } = handle.unread;
+        let mut after = handle.state.read().base.seq;
+        while after < through {
+            for entry in self.entries_after(handle.id, after)? {
+                // What cannot be applied has fenced the shard.
+                if entry.seq > through || self.apply_to(handle, &entry).is_err() {
+                    return Ok(());
+                }
+                after = entry.seq;
+            }
+        }
+        Ok(())
+    }
+
+    /// Puts a shard together again from its rows and what is left of its log. Where that fails it is fenced, as it has
+    /// what the log has no more.
+    pub(crate) fn rebuild(&self, handle: &Arc<ShardHandle>) -> Result<(), Error> {
+        {
+            let mut state = handle.state.write();
+            match self.rebuilt(&state) {
+                Ok(shard) => *state = shard,
+                Err(error) => {
+                    state.damage = Some(error.clone());
+                    return Err(error);
+                }
+            }
+        }
+        handle.measure();
+        Ok(())
+    }
+
+    fn rebuilt(&self, state: &Shard) -> Result<Shard, Error> {
+        let meta = self.rocks.get(keys::STATE, &keys::row(state.id, keys::Row::Meta)).map_err(Error::from);
+        let meta = self.rows_health.note(meta)?;
+        let meta = meta.ok_or_else(|| Error::corrupt(format!("shard {} has no row", state.id)))?;
+        let mut shard = self.load(state.id, Meta::decode(&meta)?)?;
+        shard.succeed(state);
+        let (mut after, last) = (shard.base.seq, self.log()?.position(state.id).seq);
+        while after < last {
+            for entry in self.entries_after(state.id, after)? {
+                shard.apply(&entry)?;
+                after = entry.seq;
+            }
+        }
+        Ok(shard)
+    }
+
+    /// Some entries behind one that is not the last: at least one.
+    fn entries_after(&self, shard: ShardId, after: Seq) -> Result<Vec<Entry>, Error> {
+        let entries = self.log()?.entries(shard, after, AT_ONCE)?.filter(|entries| !entries.is_empty());
+        entries.ok_or_else(|| Error::corrupt(format!("the log of shard {shard} has a gap")))
+    }
+}
+
+impl Shard {
+    /// Takes over what rows and log do not say from the one whose place it takes.
+    fn succeed(&mut self, former: &Self) {
+        self.manifest = former.manifest.clone();
+        self.committed = former.committed;
+        self.epoch = former.epoch;
+        self.registry.raise_next_id(former.registry.next_id());
+    }
+}
