@@ -7,7 +7,7 @@ use tricord_promql::value::Grid;
 
 use crate::log::{LogLinesQuery, LogSeriesQuery, LogStreamsQuery};
 use crate::trace::{Condition, Field, SearchQuery, TraceById, TraceqlSearch, TraceqlSeries, TraceqlValues};
-use crate::{Error, QueryLimits};
+use crate::{Error, QueryLimits, is_default};
 
 /// The version that this build writes. Fields may be added with a default under the same version; anything else
 /// raises it.
@@ -144,20 +144,16 @@ pub struct PromqlFragment {
     /// Whether start timestamps are used.
     pub start_timestamps: bool,
     /// Whether samples are counted step by step.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub count_steps: bool,
     /// Whether the query reads counts and sums of histograms alone here, so that buckets may stay away.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub histogram_stats: bool,
     /// Only the first so many series by their labels are wanted; 0 for all of them.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub first: u64,
     /// Folds the columns into groups.
     pub aggregate: Option<AggregateSpec>,
-}
-
-fn is_zero(number: &u64) -> bool {
-    *number == 0
 }
 
 /// An aggregation to run as its first phase.

@@ -36,3 +36,8 @@ pub enum Error {
         known: u8,
     },
 }
+
+/// Whether a field need not be sent: all builds take its default where it is missing.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

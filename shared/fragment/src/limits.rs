@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use tricord_promql::eval::StepSamples;
 
+use crate::is_default;
+
 /// What a fragment may use on one data node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryLimits {
@@ -47,26 +49,26 @@ pub struct FragmentStats {
     /// Spans looked at.
     pub spans: u64,
     /// Spans among them that stand for others, which sampling has left out.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub standing_spans: u64,
     /// Whether sampling has left out what was asked for.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub left_out: bool,
     /// Lines of logs looked at.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub lines: u64,
     /// Lines of logs that were not looked at, as their blocks have none of the texts that are looked for.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub skipped_lines: u64,
     /// Bytes of the texts and metadata of these.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub skipped_bytes: u64,
     /// Stored bytes decoded.
     pub bytes: u64,
     /// Time spent on the data node, in microseconds.
     pub micros: u64,
     /// The most samples held at once.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub peak_samples: u64,
     /// Samples by the steps of the fragment's grid, where it asks for them.
     #[serde(default, skip_serializing_if = "Option::is_none")]

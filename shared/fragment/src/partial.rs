@@ -25,7 +25,7 @@ const PARTIAL_VERSION: u8 = 3;
 /// The version, and whether the body is compressed.
 const HEADER_BYTES: usize = 2;
 /// Bodies from this size on are compressed: below it the frame costs more than it saves.
-const COMPRESS_FROM_BYTES: usize = 4096;
+const COMPRESS_FROM_BYTES: usize = 256;
 /// No partial may inflate to more than this, whatever it claims.
 const MAX_INFLATED_BYTES: usize = 2 << 30;
 
@@ -121,7 +121,9 @@ impl Partial {
         }
         let mut bytes = vec![PARTIAL_VERSION, 1];
         Writer::new(&mut bytes).u64(body.len() as u64);
-        bytes.extend(zstd::bulk::compress(body, 1).map_err(|error| encoding(&error))?);
+        // Sums and their rounding errors repeat in pieces of a few bytes, which the quickest level does not look for.
+        let level = if matches!(self.body, PartialBody::Groups(_)) { 3 } else { 1 };
+        bytes.extend(zstd::bulk::compress(body, level).map_err(|error| encoding(&error))?);
         Ok(bytes)
     }
 

@@ -64,3 +64,12 @@ fn every_cut_is_noticed() {
         assert!(Partial::decode(&bytes[..len]).is_err(), "cut at {len}");
     }
 }
+
+#[test]
+fn counts_that_are_zero_are_not_sent() {
+    let stats = FragmentStats { series: 1, samples: 240, micros: 90, ..FragmentStats::default() };
+    let partial = Partial { stats, ..Partial::of(PartialBody::Names(vec![])) };
+    let bytes = partial.encode().unwrap();
+    assert!(bytes.len() < 64, "{} bytes", bytes.len());
+    same(&Partial::decode(&bytes).unwrap(), &partial);
+}
