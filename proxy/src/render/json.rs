@@ -5,12 +5,21 @@ use std::io::Write as _;
 
 use crate::error::Error;
 
+/// The bytes that a string must not have as they are. Those of longer characters are all above these.
+static IS_ESCAPED: [bool; 256] = {
+    let (mut all, mut byte) = ([false; 256], 0u8);
+    while byte.is_ascii() {
+        all[byte as usize] = matches!(byte, b'"' | b'\\' | ..b' ');
+        byte += 1;
+    }
+    all
+};
+
 /// Appends a JSON string.
 pub fn write_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
     let mut rest = text.as_bytes();
-    // Bytes of longer characters are all above these.
-    while let Some(at) = rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | ..b' ')) {
+    while let Some(at) = rest.iter().position(|byte| IS_ESCAPED[usize::from(*byte)]) {
         out.extend_from_slice(&rest[..at]);
         match rest[at] {
             b'"' => out.extend_from_slice(b"\\\""),

@@ -117,16 +117,31 @@ pub(crate) fn extreme(context: &mut KernelContext<'_>, window: &Window<'_>) -> O
         return None;
     }
     let best = match context.function {
-        Function::MaxOverTime => best_of(window.floats, |new, old| new > old),
-        Function::MinOverTime => best_of(window.floats, |new, old| new < old),
+        Function::MaxOverTime => return Some(Out::Float(best_value(window.floats, |new, old| new > old))),
+        Function::MinOverTime => return Some(Out::Float(best_value(window.floats, |new, old| new < old))),
         // Of equal values the latest counts.
         Function::TsOfMaxOverTime => best_of(window.floats, |new, old| new >= old),
         _ => best_of(window.floats, |new, old| new <= old),
     };
-    Some(Out::Float(match context.function {
-        Function::MaxOverTime | Function::MinOverTime => window.floats[best],
-        _ => window.t_ms[best] as f64 / 1000.0,
-    }))
+    Some(Out::Float(window.t_ms[best] as f64 / 1000.0))
+}
+
+/// The value at [`best_of`]. In a long window several are compared at once, which cannot tell which zero or NaN came first.
+#[inline]
+fn best_value(values: &[f64], better: impl Fn(f64, f64) -> bool) -> f64 {
+    let keep = |old: f64, new: &f64| if better(*new, old) { *new } else { old };
+    let (chunks, rest) = values.as_chunks::<8>();
+    if chunks.len() > 1 {
+        let mut lanes = [values[0]; 8];
+        for chunk in chunks {
+            lanes = std::array::from_fn(|lane| keep(lanes[lane], &chunk[lane]));
+        }
+        let best = lanes.iter().chain(rest).fold(values[0], keep);
+        if best != 0.0 && !best.is_nan() {
+            return best;
+        }
+    }
+    values[best_of(values, better)]
 }
 
 /// The place of the value that is better than those before it; anything is better than NaN.
@@ -195,6 +210,22 @@ pub(crate) fn median_deviation(values: &mut [f64]) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn the_best_value_is_the_one_at_the_best_place(
+            values in proptest::collection::vec(
+                proptest::sample::select(vec![f64::NAN, 0.0, -0.0, 1.0, -1.0, 7.5, -7.5, f64::INFINITY]),
+                1..60,
+            ),
+            most in -1.0..9.0,
+        ) {
+            let values: Vec<f64> = values.into_iter().map(|value| if value > most { -0.0 } else { value }).collect();
+            for better in [|new, old| new > old, |new: f64, old: f64| new < old] {
+                assert_eq!(best_value(&values, better).to_bits(), values[best_of(&values, better)].to_bits());
+            }
+        }
+    }
 
     #[test]
     fn a_mean_does_not_overflow() {
