@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use hashbrown::HashTable;
 use parking_lot::{RwLock, RwLockReadGuard};
+use prometheus_client::metrics::gauge::Gauge;
 use tricord_model::{MetricMetadata, SeriesData, ShardId, Tenant};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -97,12 +98,14 @@ impl Known {
 pub(crate) struct LabelCache {
     seen: RwLock<Known>,
     max: usize,
+    /// How many it has.
+    shown: Gauge,
 }
 
 #[cfg(test)]
 impl Default for LabelCache {
     fn default() -> Self {
-        Self::new(1 << 30)
+        Self::new(1 << 30, Gauge::default())
     }
 }
 
@@ -117,10 +120,10 @@ pub(crate) enum Naming {
 
 impl LabelCache {
     /// For a process that may hold so many bytes.
-    pub(crate) fn new(memory_bytes: u64) -> Self {
+    pub(crate) fn new(memory_bytes: u64, shown: Gauge) -> Self {
         let seen = Known { list: Vec::new(), places: HashTable::new(), swept: Instant::now() };
         let max = (memory_bytes / PART_OF_MEMORY / SEEN_BYTES).clamp(1 << 20, u32::MAX.into());
-        Self { seen: RwLock::new(seen), max: max as usize }
+        Self { seen: RwLock::new(seen), max: max as usize, shown }
     }
 
     /// Hands `work` a sink that routes a tenant's request and remembers.
@@ -148,6 +151,7 @@ impl LabelCache {
                     seen.push(one);
                 }
             }
+            self.shown.set(seen.list.len() as i64);
         }
         result
     }

@@ -98,7 +98,8 @@ impl Ingester {
     #[must_use]
     pub fn new(config: Config, deps: Deps) -> Arc<Self> {
         let metrics = metrics::Metrics::new(&deps.metrics);
-        let memory = Arc::new(label_cache::LabelCache::new(deps.memory.limit()));
+        let memory =
+            Arc::new(label_cache::LabelCache::new(deps.memory.limit(), metrics.cached_label_sets.clone()));
         let in_flight = in_flight::InFlight::new(
             config.max_in_flight_bytes.as_u64(),
             deps.memory,

@@ -62,6 +62,7 @@ pub(crate) struct Metrics {
     pub(crate) in_flight_bytes: Gauge,
     pub(crate) in_flight_requests: Gauge,
     pub(crate) node_in_flight_bytes: Gauge,
+    pub(crate) cached_label_sets: Gauge,
     pub(crate) retries: Family<KindLabel, Counter>,
     pub(crate) failures: Family<KindLabel, Counter>,
 }
@@ -103,6 +104,10 @@ impl Metrics {
             in_flight_requests: registry.gauge("tricord_ingester_in_flight_requests", "Writes in flight"),
             node_in_flight_bytes: registry
                 .gauge("tricord_ingester_forward_in_flight_bytes", "Bytes under way to data nodes"),
+            cached_label_sets: registry.gauge(
+                "tricord_ingester_cached_label_sets",
+                "Label sets that are not parsed when they come again",
+            ),
             retries: registry
                 .family("tricord_ingester_retries_total", "Shard writes tried again, by kind of failure"),
             failures: registry

@@ -16,8 +16,12 @@ use crate::server::{Kind, Server, metric};
 
 /// A query is repeated for so long: the kernel counts processor time in hundredths of a second.
 const ASK_FOR: Duration = Duration::from_secs(1);
-/// How long idle series may take to leave …
-const IDLE_LIMIT: Duration = Duration::from_secs(75);
+/// A server that uses hardly any processor for so long has nothing left to do: its maintenance comes more often.
+const AT_REST_FOR: Duration = Duration::from_millis(2_500);
+const AT_REST_CPU_S: f64 = 0.1;
+const REST_LIMIT: Duration = Duration::from_secs(120);
+/// How long idle series may take to leave the data node and the ingester's label cache …
+const IDLE_LIMIT: Duration = Duration::from_secs(13 * 60);
 /// … and how long the allocator then has to give their memory back.
 const RELEASE: Duration = Duration::from_secs(12);
 
@@ -26,7 +30,7 @@ const RELEASE: Duration = Duration::from_secs(12);
 pub(super) struct Step {
     pub(super) series: usize,
     pub(super) samples_per_series: i64,
-    /// The first scrape, per series.
+    /// The first scrape and the storing of its series, which follows, per series.
     pub(super) new_series_us: f64,
     /// All other scrapes, per sample.
     pub(super) later_sample_us: f64,
@@ -108,10 +112,22 @@ async fn write(server: &Server, load: Scenario, end_ms: i64) -> Result<[f64; 3]>
             crowds.iter_mut().map(|crowd| crowd.scrape(from_ms, load.interval_ms)).collect::<Result<_>>()?;
         ingest::send_to(&server.probe, Wire::V1, scrape, &mut Acked::default()).await?;
         if tick == 0 {
-            first_s = proc::cpu_s(server.pid())?;
+            first_s = at_rest(server).await?;
         }
     }
     Ok([began_s, first_s, proc::cpu_s(server.pid())?])
+}
+
+/// Waits for what a server does in the background; answers its processor seconds then.
+async fn at_rest(server: &Server) -> Result<f64> {
+    let (began, mut used_s) = (Instant::now(), proc::cpu_s(server.pid())?);
+    loop {
+        tokio::time::sleep(AT_REST_FOR).await;
+        let before_s = std::mem::replace(&mut used_s, proc::cpu_s(server.pid())?);
+        if used_s - before_s <= AT_REST_CPU_S || began.elapsed() > REST_LIMIT {
+            return Ok(used_s);
+        }
+    }
 }
 
 /// Nanoseconds of processor per point for a warm sum of rates over all points of a selector with so many series.
@@ -152,7 +168,11 @@ async fn idle(server: &Server, later_ms: i64, empty: u64) -> Result<Idle> {
             .await?;
         tokio::time::sleep(Duration::from_secs(1)).await;
         series_in_memory = metric(&server.probe, "tricord_querier_series_in_memory").await?;
-        if series_in_memory.is_some_and(|series| series <= series_in_use as f64) {
+        let cached = metric(&server.probe, "tricord_ingester_cached_label_sets").await?;
+        if [series_in_memory, cached]
+            .iter()
+            .all(|count| count.is_some_and(|count| count <= series_in_use as f64))
+        {
             until = until.min(began.elapsed() + RELEASE);
         }
     }
