@@ -38,13 +38,15 @@ pub(crate) fn tell_progress() -> impl Fn(Progress) {
 }
 
 /// Reads the shards back that nobody has needed yet, until it is stopped.
-fn finish_replay(store: &Store, stopped: &Receiver<()>) -> Result<(), storage::Error> {
+fn finish_replay(store: &Store, memory: &MemoryBudget, stopped: &Receiver<()>) -> Result<(), storage::Error> {
     if store.is_replayed() {
         return Ok(());
     }
     let (started, tell) = (Instant::now(), tell_progress());
     store.replay(&|progress| {
         tell(progress);
+        // Requests come in meanwhile.
+        memory.set_held(store.memory());
         matches!(stopped.try_recv(), Err(TryRecvError::Empty))
     })?;
     if store.is_replayed() {
@@ -70,9 +72,9 @@ impl Maintenance {
         let (kept, failures) = (Arc::clone(&store), metrics.clone());
         started.warm(Arc::clone(&store))?;
         started.spawn("store-maintenance", move |stopped| {
-            if let Err(error) = finish_replay(&kept, stopped) {
+            if let Err(error) = finish_replay(&kept, &memory, stopped) {
                 failures.maintenance_failures.inc();
-                tracing::error!(%error, "the log could not be replayed for all shards");
+                tracing::error!(%error, "shards could not be read, and are fenced: restart to try again");
             }
             while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(EVERY) {
                 if let Err(error) = kept.maintain(now_ms()) {

@@ -162,7 +162,7 @@ impl Service {
         let ids: Vec<ShardId> = shards.iter().map(|(shard, _)| *shard).collect();
         let store = self.replicas.store.clone();
         let max_bytes = fragment.limits.max_bytes;
-        let shape = self.quick.shape(&tenant, ids.len(), &fragment.body);
+        let shape = self.quick.shape(&tenant, ids.len(), &fragment);
         let was_quick = shape.is_some_and(|shape| self.quick.begin(shape));
         let task = Task::new(store, tenant, &ids, fragment, cancelled)?.expected_quick(was_quick);
         let started = Instant::now();

@@ -109,7 +109,8 @@ impl Writer {
                 request.shards.into_iter().map(|part| job.start(part)).collect()
             })
         };
-        let answer = self.answer(shards, bytes <= SMALL_BYTES, validate, started, request.timeout_ms).await;
+        let is_short = bytes <= SMALL_BYTES && self.replicas.is_replayed();
+        let answer = self.answer(shards, is_short, validate, started, request.timeout_ms).await;
         self.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
         Ok(answer)
     }
@@ -135,7 +136,7 @@ impl Writer {
     async fn answer(
         &self,
         shards: Vec<u32>,
-        is_small: bool,
+        is_short: bool,
         validate: impl FnOnce() -> Vec<Started> + Send + 'static,
         started: Instant,
         timeout_ms: u64,
@@ -148,7 +149,7 @@ impl Writer {
             let _wake = WakeLog(&replicas.store);
             validate()
         };
-        let parts = match is_small {
+        let parts = match is_short {
             true => self.pool.run_in_place(validate).await,
             false => self.pool.run(validate).await,
         };

@@ -70,6 +70,8 @@ pub(crate) struct Replicas {
     told_unsent: Seldom,
     /// Whether the machines know that the log has failed.
     log_failed: AtomicBool,
+    /// Whether the store was seen to have all shards back in memory.
+    replayed: AtomicBool,
     /// Releases that are on their way.
     releasing: AtomicUsize,
     /// Whether the node stops, and leaves all its shards.
@@ -126,6 +128,7 @@ impl Replicas {
             told_unanswered: Seldom::every(Duration::from_secs(10)),
             told_unsent: Seldom::every(Duration::from_secs(10)),
             log_failed: AtomicBool::new(false),
+            replayed: AtomicBool::new(false),
             releasing: AtomicUsize::new(0),
             stopping: AtomicBool::new(false),
             shutdown: parts.shutdown,
@@ -143,6 +146,14 @@ impl Replicas {
     /// Milliseconds of this process' monotonic clock. It starts late enough that an age can be taken off it.
     pub(crate) fn now_ms(&self) -> u64 {
         3_600_000 + u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX / 2)
+    }
+
+    /// Whether the log is replayed since the start: until then, whatever needs a shard may wait for seconds.
+    pub(crate) fn is_replayed(&self) -> bool {
+        if !self.replayed.load(Ordering::Relaxed) && self.store.is_replayed() {
+            self.replayed.store(true, Ordering::Relaxed);
+        }
+        self.replayed.load(Ordering::Relaxed)
     }
 
     pub(crate) fn shard(&self, shard: ShardId) -> Option<Arc<ReplicaHandle>> {

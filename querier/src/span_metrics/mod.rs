@@ -91,6 +91,9 @@ async fn count(service: Arc<Service>, cluster: Cluster, config: SpanMetricsConfi
     let mut began = Instant::now();
     loop {
         tokio::time::sleep(READ_EVERY.min(interval)).await;
+        if !service.replicas.is_replayed() {
+            continue;
+        }
         let is_over = began.elapsed() >= interval;
         if is_over {
             began = Instant::now();

@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
-use tricord_fragment::{FragmentBody, LabelQuery};
+use tricord_fragment::{Fragment, FragmentBody, LabelQuery};
 use tricord_model::Tenant;
 
 /// What takes no longer is quick.
 const QUICK: Duration = Duration::from_millis(2);
 /// How many are remembered at most; of two with the same place the later one.
 const PLACES: usize = 1 << 15;
+const HOUR_MS: i64 = 3_600_000;
 
 /// Hashes of quick fragments.
 #[derive(Debug)]
@@ -21,7 +22,7 @@ pub(crate) struct Quick {
     hasher: RandomState,
 }
 
-/// A fragment but for its time.
+/// A fragment but for its exact time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shape(u64);
 
@@ -33,7 +34,12 @@ impl Default for Quick {
 
 impl Quick {
     /// The shape of a fragment over so many shards; `None` for kinds whose cost says little about the next time.
-    pub(crate) fn shape(&self, tenant: &Tenant, shards: usize, body: &FragmentBody) -> Option<Shape> {
+    pub(crate) fn shape(&self, tenant: &Tenant, shards: usize, fragment: &Fragment) -> Option<Shape> {
+        // By powers of two: clients round the ends of a time, and what is older is mostly on disk or not there at all.
+        let about = |start_ms: i64, end_ms: i64| {
+            let hours_ago = fragment.now_ms.saturating_sub(end_ms).max(0) / HOUR_MS;
+            (end_ms.abs_diff(start_ms).leading_zeros(), hours_ago.leading_zeros())
+        };
         let of_list = |kind: u8, name: &str, query: &LabelQuery| {
             let matchers = query.matchers.iter().flatten();
             let matchers = matchers.fold(0, |before: u64, matcher| {
@@ -41,7 +47,7 @@ impl Quick {
             });
             self.hasher.hash_one((kind, name, matchers, about(query.start_ms, query.end_ms), query.limit))
         };
-        let what = match body {
+        let what = match &fragment.body {
             FragmentBody::Promql(promql) => {
                 let grid = promql.grid;
                 let group = promql.aggregate.as_ref().map(|spec| (spec.op as u8, &spec.grouping.labels));
@@ -61,7 +67,7 @@ impl Quick {
     }
 
     /// Whether it was quick the last time.
-    pub(crate) fn has(&self, shape: Shape) -> bool {
+    fn has(&self, shape: Shape) -> bool {
         self.place(shape).load(Ordering::Relaxed) == shape.0
     }
 
@@ -78,11 +84,6 @@ impl Quick {
     }
 }
 
-/// The length of a time by powers of two: clients round its ends.
-fn about(start_ms: i64, end_ms: i64) -> u32 {
-    end_ms.abs_diff(start_ms).leading_zeros()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,12 +93,16 @@ mod tests {
         let quick = Quick::default();
         let shape = |tenant: &str, start_ms: i64, length_ms: i64| {
             let query = LabelQuery { matchers: vec![], start_ms, end_ms: start_ms + length_ms, limit: 0 };
-            quick.shape(&Tenant::new(tenant).unwrap(), 64, &FragmentBody::LabelNames(query)).unwrap()
+            let (body, limits) = (FragmentBody::LabelNames(query), Default::default());
+            let fragment =
+                Fragment { now_ms: HOUR_MS + 16_000, horizon_ms: 0, past_logs: vec![], limits, body };
+            quick.shape(&Tenant::new(tenant).unwrap(), 64, &fragment).unwrap()
         };
         let hour = shape("shop", 0, 3_600_000);
         assert!(!quick.begin(hour));
         quick.end(hour, QUICK / 2);
         assert!(!quick.has(shape("bank", 0, 3_600_000)) && !quick.has(shape("shop", 0, 86_400_000)));
+        assert!(!quick.has(shape("shop", -86_400_000, 3_600_000)), "yesterday may be another matter");
         assert!(quick.begin(shape("shop", 15_000, 3_601_000)), "it is the same a little later");
         assert!(!quick.begin(hour), "that one has not ended");
         quick.end(hour, QUICK * 2);

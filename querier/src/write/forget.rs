@@ -23,6 +23,9 @@ impl Writer {
                 () = shutdown.cancelled() => return,
                 () = tokio::time::sleep(EVERY) => {}
             }
+            if !self.replicas.is_replayed() {
+                continue;
+            }
             // At the bound of writes there is no hurry: those carry it along.
             let Ok(job) = self.admit(Tenant::own(), 0) else { continue };
             self.pool.run(move || job.forget_idle()).await;
