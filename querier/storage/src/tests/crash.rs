@@ -78,6 +78,8 @@ fn a_crash_after_the_files_went_in_repeats_nothing() {
         node.write(0, batch(vec![series("a", 1, &[(T0 + n, n as f64), (T0 - WINDOW + n, n as f64)])]));
     }
     let log = tempfile::tempdir().unwrap();
+    // The flush would close the segment, too.
+    node.store().inner.log().unwrap().roll().unwrap();
     copy(&node.config.dir.join("log"), log.path());
     node.store().flush().unwrap();
     let expected = node.all();
