@@ -119,7 +119,7 @@ class Files:
                 place.mkdir(parents=True, exist_ok=True)
             else:
                 place.parent.mkdir(parents=True, exist_ok=True)
-                place.touch()
+                run("touch", place)
         if container.get("securityContext", {}).get("readOnlyRootFilesystem"):
             mount("--options", "remount,bind,ro", root)
         for said in mounts:
@@ -136,7 +136,8 @@ class Files:
         mount("--types", "sysfs", "--options", "ro", "sysfs", root / "sys")
         cgroup = root / "sys/fs/cgroup"
         mount("--types", "tmpfs", "--options", "mode=755", "tmpfs", cgroup)
-        (cgroup / "memory.max").write_text(f"{int(quantity(memory))}\n" if memory else "max\n")
+        # Not by this process: a child that another thread starts meanwhile would keep the file open, and the mount busy.
+        run("sh", "-c", 'echo "$1" > "$2"', "sh", str(int(quantity(memory)) if memory else "max"), cgroup / "memory.max")
         mount("--options", "remount,ro", cgroup)
 
     def remove(self):
