@@ -29,10 +29,17 @@ pub(crate) fn tidy(uri: &mut Uri) {
     }
 }
 
+/// Whether it is one of those that most requests have, and in order.
+fn is_usual(path: &str) -> bool {
+    let Some(rest) = path.strip_prefix("/api/v1/") else { return false };
+    let name = rest.strip_prefix("label/").and_then(|rest| rest.strip_suffix("/values")).unwrap_or(rest);
+    !name.is_empty() && !name.contains('/')
+}
+
 /// The path that was meant; `None` where it is the given one.
 fn meant(path: &str) -> Option<String> {
-    // The page's own ways, which are relative.
-    if matches!(path, "/" | "/ui/") {
+    // The page's own ways are relative.
+    if is_usual(path) || matches!(path, "/" | "/ui/") {
         return None;
     }
     let mut parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();

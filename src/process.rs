@@ -7,12 +7,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use axum::Router;
-use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use tower::ServiceExt;
 use tricord_runtime::telemetry::Collected;
 use tricord_runtime::{Health, MemoryBudget, Metrics, Shutdown, Web};
 
@@ -45,27 +43,18 @@ pub(crate) struct Process {
     closing: VecDeque<(String, Closing)>,
     front_tasks: JoinSet<Result<()>>,
     back_tasks: JoinSet<Result<()>>,
-    routes: LateRoutes,
+    /// All routes of the HTTP port, once the roles are up.
+    routes: Arc<OnceLock<Router>>,
 }
 
 type Closing = std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
-/// Routes that are known only once a role is up. Until then its port answers "starting".
-#[derive(Clone, Default)]
-struct LateRoutes(Arc<OnceLock<Router>>);
-
-impl LateRoutes {
-    async fn answer(self, request: Request) -> Response {
-        let Some(router) = self.0.get() else {
-            let body = r#"{"status":"error","errorType":"unavailable","error":"tricord is starting: see /health/ready"}"#;
-            let headers = [("content-type", "application/json"), ("retry-after", "1")];
-            return (StatusCode::SERVICE_UNAVAILABLE, headers, body).into_response();
-        };
-        match router.clone().oneshot(request).await {
-            Ok(response) => response,
-            Err(never) => match never {},
-        }
-    }
+/// What the port answers until a role is up.
+async fn starting() -> Response {
+    let body =
+        r#"{"status":"error","errorType":"unavailable","error":"tricord is starting: see /health/ready"}"#;
+    let headers = [("content-type", "application/json"), ("retry-after", "1")];
+    (StatusCode::SERVICE_UNAVAILABLE, headers, body).into_response()
 }
 
 impl Process {
@@ -84,7 +73,7 @@ impl Process {
             closing: VecDeque::new(),
             front_tasks: JoinSet::new(),
             back_tasks: JoinSet::new(),
-            routes: LateRoutes::default(),
+            routes: Arc::default(),
             settings,
             metrics,
         }
@@ -94,23 +83,25 @@ impl Process {
     pub(crate) fn serve_http(&mut self, listener: TcpListener) {
         // Before anybody can ask: without a check, a process is ready.
         let opened = self.routes.clone();
-        self.health.check("started", move || match opened.0.get() {
+        self.health.check("started", move || match opened.get() {
             Some(_) => Ok(()),
             None => Err("the roles are starting".to_owned()),
         });
-        let routes = self.routes.clone();
-        let fallback = move |request: Request| routes.clone().answer(request);
-        let router = self.health.router(&self.metrics).fallback(fallback);
+        let (opened, first) = (self.routes.clone(), self.health.router(&self.metrics).fallback(starting));
+        let routes = move || opened.get().unwrap_or(&first).clone();
         let (shutdown, web) = (self.front.clone(), self.web.clone());
-        self.on_front(async move { Ok(tricord_runtime::serve_http(listener, router, shutdown, web).await?) });
+        self.on_front(
+            async move { Ok(tricord_runtime::serve_changing(listener, routes, shutdown, web).await?) },
+        );
     }
 
     /// Names the routes of what this process does. Only the first call counts.
     pub(crate) fn open(&self, role: Role, router: Router) {
         let router = tricord_runtime::telemetry::traced(router, &self.metrics);
+        let router = router.merge(self.health.router(&self.metrics));
         let router = router.fallback(move |request| doors::not_found(role, request));
-        // As in `serve_with`, so that handlers get their layers once.
-        let _ = self.routes.0.set(router.with_state(()));
+        // With their state, handlers get their layers once and not for each request.
+        let _ = self.routes.set(router.with_state(()));
     }
 
     /// Runs work that ends on `front`.

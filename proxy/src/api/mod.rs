@@ -13,21 +13,17 @@ mod prometheus;
 mod ran;
 mod reply;
 pub(crate) mod rules;
+mod serving;
 mod tempo;
 mod traces;
 mod turn;
 mod ui;
 
 use axum::Router;
-use axum::extract::{OriginalUri, Request};
+use axum::extract::OriginalUri;
 use axum::http::{Method, StatusCode};
-use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use axum::routing::{get, post};
-use tower_http::catch_panic::CatchPanicLayer;
-use tower_http::compression::CompressionLayer;
-use tricord_model::Tenant;
-use tricord_runtime::fair;
 
 use crate::Proxy;
 use crate::error::Error;
@@ -52,38 +48,21 @@ pub(crate) fn shard_numbers(shards: &[tricord_model::ShardId]) -> String {
 
 /// All routes of the proxy, with those of a ruler where there is one.
 pub(crate) fn router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
-    let panics = proxy.metrics().panics.clone();
-    let on_panic = move |panic: Box<dyn std::any::Any + Send>| -> Response {
-        panics.inc();
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("unknown");
-        tracing::error!(panic = text, "a request panicked: this is a bug");
-        respond(&Error::Internal(format!("unexpected error: {text}")))
-    };
     let routes = Router::new()
-        .nest("/api/v1", prometheus::routes(rules.as_ref()))
+        .merge(prometheus::routes("/api/v1", rules.as_ref()))
         .route("/api/v1/logs/export", get(loki::export).post(loki::export))
         .route("/api/v1/traces/{id}/analysis", get(analysis::analysis))
         .route("/api/v1/traces/pin", post(pin::pin).put(pin::pin))
-        .nest("/prometheus/api/v1", prometheus::routes(rules.as_ref()))
+        .merge(prometheus::routes("/prometheus/api/v1", rules.as_ref()))
         .nest("/tempo", tempo::routes())
         .nest("/jaeger", jaeger::routes())
         .nest("/loki", loki::routes(rules.as_ref()))
         .merge(ui::routes())
         .with_state(proxy.clone())
-        .method_not_allowed_fallback(wrong_method)
-        .layer(CatchPanicLayer::custom(on_panic))
-        .layer(CompressionLayer::new().gzip(true))
-        .layer(from_fn(for_its_tenant));
+        .method_not_allowed_fallback(wrong_method);
+    let routes = serving::around(routes, proxy.metrics().panics.clone());
     let routes = proxy.settings().config.cors().on(routes);
     routes.merge(tempo::streaming::route(proxy)).merge(jaeger::storage::routes(proxy))
-}
-
-/// Has what a request computes count for its tenant, so that no other one waits for that.
-async fn for_its_tenant(request: Request, next: Next) -> Response {
-    let tenant = request.headers().get(Tenant::HEADER).and_then(|name| name.to_str().ok());
-    let tenant = tenant.unwrap_or(Tenant::DEFAULT).to_owned();
-    fair::working_for(&tenant, next.run(request)).await
 }
 
 /// The answer for a path that nobody knows, as JSON: Grafana shows anything else as a parse error.

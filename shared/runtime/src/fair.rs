@@ -12,6 +12,7 @@ use std::sync::{Arc, LazyLock};
 use std::thread::{available_parallelism, yield_now};
 use std::time::{Duration, Instant};
 
+use futures::future::Either;
 use parking_lot::{Condvar, Mutex};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::Semaphore;
@@ -169,6 +170,9 @@ impl Account {
 
     /// What somebody has used, if he takes more than all others, who are there, too.
     fn greedy(&self, asker: &str, now: Instant) -> Option<&Used> {
+        if self.0.len() < 2 {
+            return None;
+        }
         let own = self.0.get(asker).filter(|own| own.cpu_s * own.share(now) >= MODEST_S)?;
         let weighted = |used: &Used| used.weighted_s * used.share(now);
         let others = self.0.iter().filter(|(name, used)| &***name != asker && used.is_there(now));
@@ -189,17 +193,24 @@ fn cpu() -> Duration {
     Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
 }
 
-/// Has the blocking work of a future count for a tenant. Who looks at Tricord itself counts as nobody: that makes the only
-/// tenant of a system no greedy one.
-pub async fn working_for<T>(asker: &str, work: impl Future<Output = T>) -> T {
-    working_on((asker != Tenant::OWN).then(|| asker.into()), work).await
+/// Has the blocking work of a future count for a tenant.
+pub fn working_for<F: Future>(asker: &str, work: F) -> impl Future<Output = F::Output> + use<F> {
+    working_on(asker_of(asker), work)
+}
+
+/// For whom a tenant's work counts. Who looks at Tricord itself counts as nobody: that makes the only tenant of a system no
+/// greedy one.
+#[must_use]
+pub fn asker_of(tenant: &str) -> Option<Arc<str>> {
+    (tenant != Tenant::OWN).then(|| tenant.into())
 }
 
 /// The same for work that is begun here and runs elsewhere, for whomever this one is.
-pub async fn working_on<T>(asker: Option<Arc<str>>, work: impl Future<Output = T>) -> T {
+pub fn working_on<F: Future>(asker: Option<Arc<str>>, work: F) -> impl Future<Output = F::Output> {
+    // An async function would hold the future twice, and copy it.
     match asker {
-        Some(asker) => ASKER.scope(asker, work).await,
-        None => work.await,
+        Some(asker) => Either::Left(ASKER.scope(asker, work)),
+        None => Either::Right(work),
     }
 }
 
@@ -348,6 +359,26 @@ fn pause(most: Duration, has_reason: impl Fn() -> bool) {
 pub(crate) fn behind(asker: Option<&Arc<str>>) -> Option<Arc<Semaphore>> {
     let asker = asker?;
     ACCOUNT.lock().greedy(asker, Instant::now()).map(|used| Arc::clone(&used.behind))
+}
+
+/// Runs work for somebody that never waits, and so never pauses either. The clock tells its processor time, which takes no call of
+/// the system.
+pub(crate) fn count_short<R>(asker: Option<Arc<str>>, work: impl FnOnce() -> R) -> R {
+    struct Ahead;
+
+    impl Drop for Ahead {
+        fn drop(&mut self) {
+            leave();
+        }
+    }
+
+    let Some(asker) = asker else { return work() };
+    AHEAD.fetch_add(1, Ordering::Relaxed);
+    let (_ahead, began) = (Ahead, Instant::now());
+    let result = work();
+    let now = Instant::now();
+    ACCOUNT.lock().add(&asker, now - began, Duration::ZERO, now);
+    result
 }
 
 /// Runs work on this thread for somebody.

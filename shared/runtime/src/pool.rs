@@ -8,6 +8,7 @@ use std::thread::available_parallelism;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tricord_model::Tenant;
 
 use crate::counted::Counted;
 use crate::fair;
@@ -88,6 +89,15 @@ impl Pool {
             Some(permit) => tokio::task::block_in_place(self.counted(Some(permit), asker, false, work)),
             None => self.run(work).await,
         }
+    }
+
+    /// Runs work for a tenant right here that takes a few milliseconds at most and waits for nothing, so that it may keep an async thread. It
+    /// is not begun where it would have to wait for its turn.
+    pub fn run_at_once<R>(&self, tenant: &Tenant, work: impl FnOnce() -> R) -> Option<R> {
+        let asker = fair::asker_of(tenant.as_str());
+        let _permit = self.permit_at_once(asker.as_ref())?;
+        let _running = Counted::new(&self.running_gauge);
+        Some(fair::count_short(asker, work))
     }
 
     /// Begins work that nobody waits for. Within a tokio runtime.
@@ -187,6 +197,13 @@ mod tests {
         assert_eq!(results.into_iter().map(Result::unwrap).sum::<i32>(), 120);
         assert!(most.load(Ordering::SeqCst) <= 2);
         assert_eq!(pool.waiting(), 0);
+    }
+
+    #[test]
+    fn work_at_once_does_not_pass_the_bound() {
+        let (pool, own) = (Pool::new(1), &Tenant::new(Tenant::OWN).unwrap());
+        assert_eq!(pool.run_at_once(own, || pool.run_at_once(own, || ())), Some(None));
+        assert_eq!(pool.run_at_once(own, || 7), Some(7));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -1,19 +1,17 @@
 //! Listening and serving: HTTP/1 and HTTP/2 on every port, with bounds on connections and on slow clients, panics
 //! turned into answers, and a drain on shutdown. gRPC is served the same way, since a tonic service is an HTTP service.
 
+mod answering;
 mod begin;
 mod doors;
 mod unread;
 mod waiting;
 
-use std::any::Any;
 use std::io;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::http::{HeaderValue, Response, StatusCode, header};
-use axum::{Extension, Router};
+use axum::Router;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 #[cfg(target_os = "linux")]
@@ -22,7 +20,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tower_http::catch_panic::CatchPanicLayer;
 
 use crate::error::Error;
 use crate::request_line::RequestLines;
@@ -30,6 +27,7 @@ use crate::seldom::Seldom;
 use crate::shutdown::Shutdown;
 use crate::stalled::Stalled;
 use crate::web::{Roles, Web};
+use answering::{Answering, Routes, fixed};
 use begin::Begun;
 use waiting::{Overdue, Socket, Waiting};
 
@@ -105,8 +103,20 @@ pub async fn serve_http(
     shutdown: Shutdown,
     web: Web,
 ) -> Result<(), Error> {
-    let router = router.layer(CatchPanicLayer::custom(http_panic));
     serve_with(listener, router, shutdown, ServerLimits::default(), web).await
+}
+
+/// As [`serve_http`], with the router that `routes` gives when a request comes. It should have its state already.
+///
+/// # Errors
+/// When the listener breaks.
+pub async fn serve_changing(
+    listener: TcpListener,
+    routes: impl Fn() -> Router + Send + Sync + 'static,
+    shutdown: Shutdown,
+    web: Web,
+) -> Result<(), Error> {
+    serve_routes(listener, Arc::new(routes), shutdown, ServerLimits::default(), web).await
 }
 
 /// Serves tonic services with the default limits until shutdown, then drains.
@@ -120,7 +130,6 @@ pub async fn serve_grpc(
     web: Web,
 ) -> Result<(), Error> {
     let router = routes.into_axum_router().fallback(doors::no_service);
-    let router = router.layer(CatchPanicLayer::custom(grpc_panic));
     // Streams that follow the shard map never end by themselves: a peer that goes away must not wait for them.
     let limits =
         ServerLimits { drain_timeout: Duration::from_secs(5), is_grpc: true, ..ServerLimits::default() };
@@ -138,8 +147,17 @@ pub async fn serve_with(
     limits: ServerLimits,
     web: Web,
 ) -> Result<(), Error> {
-    // Until it has its state, a router puts the layers around a handler together anew for each request.
-    let router = web.guard(router).with_state(());
+    serve_routes(listener, fixed(router), shutdown, limits, web).await
+}
+
+async fn serve_routes(
+    listener: TcpListener,
+    routes: Routes,
+    shutdown: Shutdown,
+    limits: ServerLimits,
+    web: Web,
+) -> Result<(), Error> {
+    let answering = Answering { routes, web: web.clone(), is_grpc: limits.is_grpc, roles: None };
     let builder = Arc::new(connection_builder(limits));
     let room = Arc::new(Semaphore::new(limits.connections));
     let mut connections = JoinSet::new();
@@ -160,7 +178,7 @@ pub async fn serve_with(
             Err(error) => return Err(error.into()),
         };
         let served = Served {
-            router: router.clone(),
+            answering: answering.clone(),
             builder: Arc::clone(&builder),
             room: Arc::clone(&room),
             limits,
@@ -195,7 +213,7 @@ pub async fn serve_with(
 
 /// What all connections of a listener have in common.
 struct Served {
-    router: Router,
+    answering: Answering,
     builder: Arc<auto::Builder<TokioExecutor>>,
     room: Arc<Semaphore>,
     limits: ServerLimits,
@@ -205,10 +223,7 @@ struct Served {
 impl Served {
     /// Lets requests know which roles their sender has.
     fn called_by(self, roles: Option<Roles>) -> Self {
-        match roles {
-            Some(roles) => Self { router: self.router.layer(Extension(roles)), ..self },
-            None => self,
-        }
+        Self { answering: Answering { roles, ..self.answering }, ..self }
     }
 
     /// Serves a connection until it ends.
@@ -216,11 +231,11 @@ impl Served {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let Self { router, builder, room, limits, shutdown } = self;
+        let Self { answering, builder, room, limits, shutdown } = self;
         let waiting = Waiting::new(speaks_tls);
         let socket = TokioIo::new(RequestLines::new(Socket { stream, waiting: waiting.clone() }));
         let connection =
-            builder.serve_connection_with_upgrades(socket, waiting.observe(router, limits.body_timeout));
+            builder.serve_connection_with_upgrades(socket, waiting.observe(answering, limits.body_timeout));
         tokio::pin!(connection);
         let result = tokio::select! {
             result = connection.as_mut() => result,
@@ -298,224 +313,5 @@ fn is_passing(error: &io::Error) -> bool {
         || matches!(error.raw_os_error(), Some(23 | 24 | 105 | 12))
 }
 
-fn panic_text(panic: &(dyn Any + Send)) -> &str {
-    panic
-        .downcast_ref::<String>()
-        .map(String::as_str)
-        .or_else(|| panic.downcast_ref::<&str>().copied())
-        .unwrap_or("?")
-}
-
-fn http_panic(panic: Box<dyn Any + Send + 'static>) -> Response<Body> {
-    tracing::error!(panic = panic_text(&*panic), "a request handler panicked");
-    let body = r#"{"status":"error","errorType":"internal","error":"internal error: this is a bug, see the server's log"}"#;
-    let mut response = Response::new(Body::from(body));
-    *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    response
-}
-
-fn grpc_panic(panic: Box<dyn Any + Send + 'static>) -> Response<Body> {
-    tracing::error!(panic = panic_text(&*panic), "a gRPC handler panicked");
-    let mut response = Response::new(Body::empty());
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    headers.insert("grpc-status", HeaderValue::from_static("13"));
-    headers.insert("grpc-message", HeaderValue::from_static("internal error: this is a bug"));
-    response
-}
-
 #[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use axum::routing::{get, post};
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::sync::Notify;
-
-    use super::*;
-
-    async fn serve(
-        router: Router,
-        limits: ServerLimits,
-    ) -> (std::net::SocketAddr, Shutdown, tokio::task::JoinHandle<()>) {
-        let listener = bind("127.0.0.1:0", "--http-listen").await.unwrap();
-        let (address, shutdown) = (listener.local_addr().unwrap(), Shutdown::new());
-        let ended = shutdown.clone();
-        let router = router.layer(CatchPanicLayer::custom(http_panic));
-        let task = tokio::spawn(async move {
-            serve_with(listener, router, ended, limits, Web::default()).await.unwrap()
-        });
-        (address, shutdown, task)
-    }
-
-    async fn ask(address: std::net::SocketAddr, path: &str) -> String {
-        let mut stream = TcpStream::connect(address).await.unwrap();
-        stream
-            .write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").as_bytes())
-            .await
-            .unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
-    }
-
-    #[tokio::test]
-    async fn finishes_what_is_in_flight_and_takes_nothing_new() {
-        let (reached, go_on) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-        let (seen, waited) = (reached.clone(), go_on.clone());
-        let slow = get(move || {
-            let (seen, waited) = (seen.clone(), waited.clone());
-            async move {
-                seen.notify_one();
-                waited.notified().await;
-                "done"
-            }
-        });
-        let (address, shutdown, task) =
-            serve(Router::new().route("/slow", slow), ServerLimits::default()).await;
-        let in_flight = tokio::spawn(ask(address, "/slow"));
-        reached.notified().await;
-        shutdown.trigger();
-        while TcpStream::connect(address).await.is_ok() {
-            tokio::task::yield_now().await;
-        }
-        go_on.notify_one();
-        assert!(in_flight.await.unwrap().ends_with("done"));
-        task.await.unwrap();
-    }
-
-    #[tokio::test]
-    async fn answers_a_panic_and_goes_on() {
-        let boom = get(async || -> &'static str { panic!("boom") });
-        let router = Router::new().route("/boom", boom).route("/fine", get(async || "fine"));
-        let (address, ..) = serve(router, ServerLimits::default()).await;
-        let answer = ask(address, "/boom").await;
-        assert!(answer.starts_with("HTTP/1.1 500") && answer.contains("this is a bug"), "{answer}");
-        assert!(ask(address, "/fine").await.ends_with("fine"));
-    }
-
-    #[tokio::test]
-    async fn cuts_clients_that_send_no_head() {
-        let limits = ServerLimits { header_timeout: Duration::from_millis(50), ..ServerLimits::default() };
-        let (address, ..) = serve(Router::new(), limits).await;
-        let mut stream = TcpStream::connect(address).await.unwrap();
-        stream.write_all(b"GET / HTTP/1.1\r\nHost").await.unwrap();
-        let mut answer = Vec::new();
-        // Ends, with an answer or without: the server has closed the connection.
-        stream.read_to_end(&mut answer).await.unwrap();
-    }
-
-    /// One request on a connection that stays open; answers what came up to the answer's body.
-    async fn ask_on(stream: &mut TcpStream) -> String {
-        stream.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
-        let mut answer = Vec::new();
-        while !answer.ends_with(b"fine") {
-            let read = stream.read_buf(&mut answer).await.unwrap();
-            assert!(read > 0, "closed after {:?}", String::from_utf8_lossy(&answer));
-        }
-        String::from_utf8(answer).unwrap()
-    }
-
-    #[tokio::test]
-    async fn idle_connections_outlive_the_time_for_a_head() {
-        let limits = ServerLimits { header_timeout: Duration::from_millis(50), ..ServerLimits::default() };
-        let router = Router::new().route("/", get(async || "fine"));
-        let (address, ..) = serve(router, limits).await;
-        let mut kept = TcpStream::connect(address).await.unwrap();
-        let mut unused = TcpStream::connect(address).await.unwrap();
-        for _ in 0..3 {
-            assert!(ask_on(&mut kept).await.starts_with("HTTP/1.1 200"));
-            // That this one is closed tells that the time for a head has passed since.
-            let mut slow = TcpStream::connect(address).await.unwrap();
-            slow.write_all(b"GET / HTTP/1.1\r\nHost").await.unwrap();
-            // Whether it ends in order or with a reset does not matter.
-            let _ = slow.read_to_end(&mut Vec::new()).await;
-        }
-        assert!(ask_on(&mut kept).await.starts_with("HTTP/1.1 200"));
-        assert!(ask_on(&mut unused).await.starts_with("HTTP/1.1 200"));
-    }
-
-    #[tokio::test]
-    async fn connections_that_nobody_uses_are_closed() {
-        let limits = ServerLimits { idle_timeout: Duration::from_millis(50), ..ServerLimits::default() };
-        let (address, ..) = serve(Router::new().route("/", get(async || "fine")), limits).await;
-        let mut stream = TcpStream::connect(address).await.unwrap();
-        ask_on(&mut stream).await;
-        assert_eq!(stream.read(&mut [0; 16]).await.unwrap(), 0);
-    }
-
-    #[tokio::test]
-    async fn who_says_nothing_gives_way_when_all_places_are_taken() {
-        let limits = ServerLimits {
-            connections: 3,
-            header_timeout: Duration::from_millis(50),
-            ..ServerLimits::default()
-        };
-        let (address, ..) = serve(Router::new().route("/", get(async || "fine")), limits).await;
-        let mut silent = Vec::new();
-        for _ in 0..limits.connections {
-            silent.push(TcpStream::connect(address).await.unwrap());
-        }
-        silent[0].write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
-        assert!(ask(address, "/").await.ends_with("fine"));
-    }
-
-    #[tokio::test]
-    async fn a_body_that_stops_ends_its_request() {
-        let limits = ServerLimits { body_timeout: Duration::from_millis(50), ..ServerLimits::default() };
-        let (address, ..) = serve(Router::new().route("/", post(async |body: String| body)), limits).await;
-        let mut stream = TcpStream::connect(address).await.unwrap();
-        stream.write_all(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf").await.unwrap();
-        let mut answer = String::new();
-        // To the end: the connection is closed too.
-        stream.read_to_string(&mut answer).await.unwrap();
-        assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
-    }
-
-    #[tokio::test]
-    async fn who_expects_tls_is_told_so_in_http() {
-        let (address, ..) = serve(Router::new(), ServerLimits::default()).await;
-        let mut stream = TcpStream::connect(address).await.unwrap();
-        // The begin of a ClientHello. Go's client looks for `HTTP/` in what comes back, and says what is wrong.
-        stream.write_all(b"\x16\x03\x01\x00\xf4\x01\x00\x00\xf0\x03\x03").await.unwrap();
-        stream.write_all(&[7; 300]).await.unwrap();
-        let mut answer = Vec::new();
-        while answer.len() < 12 && stream.read_buf(&mut answer).await.unwrap() > 0 {}
-        assert!(answer.starts_with(b"HTTP/1.1 400"), "{:?}", String::from_utf8_lossy(&answer));
-    }
-
-    #[tokio::test]
-    async fn many_cancelled_requests_leave_the_others_on_their_connection_alone() {
-        let router = Router::new().route("/", get(async || "fine"));
-        let (address, ..) = serve(router, ServerLimits::default()).await;
-        let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
-            let length = (payload.len() as u32).to_be_bytes();
-            [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
-        };
-        let (headers, reset, settings) = (1, 3, 4);
-        // `GET http://x/`, and that nothing follows it.
-        let get = |stream| frame(headers, 0x5, stream, b"\x82\x86\x84\x41\x01x");
-        let mut sent = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(settings, 0, 0, &[])].concat();
-        for stream in (1..400).step_by(2) {
-            sent.extend(get(stream));
-            sent.extend(frame(reset, 0, stream, &8_u32.to_be_bytes()));
-        }
-        sent.extend(get(401));
-        let mut stream = TcpStream::connect(address).await.unwrap();
-        stream.write_all(&sent).await.unwrap();
-        let mut answer = Vec::new();
-        while !answer.ends_with(b"fine") {
-            let read = stream.read_buf(&mut answer).await.unwrap();
-            assert!(read > 0, "closed after {:?}", String::from_utf8_lossy(&answer));
-        }
-    }
-
-    #[tokio::test]
-    async fn a_taken_port_is_named_with_its_flag() {
-        let first = bind("127.0.0.1:0", "--rpc-listen").await.unwrap();
-        let address = first.local_addr().unwrap().to_string();
-        let error = bind(&address, "--rpc-listen").await.unwrap_err().to_string();
-        assert!(error.contains(&address) && error.contains("--rpc-listen"), "{error}");
-    }
-}
+mod tests;

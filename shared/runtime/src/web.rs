@@ -18,10 +18,9 @@ use std::pin::Pin;
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Instant;
 
-use axum::Router;
-use axum::extract::{Request, State};
-use axum::http::{HeaderName, HeaderValue, Uri, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::body::Body;
+use axum::extract::{OriginalUri, Request};
+use axum::http::{HeaderName, HeaderValue, Method, Uri, header};
 use axum::response::Response;
 use parking_lot::RwLock;
 
@@ -200,9 +199,31 @@ impl Web {
         self.in_force.read().rules.tls.clone()
     }
 
-    /// Lets only those in who may.
-    pub(crate) fn guard(&self, router: Router) -> Router {
-        router.layer(from_fn_with_state(self.clone(), judged))
+    /// Lets only those in who may: `next` answers them.
+    pub(crate) async fn guarded<F: Future<Output = Response>>(
+        &self,
+        mut request: Request,
+        next: impl FnOnce(Request) -> F,
+    ) -> Response {
+        if let Some(tidy) = self.tidy {
+            let given = OriginalUri(request.uri().clone());
+            request.extensions_mut().insert(given);
+            tidy(request.uri_mut());
+        }
+        let now = self.now();
+        let (is_grpc, is_head) = (is_grpc(request.headers()), request.method() == Method::HEAD);
+        let mut answer = match self.admit(&now, request).await {
+            Ok(request) => next(request).await,
+            Err(refusal) => {
+                self.refused.count(&refusal);
+                let answer = if is_grpc { refusal.grpc() } else { refusal.http() };
+                answer.map(|body| if is_head { Body::empty() } else { body })
+            }
+        };
+        for (name, value) in &now.rules.headers {
+            answer.headers_mut().insert(name.clone(), value.clone());
+        }
+        answer
     }
 }
 
@@ -289,10 +310,11 @@ impl Web {
                 return known.admit(request);
             }
             if let Some(oidc) = access.oidc().filter(|_| oidc::is_signed(token)) {
-                oidc.admit(token, self.elsewhere.fetch.get(), &mut request).await?;
+                // Boxed, as the next one: their size would be copied with every request.
+                Box::pin(oidc.admit(token, self.elsewhere.fetch.get(), &mut request)).await?;
                 return Ok(request);
             }
-            return self.with_new_token(token).await?.admit(request);
+            return Box::pin(self.with_new_token(token)).await?.admit(request);
         }
         let name = match now.rules.users.judge(login.as_ref()).await {
             Login::Known(name) => name,
@@ -331,25 +353,6 @@ impl Known {
 fn bearer(login: &HeaderValue) -> Option<&str> {
     let (scheme, token) = login.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
-}
-
-async fn judged(State(web): State<Web>, mut request: Request, next: Next) -> Response {
-    if let Some(tidy) = web.tidy {
-        tidy(request.uri_mut());
-    }
-    let now = web.now();
-    let is_grpc = is_grpc(request.headers());
-    let mut answer = match web.admit(&now, request).await {
-        Ok(request) => next.run(request).await,
-        Err(refusal) => {
-            web.refused.count(&refusal);
-            if is_grpc { refusal.grpc() } else { refusal.http() }
-        }
-    };
-    for (name, value) in &now.rules.headers {
-        answer.headers_mut().insert(name.clone(), value.clone());
-    }
-    answer
 }
 
 #[cfg(test)]

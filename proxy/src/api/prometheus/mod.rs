@@ -24,41 +24,52 @@ use crate::error::Error;
 use crate::query::{Asking, Held};
 use crate::scatter::{Scattered, Shards, Spread};
 
-/// The routes, relative to `/api/v1`.
-pub(super) fn routes(rules: Option<&RuleRoutes>) -> Router<Proxy> {
+/// The routes under a base such as `/api/v1`. They are not nested: that would make a new URI for each request.
+pub(super) fn routes(base: &str, rules: Option<&RuleRoutes>) -> Router<Proxy> {
     let can_change = rules.is_some_and(|rules| rules.can_change);
-    state_of_rules(rules)
-        .route("/query", get(query::instant).post(query::instant))
-        .route("/query_range", get(query::range).post(query::range))
-        .route("/query_exemplars", get(metadata::exemplars).post(metadata::exemplars))
-        .route("/format_query", get(query::format).post(query::format))
-        .route("/parse_query", get(query::parsed).post(query::parsed))
-        .route("/explain", get(explain::explain).post(explain::explain))
-        .route("/series", get(series::series).post(series::series))
-        .route("/labels", get(series::names).post(series::names))
-        .route("/label/{name}/values", get(series::values))
-        .route("/metadata", get(metadata::metadata))
-        .route("/cardinality/label_names", get(cardinality::label_names).post(cardinality::label_names))
-        .route("/cardinality/label_values", get(cardinality::label_values).post(cardinality::label_values))
-        .route("/cardinality/active_series", get(cardinality::active_series).post(cardinality::active_series))
-        .route("/targets", get(status::targets))
-        .route("/targets/metadata", get(status::empty_list))
-        .route("/scrape_pools", get(status::scrape_pools))
-        .route("/features", get(status::features))
-        .route("/status/cluster", get(status::cluster))
-        .route("/status/buildinfo", get(move || status::buildinfo(can_change)))
-        .route("/status/config", get(status::config))
-        .route("/status/runtimeinfo", get(status::runtimeinfo))
-        .route("/status/tsdb", get(status::tsdb))
-        .route("/status/walreplay", get(status::walreplay))
-        .route("/read", post(read::read))
-        .route("/admin/tsdb/delete_series", post(admin::delete_series).put(admin::delete_series))
-        .route("/admin/tsdb/clean_tombstones", post(admin::clean_tombstones).put(admin::clean_tombstones))
-        .route("/admin/tsdb/snapshot", post(admin::snapshot).put(admin::snapshot))
-        .route("/admin/flush", post(admin::flush))
-        .route("/admin/merge", post(admin::merge))
+    let at = |path: &str| format!("{base}{path}");
+    Router::new()
+        .nest(base, state_of_rules(rules))
+        .route(&at("/query"), get(query::instant).post(query::instant))
+        .route(&at("/query_range"), get(query::range).post(query::range))
+        .route(&at("/query_exemplars"), get(metadata::exemplars).post(metadata::exemplars))
+        .route(&at("/format_query"), get(query::format).post(query::format))
+        .route(&at("/parse_query"), get(query::parsed).post(query::parsed))
+        .route(&at("/explain"), get(explain::explain).post(explain::explain))
+        .route(&at("/series"), get(series::series).post(series::series))
+        .route(&at("/labels"), get(series::names).post(series::names))
+        .route(&at("/label/{name}/values"), get(series::values))
+        .route(&at("/metadata"), get(metadata::metadata))
+        .route(&at("/cardinality/label_names"), get(cardinality::label_names).post(cardinality::label_names))
+        .route(
+            &at("/cardinality/label_values"),
+            get(cardinality::label_values).post(cardinality::label_values),
+        )
+        .route(
+            &at("/cardinality/active_series"),
+            get(cardinality::active_series).post(cardinality::active_series),
+        )
+        .route(&at("/targets"), get(status::targets))
+        .route(&at("/targets/metadata"), get(status::empty_list))
+        .route(&at("/scrape_pools"), get(status::scrape_pools))
+        .route(&at("/features"), get(status::features))
+        .route(&at("/status/cluster"), get(status::cluster))
+        .route(&at("/status/buildinfo"), get(move || status::buildinfo(can_change)))
+        .route(&at("/status/config"), get(status::config))
+        .route(&at("/status/runtimeinfo"), get(status::runtimeinfo))
+        .route(&at("/status/tsdb"), get(status::tsdb))
+        .route(&at("/status/walreplay"), get(status::walreplay))
+        .route(&at("/read"), post(read::read))
+        .route(&at("/admin/tsdb/delete_series"), post(admin::delete_series).put(admin::delete_series))
+        .route(
+            &at("/admin/tsdb/clean_tombstones"),
+            post(admin::clean_tombstones).put(admin::clean_tombstones),
+        )
+        .route(&at("/admin/tsdb/snapshot"), post(admin::snapshot).put(admin::snapshot))
+        .route(&at("/admin/flush"), post(admin::flush))
+        .route(&at("/admin/merge"), post(admin::merge))
         // Everything else, `status/flags` among it: Grafana takes an answer there for another product.
-        .route("/{*rest}", get(unknown).post(unknown))
+        .route(&at("/{*rest}"), get(unknown).post(unknown))
 }
 
 /// What is known of rules and alerts, relative to `/api/v1`.

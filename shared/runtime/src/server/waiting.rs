@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::{Request, Response};
 use hyper::body::{Frame, Incoming, SizeHint};
@@ -19,8 +18,8 @@ use hyper::service::{Service as HttpService, service_fn};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
-use tower::ServiceExt;
 
+use super::answering::Answering;
 use super::begin::TLS;
 use super::{ServerLimits, unread};
 
@@ -146,10 +145,10 @@ impl Waiting {
         }
     }
 
-    /// The router as a service that notes when it is busy.
+    /// Who answers as a service that notes when it is busy.
     pub(super) fn observe(
         &self,
-        router: Router,
+        answering: Answering,
         body_timeout: Duration,
     ) -> impl HttpService<
         Request<Incoming>,
@@ -158,11 +157,11 @@ impl Waiting {
         Future: Send + 'static,
     > + Send
     + 'static {
-        let waiting = self.clone();
+        let (waiting, answering) = (self.clone(), Arc::new(answering));
         service_fn(move |request: Request<Incoming>| {
-            let busy = waiting.begin();
-            let answer = router.clone().oneshot(unread::watched(request, waiting.begin(), body_timeout));
-            async move { Ok(answer.await?.map(|body| Answer { body, _busy: busy })) }
+            let (busy, answering) = (waiting.begin(), Arc::clone(&answering));
+            let request = unread::watched(request, waiting.begin(), body_timeout).map(Body::new);
+            async move { Ok(answering.answer(request).await.map(|body| Answer { body, _busy: busy })) }
         })
     }
 }

@@ -1,14 +1,19 @@
 //! One span and one latency observation for each HTTP request.
 
+use std::convert::Infallible;
+use std::task::{Context, Poll};
 use std::time::Instant;
 
 use axum::Router;
-use axum::extract::{MatchedPath, Request, State};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::extract::{MatchedPath, Request};
 use axum::response::Response;
+use axum::routing::Route;
+use futures::future::BoxFuture;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
+use tower::Service;
+use tower::layer::layer_fn;
 use tracing::field::Empty;
 use tracing::{Instrument, Span};
 use tricord_model::Tenant;
@@ -30,7 +35,7 @@ pub fn traced(router: Router, metrics: &Metrics) -> Router {
     let help = "How long HTTP requests took until their answer began";
     let latencies: Latencies =
         metrics.family_with("tricord_http_request_duration_seconds", help, latency_histogram);
-    router.layer(from_fn_with_state(latencies, observe))
+    router.layer(layer_fn(move |route| Observed { route, latencies: latencies.clone() }))
 }
 
 /// Label values must be few: methods beyond these are written together.
@@ -55,7 +60,7 @@ fn request_span(request: &Request) -> (Span, &'static str, String) {
     let span = tracing::info_span!(
         target: "tricord::request",
         "http",
-        otel.name = format!("{method} {route}"),
+        otel.name = [method, " ", &route].concat(),
         otel.kind = "server",
         traceparent = header("traceparent"),
         tenant,
@@ -67,18 +72,38 @@ fn request_span(request: &Request) -> (Span, &'static str, String) {
     (span, method, route)
 }
 
-async fn observe(State(latencies): State<Latencies>, request: Request, next: Next) -> Response {
-    let (span, method, route) = request_span(&request);
-    let start = Instant::now();
-    let response = next.run(request).instrument(span.clone()).await;
-    let status = response.status();
-    span.record("http.response.status_code", u64::from(status.as_u16()));
-    if status.is_server_error() {
-        span.record("otel.status", "error");
+/// A route whose requests are traced and counted.
+#[derive(Clone)]
+struct Observed {
+    route: Route,
+    latencies: Latencies,
+}
+
+impl Service<Request> for Observed {
+    type Response = Response;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
     }
-    let labels = RouteLabels { method, route, code: status.as_u16() };
-    latencies.get_or_create(&labels).observe(start.elapsed().as_secs_f64());
-    response
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        let (span, method, route) = request_span(&request);
+        let (start, latencies) = (Instant::now(), self.latencies.clone());
+        let answer = self.route.call(request).instrument(span.clone());
+        Box::pin(async move {
+            let response = answer.await?;
+            let status = response.status();
+            span.record("http.response.status_code", u64::from(status.as_u16()));
+            if status.is_server_error() {
+                span.record("otel.status", "error");
+            }
+            let labels = RouteLabels { method, route, code: status.as_u16() };
+            latencies.get_or_create(&labels).observe(start.elapsed().as_secs_f64());
+            Ok(response)
+        })
+    }
 }
 
 #[cfg(test)]

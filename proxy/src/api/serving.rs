@@ -1,0 +1,66 @@
+//! What all routes of the proxy have around them, as one layer: each further one costs every request some microseconds.
+
+use std::any::Any;
+use std::convert::Infallible;
+use std::panic::AssertUnwindSafe;
+use std::task::{Context, Poll};
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::Response;
+use axum::routing::Route;
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
+use prometheus_client::metrics::counter::Counter;
+use tower::Service;
+use tower::layer::layer_fn;
+use tower_http::compression::Compression;
+use tricord_model::Tenant;
+use tricord_runtime::fair;
+
+use super::respond;
+use crate::error::Error;
+
+/// Has what requests compute count for their tenant, so that no other one waits for that; turns panics into answers, and counts
+/// them; and compresses answers for those who take that.
+pub(super) fn around(routes: Router, panics: Counter) -> Router {
+    routes.layer(layer_fn(move |route| Serving {
+        route: Compression::new(route).gzip(true),
+        panics: panics.clone(),
+    }))
+}
+
+#[derive(Clone)]
+struct Serving {
+    route: Compression<Route>,
+    panics: Counter,
+}
+
+impl Service<Request> for Serving {
+    type Response = Response;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        let tenant = request.headers().get(Tenant::HEADER).and_then(|name| name.to_str().ok());
+        let (asker, panics) = (fair::asker_of(tenant.unwrap_or(Tenant::DEFAULT)), self.panics.clone());
+        let answer = self.route.call(request).map_ok(|answer| answer.map(Body::new));
+        let answer = AssertUnwindSafe(answer).catch_unwind().unwrap_or_else(move |panic| {
+            panics.inc();
+            Ok(panicked(&*panic))
+        });
+        Box::pin(fair::working_on(asker, answer))
+    }
+}
+
+fn panicked(panic: &(dyn Any + Send)) -> Response {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("unknown");
+    tracing::error!(panic = text, "a request panicked: this is a bug");
+    respond(&Error::Internal(format!("unexpected error: {text}")))
+}

@@ -1,0 +1,80 @@
+//! The way of a request from a connection to its route. It is one function and no layers of a router, each of which would be
+//! boxed and cloned for every request.
+
+use std::any::Any;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::Response;
+use futures::FutureExt;
+use tower::ServiceExt;
+
+use crate::web::{Roles, Web};
+
+/// Gives the routes that hold now.
+pub(super) type Routes = Arc<dyn Fn() -> Router + Send + Sync>;
+
+/// Routes that never change.
+pub(super) fn fixed(router: Router) -> Routes {
+    // Until it has its state, a router puts the layers around a handler together anew for each request.
+    let router: Router = router.with_state(());
+    Arc::new(move || router.clone())
+}
+
+/// Answers the requests of one connection.
+#[derive(Clone)]
+pub(super) struct Answering {
+    pub(super) routes: Routes,
+    pub(super) web: Web,
+    pub(super) is_grpc: bool,
+    /// What the sender's certificate says of him.
+    pub(super) roles: Option<Roles>,
+}
+
+impl Answering {
+    /// Lets a request in if its sender may, and turns a panic of its handler into an answer.
+    pub(super) async fn answer(&self, mut request: Request) -> Response {
+        if let Some(roles) = &self.roles {
+            request.extensions_mut().insert(roles.clone());
+        }
+        let routed = |request| {
+            AssertUnwindSafe((self.routes)().oneshot(request)).catch_unwind().map(|ended| match ended {
+                Ok(Ok(response)) => response,
+                Err(panic) if self.is_grpc => grpc_panic(&*panic),
+                Err(panic) => http_panic(&*panic),
+            })
+        };
+        self.web.guarded(request, routed).await
+    }
+}
+
+fn panic_text(panic: &(dyn Any + Send)) -> &str {
+    panic
+        .downcast_ref::<String>()
+        .map(String::as_str)
+        .or_else(|| panic.downcast_ref::<&str>().copied())
+        .unwrap_or("?")
+}
+
+fn http_panic(panic: &(dyn Any + Send)) -> Response {
+    tracing::error!(panic = panic_text(panic), "a request handler panicked");
+    let body = r#"{"status":"error","errorType":"internal","error":"internal error: this is a bug, see the server's log"}"#;
+    let mut response = Response::new(Body::from(body));
+    *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+fn grpc_panic(panic: &(dyn Any + Send)) -> Response {
+    tracing::error!(panic = panic_text(panic), "a gRPC handler panicked");
+    let mut response = Response::new(Body::empty());
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    headers.insert("grpc-status", HeaderValue::from_static("13"));
+    headers.insert("grpc-message", HeaderValue::from_static("internal error: this is a bug"));
+    response
+}
