@@ -20,7 +20,7 @@ use crate::shard::handle::{ShardHandle, Shards, Unread};
 use crate::shard::state::{Meta, StoredShard, stored_shards};
 use crate::store::{Applier, Inner};
 use crate::wal::files::{Files, RealFiles};
-use crate::wal::{self, LogConfig, Opened};
+use crate::wal::{self, Checked, LogConfig, Opened};
 use crate::window::cache::ReadCache;
 use crate::window::classes::Classes;
 use crate::window::compact::{Merges, Retired};
@@ -44,13 +44,14 @@ impl Store {
         Self::open_with(config, Arc::new(RealFiles), progress)
     }
 
-    /// As [`Store::open`], but it returns once the log is checked, before the shards are back in memory. All calls answer
-    /// as they would after that, and those that need a shard's data wait for it. [`Store::replay`] reads the others.
+    /// As [`Store::open`], but it returns once it is known what the log has, before the shards are back in memory. All calls
+    /// answer as they would after that, and those that need a shard's data wait for it. [`Store::replay`] reads the others.
+    /// Damage in a closed segment may show only then, and fences the shard that it hits.
     ///
     /// # Errors
     /// As [`Store::open`].
     pub fn open_early(config: StoreConfig) -> Result<Arc<Self>, Error> {
-        Self::open_around(config, Arc::new(RealFiles), &|_| Ok(()))
+        Self::open_around(config, Arc::new(RealFiles), Checked::WhenRead, &|_| Ok(()))
     }
 
     pub(crate) fn open_with(
@@ -62,13 +63,14 @@ impl Store {
             progress(so_far);
             true
         };
-        Self::open_around(config, files, &|store| store.replay(&go_on))
+        Self::open_around(config, files, Checked::Now, &|store| store.replay(&go_on))
     }
 
     /// `replay` is called once the log is open, before the directory says anything new.
     pub(crate) fn open_around(
         config: StoreConfig,
         files: Arc<dyn Files>,
+        checked: Checked,
         replay: &dyn Fn(&Self) -> Result<(), Error>,
     ) -> Result<Arc<Self>, Error> {
         check(&config)?;
@@ -102,7 +104,7 @@ impl Store {
             fsync: inner.config.fsync,
             segment_bytes: inner.config.segment_bytes,
         };
-        let mut opened = Opened::open(log_config, files)?;
+        let mut opened = Opened::open_checking(log_config, files, checked)?;
         opened.check_end(manifest_copy.log_end)?;
         if !is_known {
             inner.damages.count();

@@ -89,3 +89,60 @@ fn threads_that_need_a_shard_at_once_all_see_all_of_it() {
     });
     assert_eq!(node.store().stats().samples, 3);
 }
+
+/// A log of several segments, and the first one.
+fn with_closed_segments() -> (Node, std::path::PathBuf) {
+    let mut node = Node::with(|config| config.segment_bytes = 1024);
+    for at in 0..30 {
+        (0..3).for_each(|shard| _ = node.write(shard, batch(vec![series("a", shard, &[(T0 + at, 1.0)])])));
+    }
+    node.store = None;
+    let first = wal::segment::path(&wal::directory(&node.config.dir), 1);
+    (node, first)
+}
+
+fn change(path: &std::path::Path, change: impl FnOnce(&mut Vec<u8>)) {
+    let mut bytes = std::fs::read(path).unwrap();
+    change(&mut bytes);
+    std::fs::write(path, bytes).unwrap();
+}
+
+#[test]
+fn damage_in_a_segment_with_a_summary_fences_its_shard_until_the_file_is_restored() {
+    let (mut node, first) = with_closed_segments();
+    change(&first, |bytes| bytes[50] ^= 1);
+    assert!(node.open().unwrap_err().to_string().contains("at byte 8"), "who reads all at once sees it");
+    reopen_early(&mut node);
+    assert!(node.store().replay(&|_| true).is_err());
+    let damage = [0, 1, 2].map(|shard| node.store().damage(ShardId(shard)).map(|error| error.to_string()));
+    assert!(matches!(&damage, [Some(text), None, None] if text.contains("01.log at byte 8")), "{damage:?}");
+    node.store().flush().unwrap();
+    node.store().maintain(NOW).unwrap();
+    node.store = None;
+    change(&first, |bytes| bytes[50] ^= 1);
+    reopen_early(&mut node);
+    assert_eq!(node.samples_of(&Tenant::default()), 90);
+}
+
+#[test]
+fn a_summary_that_does_not_fit_is_passed_over() {
+    let (mut node, first) = with_closed_segments();
+    let summary = first.with_extension("log.summary");
+    change(&summary, |bytes| bytes[3] ^= 1);
+    reopen_early(&mut node);
+    assert_eq!(node.samples_of(&Tenant::default()), 90);
+    node.store = None;
+    change(&summary, |bytes| bytes[3] ^= 1);
+    change(&first, |bytes| bytes.truncate(bytes.len() - 1));
+    assert!(Store::open_early(node.config.clone()).is_err_and(|error| error.is_damage()));
+}
+
+#[test]
+fn summaries_go_with_their_segments() {
+    let (mut node, first) = with_closed_segments();
+    let left_behind = first.with_file_name("00000000000000000000.log.summary");
+    std::fs::write(left_behind, b"").unwrap();
+    reopen_early(&mut node);
+    node.store().flush().unwrap();
+    assert_eq!(std::fs::read_dir(first.parent().unwrap()).unwrap().count(), 1);
+}

@@ -1,7 +1,7 @@
 //! The file system as the log uses it, so that a test can take away what was not synced.
 
 use std::fs::{File, OpenOptions};
-use std::io::Read;
+use std::io::{Cursor, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -24,9 +24,9 @@ pub trait Files: Send + Sync {
     fn read(&self, path: &Path) -> Result<Vec<u8>, Error>;
     /// Some bytes of a file.
     fn read_at(&self, path: &Path, offset: u64, len: usize) -> Result<Vec<u8>, Error>;
-    /// Puts all bytes of a file in the place of those in a buffer. Memory that is there already costs far less than new one.
-    fn read_into(&self, path: &Path, buffer: &mut Vec<u8>) -> Result<(), Error> {
-        self.read(path).map(|bytes| *buffer = bytes)
+    /// Opens a file to read it from its beginning.
+    fn stream(&self, path: &Path) -> Result<Box<dyn Read>, Error> {
+        Ok(Box::new(Cursor::new(self.read(path)?)))
     }
     /// Opens a file to read many parts of it.
     fn reader(&self, path: &Path) -> Result<ReadAt<'_>, Error> {
@@ -101,16 +101,8 @@ impl Files for RealFiles {
         std::fs::read(path).map_err(|error| Error::io("read", path, &error))
     }
 
-    fn read_into(&self, path: &Path, buffer: &mut Vec<u8>) -> Result<(), Error> {
-        let failed = |error: std::io::Error| Error::io("read", path, &error);
-        let mut file = File::open(path).map_err(failed)?;
-        let len = file.metadata().map_err(failed)?.len() as usize;
-        buffer.clear();
-        if buffer.capacity() < len {
-            // Segments differ a little.
-            *buffer = Vec::with_capacity(len + len / 4);
-        }
-        file.read_to_end(buffer).map(drop).map_err(failed)
+    fn stream(&self, path: &Path) -> Result<Box<dyn Read>, Error> {
+        Ok(Box::new(File::open(path).map_err(|error| Error::io("read", path, &error))?))
     }
 
     fn read_at(&self, path: &Path, offset: u64, len: usize) -> Result<Vec<u8>, Error> {

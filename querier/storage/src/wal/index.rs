@@ -194,13 +194,18 @@ impl Index {
         }
     }
 
+    /// The places of all entries after one; `None` when some are trimmed.
+    pub(crate) fn places_after(&self, shard: ShardId, after: Seq) -> Option<impl Iterator<Item = &Place>> {
+        let shard = self.shards.get(&shard);
+        let from = after.0.checked_sub(shard.map_or(0, |shard| shard.base.seq.0))? as usize;
+        Some(shard.into_iter().flat_map(move |shard| shard.places.iter().skip(from)))
+    }
+
     /// The places of entries after one, of at most so many bytes but at least one; `None` when some are trimmed.
     pub(crate) fn places(&self, shard: ShardId, after: Seq, max_bytes: usize) -> Option<Vec<Place>> {
-        let Some(shard) = self.shards.get(&shard) else { return Some(Vec::new()) };
-        let from = after.0.checked_sub(shard.base.seq.0)? as usize;
         let mut bytes = 0;
         let mut places = Vec::new();
-        for place in shard.places.iter().skip(from) {
+        for place in self.places_after(shard, after)? {
             bytes += place.len as usize;
             if bytes > max_bytes && !places.is_empty() {
                 break;

@@ -8,6 +8,7 @@ pub mod files;
 mod index;
 pub(crate) mod record;
 pub(crate) mod segment;
+mod summary;
 mod writer;
 
 #[cfg(test)]
@@ -66,6 +67,15 @@ pub struct Trimmed {
 /// For each shard the entry up to which it needs nothing of the log itself, and the one up to which the others do not.
 type Asked = HashMap<ShardId, (Option<Seq>, Option<Seq>)>;
 
+/// When the entries of closed segments are checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Checked {
+    /// When the log is opened.
+    Now,
+    /// When they are read, where a summary says which there are.
+    WhenRead,
+}
+
 /// A log that has been read but takes no writes yet.
 pub struct Opened {
     config: LogConfig,
@@ -77,10 +87,19 @@ pub struct Opened {
 impl Opened {
     /// Reads all segments: checks them, cuts a torn tail, and finds which entries still count.
     pub fn open(config: LogConfig, files: Arc<dyn Files>) -> Result<Self, Error> {
+        Self::open_checking(config, files, Checked::Now)
+    }
+
+    /// As [`Opened::open`]; the entries of closed segments may be checked later.
+    pub(crate) fn open_checking(
+        config: LogConfig,
+        files: Arc<dyn Files>,
+        checked: Checked,
+    ) -> Result<Self, Error> {
         files.create_dir(&config.dir)?;
         let mut index = Index::default();
         let mut segments = segment::list(&*files, &config.dir)?;
-        let scanned = segment::scan_all(&*files, &segments)?;
+        let scanned = segment::scan_all(&*files, &segments, checked)?;
         for (segment, scanned) in segments.iter_mut().zip(scanned) {
             segment.len = scanned.len;
             for record in &scanned.records {
@@ -159,8 +178,8 @@ impl Opened {
 
     /// The last of a shard's entries after one, or that one where there are none, and their bytes.
     pub(crate) fn unread(&self, shard: ShardId, after: Seq) -> (Seq, u64) {
-        let places = self.index.places(shard, after, usize::MAX).unwrap_or_default();
-        (Seq(after.0 + places.len() as u64), places.iter().map(|place| u64::from(place.len)).sum())
+        let places = self.index.places_after(shard, after).into_iter().flatten();
+        places.fold((after, 0), |(last, bytes), place| (last.next(), bytes + u64::from(place.len)))
     }
 
     /// Starts the threads: from now on the log takes writes.

@@ -89,14 +89,17 @@ pub(crate) fn may_begin(bytes: &[u8]) -> bool {
         && header.get(13..21).is_some_and(is_small)
 }
 
+/// How many bytes the record at the start of `bytes` says it has; `None` where that is cut off or impossible.
+pub(crate) fn claimed_len(bytes: &[u8]) -> Option<usize> {
+    let body_len = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
+    (BODY_HEADER_BYTES..=BODY_HEADER_BYTES + MAX_PAYLOAD_BYTES).contains(&body_len).then_some(8 + body_len)
+}
+
 /// Reads the record at the start of `bytes`; its `offset` is left 0.
 pub(crate) fn parse(bytes: &[u8]) -> Result<(Record, &[u8]), &'static str> {
     let (len, rest) = bytes.split_first_chunk::<4>().ok_or("a record's header is cut off")?;
     let (crc, rest) = rest.split_first_chunk::<4>().ok_or("a record's header is cut off")?;
-    let body_len = u32::from_le_bytes(*len) as usize;
-    if !(BODY_HEADER_BYTES..=BODY_HEADER_BYTES + MAX_PAYLOAD_BYTES).contains(&body_len) {
-        return Err("a record's length is impossible");
-    }
+    let body_len = claimed_len(len).ok_or("a record's length is impossible")? - 8;
     let body = rest.get(..body_len).ok_or("a record is cut off")?;
     if checksum(len, body) != u32::from_le_bytes(*crc) {
         return Err("a record's checksum does not match");

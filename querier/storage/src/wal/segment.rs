@@ -1,5 +1,6 @@
 //! Segment files: `<number>.log`, eight bytes of magic and version, then records.
 
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use tricord_model::ShardId;
 use super::files::Files;
 use super::index::Place;
 use super::record::{self, Kind, Record};
+use super::{Checked, summary};
 use crate::side_by_side::side_by_side;
 use crate::{Entry, Error};
 
@@ -145,14 +147,62 @@ fn scan(bytes: &[u8], path: &Path, is_last: bool) -> Result<Scanned, Error> {
     Ok(scanned)
 }
 
-/// At most so many segments are read at once: each is in memory as a whole.
-const SCANNED_AT_ONCE: usize = 4;
+/// So many bytes are read at a time: they are still in the processor's cache when their checksums are computed.
+const PIECE_BYTES: usize = if cfg!(test) { 100 } else { 256 << 10 };
+
+/// Reads a segment piece by piece; `None` unless it consists of whole records and nothing else.
+fn scan_sound(mut input: impl Read, bytes: &mut Vec<u8>) -> io::Result<Option<Scanned>> {
+    bytes.clear();
+    input.by_ref().take(MAGIC.len() as u64).read_to_end(bytes)?;
+    if bytes != MAGIC {
+        return Ok(None);
+    }
+    let mut scanned = Scanned { records: Vec::new(), len: MAGIC.len() as u64 };
+    let mut filled = 0;
+    loop {
+        // Only what is new is cleared.
+        bytes.resize(bytes.len().max(filled + PIECE_BYTES), 0);
+        let read = input.read(&mut bytes[filled..filled + PIECE_BYTES])?;
+        if read == 0 {
+            return Ok((filled == 0).then_some(scanned));
+        }
+        let (end, mut at) = (filled + read, 0);
+        while end - at >= record::HEADER_BYTES {
+            let Some(len) = record::claimed_len(&bytes[at..end]) else { return Ok(None) };
+            if len > end - at {
+                break;
+            }
+            let Ok((record, _)) = record::parse(&bytes[at..end]) else { return Ok(None) };
+            scanned.records.push(Record { offset: scanned.len, ..record });
+            scanned.len += len as u64;
+            at += len;
+        }
+        if at > 0 {
+            bytes.copy_within(at..end, 0);
+        }
+        filled = end - at;
+    }
+}
+
+/// At most so many segments are read at once: one that is not sound is in memory as a whole.
+const SCANNED_AT_ONCE: usize = 8;
 
 /// Scans segments, several at once. Of several that are damaged the first one is told.
-pub(crate) fn scan_all(files: &dyn Files, segments: &[Segment]) -> Result<Vec<Scanned>, Error> {
+pub(crate) fn scan_all(
+    files: &dyn Files,
+    segments: &[Segment],
+    checked: Checked,
+) -> Result<Vec<Scanned>, Error> {
     let scanned = side_by_side(segments.iter().enumerate(), SCANNED_AT_ONCE, |(at, segment), bytes| {
-        files.read_into(&segment.path, bytes)?;
-        scan(bytes, &segment.path, at + 1 == segments.len())
+        let (path, is_last) = (&segment.path, at + 1 == segments.len());
+        if let Some(known) =
+            (!is_last && checked == Checked::WhenRead).then(|| summary::read(files, segment)).flatten()
+        {
+            return Ok(known);
+        }
+        // After a crash the last one mostly ends in zeros.
+        let sound = if is_last { None } else { scan_sound(files.stream(path)?, bytes).ok().flatten() };
+        sound.map_or_else(|| scan(&files.read(path)?, path, is_last), Ok)
     });
     scanned.into_iter().collect()
 }
@@ -165,4 +215,33 @@ fn synced_record_follows(tail: &[u8]) -> bool {
         .into_iter()
         .map(|at| &tail[at..])
         .any(|rest| record::may_begin(rest) && record::parse(rest).is_ok_and(|(record, _)| record.after_sync))
+}
+
+#[cfg(test)]
+mod tests {
+    use tricord_model::{Epoch, Seq};
+
+    use super::*;
+
+    #[test]
+    fn piece_by_piece_a_segment_reads_as_at_once_and_no_change_passes() {
+        let mut bytes = MAGIC.to_vec();
+        for (seq, len) in (1..).zip([0, 1, PIECE_BYTES - record::HEADER_BYTES, 3 * PIECE_BYTES, 7]) {
+            let entry =
+                Entry { shard: ShardId(3), seq: Seq(seq), epoch: Epoch(1), payload: vec![9; len].into() };
+            record::write(&mut bytes, Kind::Entry, true, &entry);
+        }
+        let room = &mut Vec::new();
+        let (sound, whole) = (scan_sound(&bytes[..], room).unwrap(), scan(&bytes, Path::new("a"), false));
+        let (sound, whole) = (sound.unwrap(), whole.unwrap());
+        assert_eq!((sound.records.len(), sound.len), (5, bytes.len() as u64));
+        assert_eq!(sound.records, whole.records);
+        for at in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[at] ^= 1;
+            assert!(scan_sound(&changed[..], room).unwrap().is_none(), "byte {at}");
+            let is_between = whole.records.iter().any(|record| record.offset == at as u64);
+            assert_eq!(scan_sound(&bytes[..at], room).unwrap().is_some(), is_between, "{at} bytes");
+        }
+    }
 }

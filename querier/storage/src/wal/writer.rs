@@ -14,6 +14,7 @@ use tricord_model::ShardId;
 use super::files::{Files, LogFile};
 use super::index::{Index, Place};
 use super::segment::{self, MAGIC, Segment};
+use super::summary::{self, Summary};
 use super::{Done, Kind, LogConfig, SharedIndex, Sink, record};
 use crate::recovery::manifest_copy::LogEnd;
 use crate::{Entry, Error, FsyncMode, Position};
@@ -169,6 +170,8 @@ impl Shared {
     /// Oldest first, so that a crash in between leaves no hole.
     pub(super) fn remove_segments(&self, numbers: &[u64]) -> Result<(), Error> {
         for number in numbers {
+            // There may be none; one that stays is removed at the next start.
+            let _ = self.files.remove(&summary::path(&self.config.dir, *number));
             self.files.remove(&segment::path(&self.config.dir, *number))?;
             self.segments.lock().retain(|segment| segment.number != *number);
         }
@@ -185,6 +188,8 @@ struct Writer {
     dirty: bool,
     /// Room for the records of one sync.
     buffer: Vec<u8>,
+    /// Of the segment, unless it had records when the log was opened.
+    summary: Option<Summary>,
 }
 
 /// Records go to the file in pieces of so many bytes, which processors still have at hand.
@@ -204,6 +209,7 @@ pub(super) fn start(
     mut segments: Vec<Segment>,
     sink: Box<dyn Sink>,
 ) -> Result<(Arc<Shared>, Vec<JoinHandle<()>>), Error> {
+    summary::remove_others(&*files, &config.dir, segments.split_last().map_or(&[], |(_, closed)| closed))?;
     let (file, number, len) = match segments.last() {
         Some(last) if last.len >= MAGIC.len() as u64 => {
             (files.open_at(&last.path, last.len)?, last.number, last.len)
@@ -234,7 +240,8 @@ pub(super) fn start(
         failure: Mutex::new(None),
     });
     let (sender, receiver) = sync_channel(APPLY_QUEUE);
-    let writer = Writer { shared: Arc::clone(&shared), file, number, len, dirty: false, buffer: Vec::new() };
+    let (buffer, summary) = (Vec::new(), (len == MAGIC.len() as u64).then(Summary::new));
+    let writer = Writer { shared: Arc::clone(&shared), file, number, len, dirty: false, buffer, summary };
     let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(body);
         thread.map_err(|error| Error::Io(format!("cannot start a thread: {error}")))
@@ -405,16 +412,22 @@ impl Writer {
         let number = self.number + 1;
         let path = segment::path(&config.dir, number);
         self.file = begin(&*self.shared.files, &config.dir, &path)?;
+        if let Some(summary) = self.summary.replace(Summary::new())
+            && let Err(error) = summary.write(&*self.shared.files, &summary::path(&config.dir, self.number))
+        {
+            tracing::debug!(%error, "a log segment gets no summary: a start reads all of it");
+        }
         self.number = number;
         self.len = MAGIC.len() as u64;
         self.shared.segments.lock().push(Segment { number, path, len: self.len });
         Ok(())
     }
 
-    fn publish(&self, places: Vec<Placed>) {
+    fn publish(&mut self, places: Vec<Placed>) {
         let mut index = self.shared.index.write();
         self.shared.entries.fetch_add(places.len() as u64, Ordering::Relaxed);
         for Placed { kind, shard, position, place } in places {
+            self.summary.iter_mut().for_each(|summary| summary.push(kind, shard, position, place.len));
             match kind {
                 Kind::Entry => index.append(shard, position, place),
                 Kind::Cut | Kind::Reset => index.control(kind, shard, position),

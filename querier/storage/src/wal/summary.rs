@@ -1,0 +1,74 @@
+//! Summaries of closed segments: their records without the payloads, so that a start need not read those.
+//!
+//! A summary is not synced and may be missing: where it does not fit its segment, that is read instead.
+
+use std::path::{Path, PathBuf};
+
+use tricord_model::codec::{Reader, Writer};
+use tricord_model::{Epoch, Seq, ShardId};
+
+use super::files::Files;
+use super::record::{self, Kind, Record};
+use super::segment::{self, MAGIC, Scanned, Segment};
+use crate::{Error, Position};
+
+const VERSION: u8 = 1;
+/// By their numbers here.
+const KINDS: [Kind; 3] = [Kind::Entry, Kind::Cut, Kind::Reset];
+/// What follows the name of the segment.
+const EXTENSION: &str = "log.summary";
+
+pub(super) fn path(dir: &Path, number: u64) -> PathBuf {
+    segment::path(dir, number).with_extension(EXTENSION)
+}
+
+/// The summary of the segment that is being written.
+pub(super) struct Summary(Vec<u8>);
+
+impl Summary {
+    pub(super) fn new() -> Self {
+        Self(vec![VERSION])
+    }
+
+    /// Adds the next record, which has so many bytes.
+    pub(super) fn push(&mut self, kind: Kind, shard: ShardId, position: Position, len: u32) {
+        let out = &mut Writer::new(&mut self.0);
+        out.u8(kind as u8);
+        [u64::from(shard.0), position.seq.0, position.epoch.0, u64::from(len)]
+            .into_iter()
+            .for_each(|n| out.u64(n));
+    }
+
+    /// Puts it beside its segment, which is closed.
+    pub(super) fn write(mut self, files: &dyn Files, path: &Path) -> Result<(), Error> {
+        self.0.extend_from_slice(&crc32c::crc32c(&self.0).to_le_bytes());
+        files.create(path)?.append(&self.0)
+    }
+}
+
+/// What a closed segment holds, if it has a summary and ends with the record that this ends with.
+pub(super) fn read(files: &dyn Files, segment: &Segment) -> Option<Scanned> {
+    let bytes = files.read(&segment.path.with_extension(EXTENSION)).ok()?;
+    let (body, crc) = bytes.split_last_chunk::<4>()?;
+    let body = body.strip_prefix(&[VERSION]).filter(|_| crc32c::crc32c(body) == u32::from_le_bytes(*crc))?;
+    let (input, mut scanned) =
+        (&mut Reader::new(body), Scanned { records: Vec::new(), len: MAGIC.len() as u64 });
+    while !input.is_empty() {
+        let (kind, shard) = (*KINDS.get(usize::from(input.u8().ok()?))?, ShardId(input.u32().ok()?));
+        let (seq, epoch, len) = (Seq(input.u64().ok()?), Epoch(input.u64().ok()?), input.u32().ok()?);
+        scanned.records.push(Record { kind, shard, seq, epoch, after_sync: false, offset: scanned.len, len });
+        scanned.len += u64::from(len);
+    }
+    let (last, read_at) = (scanned.records.last()?, files.reader(&segment.path).ok()?);
+    let found = record::parse(&read_at(last.offset, last.len as usize).ok()?).ok()?.0;
+    let is_last = Record { after_sync: false, offset: last.offset, ..found } == *last;
+    (is_last && read_at(scanned.len, 1).is_err()).then_some(scanned)
+}
+
+/// Removes the summaries of all but some closed segments: an older build leaves them behind when it removes a segment.
+pub(super) fn remove_others(files: &dyn Files, dir: &Path, closed: &[Segment]) -> Result<(), Error> {
+    let is_summary = |file: &PathBuf| file.to_string_lossy().ends_with(EXTENSION);
+    let is_kept = |file: &PathBuf| closed.iter().any(|segment| *file == path(dir, segment.number));
+    let all = files.list(dir)?.into_iter();
+    all.filter(|file| is_summary(file) && !is_kept(file)).try_for_each(|file| files.remove(&file))
+}
