@@ -26,6 +26,8 @@ pub struct Family {
 pub struct Options {
     /// The families beside RocksDB's own default one.
     pub families: Vec<Family>,
+    /// Those of them whose files are kept small, so that compaction rewrites little beside what has changed.
+    pub small_files: &'static [&'static str],
     /// Block cache for all families, in bytes.
     pub block_cache_bytes: usize,
     /// Write buffers for all families, in bytes.
@@ -48,6 +50,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             families: Vec::new(),
+            small_files: &[],
             block_cache_bytes: 64 << 20,
             write_buffer_bytes: 32 << 20,
             max_open_files: 4096,
@@ -109,7 +112,11 @@ fn family_options(family: &Family, cache: &Cache, options: &Options) -> rocksdb:
     let mut own = rocksdb::Options::default();
     own.set_block_based_table_factory(&table);
     own.set_write_buffer_size((options.write_buffer_bytes / 2).max(1 << 20));
-    own.set_target_file_size_base(64 << 20);
+    own.set_target_file_size_base(if options.small_files.contains(&family.name) {
+        2 << 20
+    } else {
+        64 << 20
+    });
     own.set_level_compaction_dynamic_level_bytes(true);
     if options.tolerant {
         // What compaction cannot read it tries again and again: writes must not wait for it.

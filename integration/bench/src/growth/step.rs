@@ -30,11 +30,11 @@ const RELEASE: Duration = Duration::from_secs(12);
 pub(super) struct Step {
     pub(super) series: usize,
     pub(super) samples_per_series: i64,
-    /// The first scrape and the storing of its series, which follows, per series.
+    /// The first scrape and what follows it in the background, per series.
     pub(super) new_series_us: f64,
     /// All other scrapes, per sample.
     pub(super) later_sample_us: f64,
-    /// The flush, per sample.
+    /// The flush, which stores the series too, and the compactions that follow it, per sample.
     pub(super) write_out_us: f64,
     /// After the last scrape.
     pub(super) bytes_per_series: f64,
@@ -79,7 +79,7 @@ pub(super) async fn measure(
         write(&server, load, end_ms).await.with_context(|| server.process.log())?;
     let held = proc::memory(pid)?.anonymous.saturating_sub(empty);
     server.write_out().await?;
-    let write_out_s = proc::cpu_s(pid)? - written_s;
+    let write_out_s = at_rest(&server).await? - written_s;
     let one_host = r#"node_cpu_seconds_total{instance="host-00003:9100"}"#;
     let step = Step {
         series: load.series,

@@ -7,6 +7,7 @@ use roaring::RoaringBitmap;
 use tricord_model::codec::Writer as Out;
 use tricord_model::{Exemplar, Labels, Points, Tenant};
 
+use super::label_sets::{Ranked, Sorted};
 use super::merge::merge;
 use super::values::BlockBuilder;
 use crate::Error;
@@ -23,36 +24,32 @@ pub(crate) const EXEMPLAR_BLOCK_BYTES: usize = 64 << 10;
 /// The version of index blocks, headers and exemplar blocks.
 pub(crate) const VERSION: u8 = 1;
 
-/// A series with its samples, ready to be written.
-struct Row {
-    labels: Labels,
-    points: Points,
-    exemplars: Vec<Exemplar>,
-}
-
 /// Writes the series of a job in the writer's class; answers how many samples there are.
 pub(super) fn flush(job: &Job, to: &mut Writer) -> Result<u64, Error> {
     let mut samples = 0;
     for (number, excerpt) in &job.names.series {
         let is_in = |tenant: &&Tenant| job.classes.get(*tenant) == Some(&to.of.class);
         let Some(tenant) = job.names.tenants.get(number).filter(is_in) else { continue };
-        let rows = rows(job, excerpt.series());
-        samples += rows.iter().map(|row| row.points.len() as u64).sum::<u64>();
-        to.write_series(&keys::tenant(to.of, job.shard, tenant), rows)?;
+        samples += to.write_series(&keys::tenant(to.of, job.shard, tenant), job, &excerpt.sorted())?;
     }
     Ok(samples)
 }
 
 impl Writer {
-    fn write_series(&mut self, prefix: &[u8], rows: Vec<Row>) -> Result<(), Error> {
+    /// Answers how many samples there are. Only those of one series are unpacked at a time.
+    fn write_series(&mut self, prefix: &[u8], job: &Job, series: &Sorted<'_>) -> Result<u64, Error> {
         let mut times = TimesBuilder::default();
         let mut block = BlockBuilder::default();
         let mut block_number = 0;
-        let mut places = Vec::with_capacity(rows.len());
-        for row in &rows {
-            let number = times.number(&row.points.t_ms);
+        let (mut places, mut with_exemplars, mut samples) = (Vec::new(), Vec::new(), 0);
+        for (_, same) in series.sets() {
+            let (points, exemplars) = held(job, same);
+            if !exemplars.is_empty() {
+                with_exemplars.push((places.len(), exemplars));
+            }
+            samples += points.len() as u64;
             places.push((block_number, block.len() as u32));
-            block.push(number, &row.points);
+            block.push(times.number(&points.t_ms), &points);
             if block.is_full() {
                 self.put_data(keys::block(prefix, Section::Values, block_number), block.finish()?);
                 block_number += 1;
@@ -64,17 +61,37 @@ impl Writer {
         for (number, block) in times.finish()?.into_iter().enumerate() {
             self.put_data(keys::block(prefix, Section::Times, number as u32), block);
         }
-        let labels: Vec<&Labels> = rows.iter().map(|row| &row.labels).collect();
-        index(prefix, &labels, &places, &mut |key, value| self.put_index(key, value))?;
-        self.write_exemplars(prefix, &rows)
+        self.write_index(prefix, series, &places)?;
+        self.write_exemplars(prefix, &with_exemplars)?;
+        Ok(samples)
     }
 
-    fn write_exemplars(&mut self, prefix: &[u8], rows: &[Row]) -> Result<(), Error> {
+    /// As [`index`].
+    fn write_index(
+        &mut self,
+        prefix: &[u8],
+        series: &Sorted<'_>,
+        places: &[(u32, u32)],
+    ) -> Result<(), Error> {
+        let sets: Vec<&[u32]> = series.sets().map(|(ranks, _)| ranks).collect();
+        let encode = |ranks: &&[u32], out: &mut Out<'_>| series.encode(ranks, out);
+        series_blocks(prefix, &sets, encode, places, &mut |key, value| self.put_index(key, value));
+        let mut having = vec![RoaringBitmap::new(); series.pairs.len()];
+        for (id, ranks) in (0..).zip(sets) {
+            ranks.iter().for_each(|rank| _ = having[*rank as usize].insert(id));
+        }
+        for ((name, value), ids) in series.pairs.iter().zip(having) {
+            self.put_index(keys::label_value(prefix, name, value), postings::encode(&ids)?);
+        }
+        Ok(())
+    }
+
+    fn write_exemplars(&mut self, prefix: &[u8], all: &[(usize, Vec<Exemplar>)]) -> Result<(), Error> {
         let mut number = 0;
         let mut body = Vec::new();
-        for (id, row) in rows.iter().enumerate().filter(|(_, row)| !row.exemplars.is_empty()) {
-            Out::new(&mut body).u64(id as u64);
-            encode_exemplars(&row.exemplars, &mut Out::new(&mut body));
+        for (id, exemplars) in all {
+            Out::new(&mut body).u64(*id as u64);
+            encode_exemplars(exemplars, &mut Out::new(&mut body));
             if body.len() >= EXEMPLAR_BLOCK_BYTES {
                 self.put_data(keys::block(prefix, Section::Exemplars, number), pack(VERSION, &body)?);
                 number += 1;
@@ -95,13 +112,7 @@ pub(crate) fn index(
     places: &[(u32, u32)],
     put: &mut dyn FnMut(Vec<u8>, Vec<u8>),
 ) -> Result<(), Error> {
-    let mut header = vec![VERSION];
-    Out::new(&mut header).u64(labels.len() as u64);
-    put(keys::section(prefix, Section::Header), header);
-    let size = SERIES_PER_INDEX_BLOCK as usize;
-    for (number, (labels, places)) in labels.chunks(size).zip(places.chunks(size)).enumerate() {
-        put(keys::block(prefix, Section::Series, number as u32), index_block(labels, places));
-    }
+    series_blocks(prefix, labels, |labels, out| labels.encode(out), places, put);
     let mut sets: BTreeMap<(&str, &str), RoaringBitmap> = BTreeMap::new();
     for (id, labels) in labels.iter().enumerate() {
         for pair in labels.iter() {
@@ -114,8 +125,25 @@ pub(crate) fn index(
     Ok(())
 }
 
+/// The header of an index and its blocks of series, whose labels `encode` writes.
+fn series_blocks<L>(
+    prefix: &[u8],
+    labels: &[L],
+    encode: impl Fn(&L, &mut Out<'_>),
+    places: &[(u32, u32)],
+    put: &mut dyn FnMut(Vec<u8>, Vec<u8>),
+) {
+    let mut header = vec![VERSION];
+    Out::new(&mut header).u64(labels.len() as u64);
+    put(keys::section(prefix, Section::Header), header);
+    let size = SERIES_PER_INDEX_BLOCK as usize;
+    for (number, (labels, places)) in (0..).zip(labels.chunks(size).zip(places.chunks(size))) {
+        put(keys::block(prefix, Section::Series, number), index_block(labels, &encode, places));
+    }
+}
+
 /// Offsets of each series, then for each: block and slot of its values, and its labels.
-fn index_block(labels: &[&Labels], places: &[(u32, u32)]) -> Vec<u8> {
+fn index_block<L>(labels: &[L], encode: impl Fn(&L, &mut Out<'_>), places: &[(u32, u32)]) -> Vec<u8> {
     let mut offsets = Vec::with_capacity(labels.len() * 4);
     let mut body = Vec::new();
     for (labels, (block, slot)) in labels.iter().zip(places) {
@@ -123,7 +151,7 @@ fn index_block(labels: &[&Labels], places: &[(u32, u32)]) -> Vec<u8> {
         let out = &mut Out::new(&mut body);
         out.u64(u64::from(*block));
         out.u64(u64::from(*slot));
-        labels.encode(out);
+        encode(labels, out);
     }
     let mut bytes = vec![VERSION];
     bytes.extend_from_slice(&(labels.len() as u16).to_le_bytes());
@@ -137,27 +165,17 @@ pub(crate) fn by_name(a: &Labels, b: &Labels) -> Ordering {
     a.name().cmp(b.name()).then_with(|| a.cmp(b))
 }
 
-/// Series of a job's tenant, sorted by name and labels, each with all its samples.
-fn rows(job: &Job, mut series: Vec<(u32, Labels)>) -> Vec<Row> {
-    // Ids ascend in the order of the log: of two ids for equal labels the smaller one's samples came first.
-    series.sort_by(|(a_id, a), (b_id, b)| by_name(a, b).then_with(|| a_id.cmp(b_id)));
-    series.dedup_by_key(|(id, _)| *id);
-    let mut rows = Vec::with_capacity(series.len());
-    for same in series.chunk_by(|(_, a), (_, b)| a == b) {
-        let Some((_, labels)) = same.first() else { continue };
-        let mut columns = Vec::new();
-        let mut exemplars: Vec<Exemplar> = Vec::new();
-        for memtable in &job.memtables {
-            for column in same.iter().filter_map(|(id, _)| memtable.tables.metrics.columns.get(id)) {
-                columns.push(column.points(job.window_ms, i64::MIN, i64::MAX));
-                exemplars.extend(column.exemplars().iter().cloned());
-            }
+/// What a job has of the series with one set of labels. Ids ascend in the order of the log: the smaller one's samples came first.
+fn held(job: &Job, same: &[Ranked]) -> (Points, Vec<Exemplar>) {
+    let (mut columns, mut exemplars) = (Vec::new(), Vec::new());
+    for memtable in &job.memtables {
+        for column in same.iter().filter_map(|series| memtable.tables.metrics.columns.get(&series.id)) {
+            columns.push(column.points(job.window_ms, i64::MIN, i64::MAX));
+            exemplars.extend(column.exemplars().iter().cloned());
         }
-        let (points, _) = merge(columns);
-        sort_exemplars(&mut exemplars);
-        rows.push(Row { labels: labels.clone(), points, exemplars });
     }
-    rows
+    sort_exemplars(&mut exemplars);
+    (merge(columns).0, exemplars)
 }
 
 /// Sorts exemplars by time and drops exact repetitions.

@@ -1,11 +1,12 @@
 //! The labels of a tenant's series in memory. Series share most pairs of name and value: each pair is kept once under a
 //! number, and a series has the numbers of its pairs, a byte or two each.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
-use tricord_model::Labels;
 use tricord_model::codec::{Reader, Writer};
+use tricord_model::{Labels, METRIC_NAME};
 
 use super::registry::FastMap;
 
@@ -99,8 +100,96 @@ impl Excerpt {
         self.series.push((id, self.sets.add(&numbers)));
     }
 
-    /// The ids with their labels, as they were added.
-    pub(crate) fn series(&self) -> Vec<(u32, Labels)> {
-        self.series.iter().map(|(id, set)| (*id, self.sets.labels(*set))).collect()
+    /// The series in the order in which they are stored. Texts are compared once for each pair, and not for each series.
+    pub(crate) fn sorted(&self) -> Sorted<'_> {
+        let numbers = 0..self.sets.pairs.len() as u32;
+        let mut pairs: Vec<_> =
+            numbers.filter_map(|number| Some((self.sets.pair(number)?, number))).collect();
+        pairs.sort_unstable();
+        let mut rank_of = vec![0; self.sets.pairs.len()];
+        (0..).zip(&pairs).for_each(|(rank, (_, number))| rank_of[*number as usize] = rank);
+        let pairs: Vec<(&str, &str)> = pairs.into_iter().map(|(pair, _)| pair).collect();
+        let names = pairs.partition_point(|(name, _)| *name < METRIC_NAME) as u32
+            ..pairs.partition_point(|(name, _)| *name <= METRIC_NAME) as u32;
+        let (mut ranks, mut series) = (Vec::new(), Vec::with_capacity(self.series.len()));
+        for (id, set) in &self.series {
+            let from = ranks.len();
+            ranks.extend(self.sets.numbers(*set).map(|number| rank_of[number as usize]));
+            let name = ranks[from..].iter().copied().find(|rank| names.contains(rank));
+            series.push(Ranked { id: *id, name, at: from..ranks.len() });
+        }
+        let key = |series: &Ranked| (series.name, &ranks[series.at.clone()], series.id);
+        series.sort_unstable_by(|a, b| key(a).cmp(&key(b)));
+        series.dedup_by_key(|series| series.id);
+        Sorted { pairs, ranks, series }
+    }
+}
+
+/// Series in the order of [`by_name`](super::flush::by_name), and then of their ids.
+pub(crate) struct Sorted<'e> {
+    /// All pairs, sorted: the place of one is its rank.
+    pub(crate) pairs: Vec<(&'e str, &'e str)>,
+    ranks: Vec<u32>,
+    series: Vec<Ranked>,
+}
+
+/// A series among [`Sorted`].
+pub(crate) struct Ranked {
+    pub(crate) id: u32,
+    /// The rank of the pair that has its metric's name.
+    name: Option<u32>,
+    /// Where the ranks of its pairs are.
+    at: Range<usize>,
+}
+
+impl Sorted<'_> {
+    /// Each set of labels once: the ranks of its pairs, and the series that have it.
+    pub(crate) fn sets(&self) -> impl Iterator<Item = (&[u32], &[Ranked])> {
+        let ranks = |series: &Ranked| &self.ranks[series.at.clone()];
+        self.series.chunk_by(move |a, b| ranks(a) == ranks(b)).map(move |same| (ranks(&same[0]), same))
+    }
+
+    /// Writes the pairs of some ranks as [`Labels::encode`] does.
+    pub(crate) fn encode(&self, ranks: &[u32], out: &mut Writer<'_>) {
+        Labels::encode_pairs(ranks.iter().map(|rank| self.pairs[*rank as usize]), out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::metrics::flush::by_name;
+
+    proptest! {
+        #[test]
+        fn ranks_sort_as_labels_do(
+            sets in prop::collection::vec(prop::collection::btree_map("A|__name__|a|ab", "[ab]{1,2}", 0..4), 0..30),
+        ) {
+            let (mut all, mut excerpt, mut expected) = (LabelSets::default(), Excerpt::default(), Vec::new());
+            let mut known = FastMap::default();
+            for (id, pairs) in (0..).zip(&sets) {
+                let number = |(name, value): (&String, &String)| {
+                    let pair: Pair = (name.as_str().into(), value.as_str().into());
+                    *known.entry(pair.clone()).or_insert_with(|| all.add_pair(pair))
+                };
+                let numbers: Vec<u32> = pairs.iter().map(number).collect();
+                let set = all.add(&numbers);
+                // As for two memtables.
+                (0..2).for_each(|_| excerpt.add(id, &all, set));
+                expected.push((all.labels(set), id));
+            }
+            expected.sort_by(|(a, _), (b, _)| by_name(a, b));
+            let (sorted, mut found) = (excerpt.sorted(), Vec::new());
+            for (ranks, same) in sorted.sets() {
+                let mut bytes = Vec::new();
+                sorted.encode(ranks, &mut Writer::new(&mut bytes));
+                let labels = Labels::decode(&mut Reader::new(&bytes)).unwrap();
+                prop_assert!(found.last().is_none_or(|(before, _)| *before != labels));
+                found.extend(same.iter().map(|series| (labels.clone(), series.id)));
+            }
+            prop_assert_eq!(found, expected);
+        }
     }
 }

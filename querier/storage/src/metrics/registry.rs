@@ -6,7 +6,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use roaring::RoaringBitmap;
-use tricord_model::codec::CodecError;
+use tricord_model::codec::{CodecError, Writer};
 use tricord_model::{Epoch, Labels, Matcher, Tenant};
 
 use super::delta::Totals;
@@ -54,6 +54,8 @@ pub(crate) struct Series {
     pub(crate) evicted: bool,
     /// Whether it was read from its row, which need not be written again then.
     pub(crate) has_row: bool,
+    /// Whether its row is still to be written.
+    pub(crate) awaits_row: bool,
     /// When it was last written, by the clock of the primary; only there.
     pub(crate) used_ms: i64,
     /// The newest window, by its start, that has let go of it since its samples are written out or deleted;
@@ -63,8 +65,20 @@ pub(crate) struct Series {
 
 impl Series {
     fn new(id: u32, tenant: u32, labels: LabelSet, fingerprint: u128, announced: Epoch) -> Self {
-        let (evicted, has_row, used_ms, left_ms) = (false, false, i64::MIN, i64::MAX);
-        Self { id, tenant, labels, fingerprint, announced, parts: 0, evicted, has_row, used_ms, left_ms }
+        let (evicted, has_row, awaits_row, used_ms, left_ms) = (false, false, false, i64::MIN, i64::MAX);
+        Self {
+            id,
+            tenant,
+            labels,
+            fingerprint,
+            announced,
+            parts: 0,
+            evicted,
+            has_row,
+            awaits_row,
+            used_ms,
+            left_ms,
+        }
     }
 }
 
@@ -89,6 +103,9 @@ pub(crate) struct Registry {
     by_id: HashTable<u32>,
     /// Of series of increments, by id.
     totals: FastMap<u32, Box<Totals>>,
+    /// What [`Registry::encode`] writes of series that have left before their rows were written, by id: entries that are
+    /// replayed may name them.
+    left: FastMap<u32, Vec<u8>>,
     /// Series that have left since it was compacted.
     removed: usize,
     next_id: u32,
@@ -325,6 +342,7 @@ impl Registry {
             tenants: self.tenants.iter().map(emptied).collect(),
             numbers: std::mem::take(&mut self.numbers),
             totals: self.totals.drain().collect(),
+            left: self.left.drain().collect(),
             next_id: self.next_id,
             ..Self::default()
         };
@@ -378,6 +396,11 @@ impl Registry {
     fn remove(&mut self, slot: u32) {
         let Some(series) = at(&self.slots, slot) else { return };
         let (id, tenant, fingerprint) = (series.id, series.tenant, series.fingerprint);
+        if series.awaits_row {
+            let mut row = Vec::new();
+            self.encode(id, &mut Writer::new(&mut row));
+            self.left.insert(id, row);
+        }
         // The tables first: they find their way by what lies in the slots.
         self.unname(tenant, fingerprint, slot);
         if let Ok(entry) = self.by_id.find_entry(hash_id(id), |known| *known == slot) {
@@ -388,6 +411,31 @@ impl Registry {
         self.removed += 1;
         self.totals.remove(&id);
         self.index(tenant, |postings| postings.remove(id, series.labels));
+    }
+
+    /// Writes tenant and labels of a series that is there or has left without its row; `None` for any other.
+    pub(crate) fn encode(&self, id: u32, out: &mut Writer<'_>) -> Option<()> {
+        let Some(series) = self.get(id) else { return self.left.get(&id).map(|row| out.raw(row)) };
+        out.str(self.tenant_name(series.tenant)?.as_str());
+        self.label_sets(series.tenant).encode(series.labels, out);
+        Some(())
+    }
+
+    /// Whether series have left before their rows were written.
+    pub(crate) fn keeps_rows(&self) -> bool {
+        !self.left.is_empty()
+    }
+
+    /// Notes that the rows of some series are written.
+    pub(crate) fn rows_written(&mut self, ids: impl Iterator<Item = u32>) {
+        let mut guess = u32::MAX;
+        for id in ids {
+            self.left.remove(&id);
+            let Some(slot) = self.slot(id, guess) else { continue };
+            self.in_slot(slot).into_iter().for_each(|series| series.awaits_row = false);
+            guess = slot + 1;
+        }
+        self.left.shrink_to(2 * self.left.len());
     }
 
     /// The series of a tenant that satisfy all matchers.

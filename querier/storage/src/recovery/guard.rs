@@ -18,6 +18,7 @@ pub(crate) const LOST: &str = "lost";
 pub(crate) fn options(config: &StoreConfig, create: bool) -> Options {
     Options {
         families: keys::FAMILIES.to_vec(),
+        small_files: &[keys::STATE],
         block_cache_bytes: config.block_cache_bytes,
         create,
         tolerant: true,

@@ -219,7 +219,9 @@ impl Shard {
         let slot = match series.labels {
             Some(labels) => {
                 let slot = self.registry.insert_encoded(id, tenant, labels, entry.epoch, cursor.slot)?;
-                if !slot.and_then(|slot| self.registry.in_slot(slot)).is_some_and(|series| series.has_row) {
+                let known = slot.and_then(|slot| self.registry.in_slot(slot));
+                if let Some(known) = known.filter(|known| !known.has_row) {
+                    known.awaits_row = true;
                     self.rows.push_series(entry.seq, id);
                 }
                 slot

@@ -51,6 +51,12 @@ impl Rows {
         self.pending.iter().take_while(move |(of, _)| *of <= seq).map(|(_, row)| row)
     }
 
+    /// The series among those rows.
+    pub(crate) fn series_through(&self, seq: Seq) -> impl Iterator<Item = u32> {
+        let ids = |row: &PendingRow| if let PendingRow::Series(ids) = row { Some(ids.clone()) } else { None };
+        self.through(seq).filter_map(ids).flatten()
+    }
+
     /// Series forgotten by entries up to one.
     pub(crate) fn evicted_through(&self, seq: Seq) -> impl Iterator<Item = u32> + '_ {
         self.evicted.iter().take_while(move |(of, _)| *of <= seq).map(|(_, id)| *id)

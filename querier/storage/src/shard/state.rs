@@ -75,13 +75,9 @@ pub(crate) fn checked(bytes: &[u8]) -> Result<Reader<'_>, Error> {
 }
 
 fn series_row(registry: &Registry, id: u32) -> Option<Vec<u8>> {
-    let series = registry.get(id)?;
     let mut bytes = Vec::with_capacity(256);
-    let out = &mut Writer::new(&mut bytes);
-    out.u8(VERSION);
-    out.str(registry.tenant_name(series.tenant)?.as_str());
-    registry.label_sets(series.tenant).encode(series.labels, out);
-    Some(bytes)
+    bytes.push(VERSION);
+    registry.encode(id, &mut Writer::new(&mut bytes)).map(|()| bytes)
 }
 
 fn delta_row(state: &DeltaState) -> Vec<u8> {
@@ -285,7 +281,9 @@ impl Inner {
         self.rocks.write(batch, true)?;
         for (handle, through, base) in written {
             let mut shard = handle.state.write();
-            shard.rows.written(through, base.seq);
+            let Shard { registry, rows, .. } = &mut *shard;
+            registry.rows_written(rows.series_through(through));
+            rows.written(through, base.seq);
             shard.repeats.written(base.seq);
             shard.base = base;
             drop(shard);
@@ -294,12 +292,11 @@ impl Inner {
         Ok(bytes)
     }
 
-    /// Puts a shard's rows into a batch; answers up to where they go and the new base, or `None` when nothing is new.
+    /// Puts a shard's rows into a batch; answers up to where they go and the new base, or `None` when nothing is due.
     fn collect_rows(&self, shard: &Shard, batch: &mut tricord_rocks::Batch<'_>) -> Option<(Seq, Position)> {
         shard.check().ok()?;
         let through = shard.committed.min(shard.applied.seq);
         let before = batch.size_bytes();
-        shard.rows.through(through).for_each(|row| put_row(batch, shard, row));
         // As the floor will be with these rows on disk.
         let parts = shard.windows.values().flat_map(Window::memtables);
         let floor = parts.map(|part| Seq(part.from.0.saturating_sub(1))).fold(through, Seq::min);
@@ -308,13 +305,19 @@ impl Inner {
             Some(epoch) if floor > shard.base.seq => Position { seq: floor, epoch },
             _ => shard.base,
         };
+        let repeats = shard.repeats.row(base.seq, || self.repeats_before(shard.id));
+        let has_others = repeats.is_some() || shard.rows.evicted_through(base.seq).next().is_some();
+        if base == shard.base && !has_others && shard.rows_can_wait(through) {
+            return None;
+        }
+        shard.rows.through(through).for_each(|row| put_row(batch, shard, row));
         for id in shard.rows.evicted_through(base.seq) {
             if shard.registry.get(id).is_none_or(|series| series.evicted) {
                 batch.delete(keys::STATE, &keys::series_row(shard.id, Row::Series, id));
                 batch.delete(keys::STATE, &keys::series_row(shard.id, Row::Delta, id));
             }
         }
-        if let Some(parts) = shard.repeats.row(base.seq, || self.repeats_before(shard.id)) {
+        if let Some(parts) = repeats {
             let row = [&[VERSION][..], &parts].concat();
             batch.put(keys::STATE, &keys::row(shard.id, Row::Repeats), &row);
         }
@@ -331,6 +334,15 @@ impl Inner {
         let read = self.rocks.get(keys::STATE, &keys::row(shard, Row::Repeats)).map_err(Error::from);
         let row = self.rows_health.note(read).ok().flatten();
         row.and_then(|row| Some(checked(&row).ok()?.rest().to_vec())).unwrap_or_default()
+    }
+}
+
+impl Shard {
+    /// Whether the rows of entries up to one are of series alone that are in memory. The log has their labels: written
+    /// as they come, they would have RocksDB rewrite all earlier ones of the shard every few seconds.
+    fn rows_can_wait(&self, through: Seq) -> bool {
+        !self.registry.keeps_rows()
+            && self.rows.through(through).all(|row| matches!(row, PendingRow::Series(_)))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Rows that cannot be read: their shards are fenced until they are copied again, and the others keep theirs.
+//! When rows are written; and rows that cannot be read: their shards are fenced until they are copied again, and the others keep theirs.
 
 use std::path::{Path, PathBuf};
 
@@ -172,4 +172,55 @@ fn without_rows_and_a_manifest_copy_nothing_is_opened() {
         assert!(refused.is_damage(), "{refused}");
         assert!(!check(&node.config.dir, &|_| {}).unwrap().findings.is_empty());
     }
+}
+
+/// The ids of the series of shard 0 that have a row.
+fn with_rows(node: &Node) -> Vec<u32> {
+    let (from, mut ids) = (keys::row(ShardId(0), keys::Row::Series), Vec::new());
+    let note = &mut |key: &[u8], _: &[u8]| shard::state::id_of(key).map(|id| ids.push(id)).map(|()| true);
+    node.store().inner.rocks.scan::<Error>(keys::STATE, &from, &keys::after(&from), note).unwrap();
+    ids
+}
+
+#[test]
+fn series_get_their_rows_when_a_window_is_written_out() {
+    let mut node = Node::new();
+    node.write(0, batch((0..3).map(|n| series("a", n, &[(T0, 1.0)])).collect()));
+    node.store().maintain(NOW).unwrap();
+    assert_eq!(with_rows(&node), [0; 0], "the log has them");
+    node.reopen();
+    node.write(0, batch(vec![series("a", 1, &[(T0 + 1, 2.0)])]));
+    node.store().flush().unwrap();
+    assert_eq!(with_rows(&node).len(), 3);
+    node.reopen();
+    assert_eq!((node.store().series_in(ShardId(0)), node.samples_of(&Tenant::default())), (3, 4));
+}
+
+/// The primary has written a series out and forgotten it, while a follower has it in memory still. There it leaves by a delete,
+/// and its labels are in an entry before the base.
+#[test]
+fn a_series_that_leaves_memory_before_its_row_is_written_gets_one() {
+    let (primary, mut follower) = (Node::new(), Node::new());
+    let (shard, next, later) = (ShardId(0), T0 + WINDOW, T0 + 6 * WINDOW);
+    let follow = || {
+        let entries = primary.store().entries(shard, follower.store().position(shard).seq, usize::MAX);
+        follower.store().append(entries.unwrap().unwrap()).blocking_recv().unwrap().unwrap();
+        follower.store().commit(shard, follower.store().position(shard).seq);
+    };
+    for (name, t_ms) in [("gone", T0), ("stays", next), ("gone", next)] {
+        primary.append(0, batch(vec![series(name, 1, &[(t_ms, 1.0)])]), next);
+    }
+    follow();
+    primary.store().commit(shard, Seq(3));
+    primary.store().flush().unwrap();
+    primary.store().maintain(later).unwrap();
+    primary.append(0, batch(vec![series("new", 1, &[(later, 1.0)])]), later);
+    let selectors = vec![vec![Matcher::equal("__name__", "gone")]];
+    primary.delete(0, &Deletion { selectors, start_ms: T0, end_ms: later, ..Deletion::default() });
+    follow();
+    assert_eq!((follower.store().series_in(shard), with_rows(&follower).len()), (2, 0));
+    follower.store().inner.write_out(&|_, window_ms| window_ms == T0).unwrap();
+    assert_eq!(follower.store().inner.find(shard).unwrap().state.read().base.seq, Seq(1));
+    follower.reopen();
+    assert_eq!(follower.all(), primary.all());
 }
