@@ -5,6 +5,9 @@ use std::io::Write as _;
 /// Integers below this are exact, and are written as integers.
 const MAX_PLAIN_INTEGER: f64 = 9_007_199_254_740_992.0;
 
+/// Below this a number with three digits of fraction has at most 15, and no shorter text reads back as the same float.
+const MAX_SHORT: f64 = 1e12;
+
 /// Appends a float without quotes: the shortest decimal text that reads back to the same bits, with an exponent below
 /// 1e-6 and from 1e21 on; `+Inf`, `-Inf`, `NaN`.
 pub(crate) fn write_float(out: &mut Vec<u8>, value: f64) {
@@ -20,6 +23,9 @@ pub(crate) fn write_float(out: &mut Vec<u8>, value: f64) {
     }
     if value == 0.0 {
         return out.extend_from_slice(if value.is_sign_negative() { b"-0" } else { b"0" });
+    }
+    if magnitude < MAX_SHORT && write_thousandths(out, value) {
+        return;
     }
     // Of two shortest texts that are equally near, Go takes the even one; so does this, unlike Rust's Display.
     let mut buffer = zmij::Buffer::new();
@@ -39,6 +45,25 @@ pub(crate) fn write_float(out: &mut Vec<u8>, value: f64) {
     // Go writes at least two digits of exponent.
     let sign = if exponent < 0 { '-' } else { '+' };
     let _ = write!(out, "e{sign}{:02}", exponent.unsigned_abs());
+}
+
+/// Appends a number with a fraction if three digits of that are all, as with loads and seconds; answers whether they are.
+fn write_thousandths(out: &mut Vec<u8>, value: f64) -> bool {
+    let thousandths = (value.abs() * 1e3 + 0.5) as i64;
+    if thousandths as f64 / 1e3 != value.abs() {
+        return false;
+    }
+    if value < 0.0 {
+        out.push(b'-');
+    }
+    match thousandths / 1000 {
+        whole @ ..10 => out.push(b'0' + whole as u8),
+        whole => out.extend_from_slice(itoa::Buffer::new().format(whole).as_bytes()),
+    }
+    let digit = |power: i64| b'0' + (thousandths / power % 10) as u8;
+    out.extend_from_slice(&[b'.', digit(100), digit(10), digit(1)]);
+    out.truncate(out.len() - usize::from(thousandths % 10 == 0) - usize::from(thousandths % 100 == 0));
+    true
 }
 
 /// Appends a number with one digit before its point, times a power of ten, without an exponent.
@@ -144,6 +169,20 @@ mod tests {
             let mut out = Vec::new();
             write_timestamp(&mut out, t_ms);
             assert_eq!(String::from_utf8(out).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn short_fractions_are_their_shortest_texts() {
+        for whole in [0.0, 9.0, 10.0, 4_294_967_296.0, MAX_SHORT - 1.0, MAX_SHORT * 9.0] {
+            for part in (1..10_000).map(|part| f64::from(part) / 1e4) {
+                for value in [whole + part, -whole - part, (whole + part).next_up()] {
+                    let mut out = Vec::new();
+                    write_float(&mut out, value);
+                    let shortest = zmij::Buffer::new().format_finite(value).trim_end_matches(".0").to_owned();
+                    assert_eq!(String::from_utf8(out).unwrap(), shortest);
+                }
+            }
         }
     }
 }

@@ -244,8 +244,10 @@ fn write_series(
                 return false;
             }
             if let Some(value) = values.float(*at) {
-                out.extend_from_slice(if *is_open { b"," } else { b",\"values\":[" });
-                *is_open = true;
+                out.push(b',');
+                if !std::mem::replace(is_open, true) {
+                    out.extend_from_slice(b"\"values\":[");
+                }
                 values.write_stamp(out, *at);
                 write_float(out, value);
                 out.extend_from_slice(b"\"]");

@@ -94,8 +94,9 @@ fn finish_group(spec: &PartialSpec, group: GroupState, steps: usize, notes: &mut
 
 fn finish_sums(is_mean: bool, sums: &Sums, column: &mut Column, pos: Pos, name: &str, notes: &mut Notes) {
     for step in (0..column.floats.len()).filter(|step| !sums.floats.is_empty_at(*step)) {
-        let sum = sums.floats.sum(step);
-        column.floats[step] = if is_mean { sum.mean(sums.floats.counts[step]) } else { sum.value() };
+        let floats = &sums.floats;
+        column.floats[step] =
+            if is_mean { floats.sum(step).mean(floats.counts[step]) } else { floats.value(step) };
     }
     for (step, sum) in &sums.histograms {
         let at = *step as usize;

@@ -100,11 +100,13 @@ impl ColumnSums {
                 high[at] = sum;
                 let (sum, error) = two_sum(middle[at], error);
                 middle[at] = sum;
-                let (sum, error) = two_sum(low[at], error);
-                low[at] = sum;
                 errors[at] = error;
             }
+            // Of values of about one size, two sums mostly hold all.
             if errors.iter().fold(false, |any, error| any | (*error != 0.0)) {
+                for at in 0..len {
+                    (low[at], errors[at]) = two_sum(low[at], errors[at]);
+                }
                 let found = errors.iter().enumerate().filter(|(_, error)| **error != 0.0);
                 lost.extend(found.map(|(at, error)| (chunk * CHUNK + at, *error)));
             }
@@ -130,6 +132,13 @@ impl ColumnSums {
             sum.merge(rest);
         }
         sum
+    }
+
+    /// The value of [`ColumnSums::sum`]. Mostly two floats are all of it, and adding them rounds once.
+    pub(crate) fn value(&self, step: usize) -> f64 {
+        let are_two = self.low[step] == 0.0 && self.rest.is_empty() && self.kinds[step] == ExactSum::ORDINARY;
+        // A sum of zero is a positive one.
+        if are_two { self.high[step] + self.middle[step] + 0.0 } else { self.sum(step).value() }
     }
 
     /// Whether no float was added at a step.
@@ -245,6 +254,7 @@ mod tests {
             for (step, sum) in single.iter().enumerate() {
                 prop_assert_eq!(merged.is_empty_at(step), sum.is_empty());
                 prop_assert_eq!(bits(&merged.sum(step), 3), bits(sum, 3));
+                prop_assert_eq!(merged.value(step).to_bits(), sum.value().to_bits());
                 let present = series.iter().filter(|(floats, _)| !is_absent(floats[step])).count();
                 prop_assert_eq!(merged.counts[step], present as u64);
             }

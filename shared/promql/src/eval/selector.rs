@@ -129,6 +129,11 @@ impl Evaluator<'_> {
     ) -> Column {
         let steps = grid.steps();
         let mut column = Column { labels, drop_name: false, floats: vec![ABSENT; steps], histograms: vec![] };
+        if facet == Facet::Value && points.histograms.is_empty() {
+            let times = (0..steps).map(|step| reference.time(grid, step));
+            latest_floats(points, times, self.options.lookback_ms, &mut column.floats);
+            return column;
+        }
         let mut next = 0;
         for step in 0..steps {
             let now = reference.time(grid, step);
@@ -227,6 +232,30 @@ impl Evaluator<'_> {
         if let Some(value) = value {
             debug_assert!(histogram::is_well_formed(&value));
             column.histograms.push((step as u32, value));
+        }
+    }
+}
+
+/// Puts the float in force at each of some times, which never go back, in its place.
+fn latest_floats(points: &Points, times: impl Iterator<Item = i64>, lookback_ms: i64, out: &mut [f64]) {
+    let (t_ms, floats) = (&points.t_ms[..], &points.floats[..]);
+    let (mut next, mut stride) = (0usize, 0usize);
+    for (now, out) in times.zip(out) {
+        // Samples at a steady distance: as many are passed as at the step before.
+        let before = next;
+        if t_ms.get((next + stride).wrapping_sub(1)).is_some_and(|t_ms| *t_ms <= now) {
+            next += stride;
+        }
+        while t_ms.get(next).is_some_and(|t_ms| *t_ms <= now) {
+            next += 1;
+        }
+        stride = next - before;
+        let at = next.wrapping_sub(1);
+        if let (Some(t_ms), Some(value)) = (t_ms.get(at), floats.get(at))
+            && *t_ms > now.saturating_sub(lookback_ms)
+            && !is_stale(*value)
+        {
+            *out = *value;
         }
     }
 }

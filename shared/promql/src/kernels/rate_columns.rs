@@ -1,5 +1,5 @@
 //! `rate`, `increase` and `delta` of series of floats at all steps at once: first what each window begins and ends with,
-//! then the arithmetic of all steps in one loop without branches. The values are those of [`super::rate`], to the
+//! then one multiplication for each step, by what its times alone say. The values are those of [`super::rate`], to the
 //! bit.
 
 use super::rate::{Span, is_reset};
@@ -45,7 +45,7 @@ impl RateColumns {
     /// back.
     pub(crate) fn new(shape: Shape, windows: Vec<(i64, i64)>) -> Self {
         let (first, difference) = (vec![0.0; windows.len()], vec![0.0; windows.len()]);
-        Self { shape, layouts: Layouts::new(windows), first, difference, resets: Vec::new() }
+        Self { shape, layouts: Layouts::new(shape, windows), first, difference, resets: Vec::new() }
     }
 
     /// The value of each window, or [`ABSENT`]; `values` are as many as times.
@@ -95,20 +95,34 @@ fn add_resets(layout: &Layout, values: &[f64], resets: &[u32], difference: &mut 
 }
 
 impl Shape {
+    #[inline(always)]
+    pub(super) fn factor(self, span: Span, to_zero: Option<f64>) -> f64 {
+        span.factor(self.range_s, self.is_rate, to_zero)
+    }
+
     fn extrapolate(self, layout: &Layout, first: &[f64], difference: &[f64]) -> Vec<f64> {
-        let Self { is_counter, is_rate, range_s } = self;
         let steps = layout.sampled_s.len();
         let mut out = vec![ABSENT; steps];
-        // Slices of one length, so that the loop needs no checks.
+        // Slices of one length, so that the loops need no checks.
         let (first, difference) = (&first[..steps], &difference[..steps]);
         let (sampled_s, to_start_s) = (&layout.sampled_s[..steps], &layout.to_start_s[..steps]);
-        let to_end_s = &layout.to_end_s[..steps];
+        let (to_end_s, factor) = (&layout.to_end_s[..steps], &layout.factor[..steps]);
+        // Most counters are far from zero. The margin is for rounding: this only tells where to look closely.
+        let is_near_zero = |at: usize| {
+            let is_near = first[at] * sampled_s[at] <= 4.0 * difference[at] * to_start_s[at];
+            is_near & (difference[at] > 0.0) & (first[at] >= 0.0) & (sampled_s[at] > 0.0)
+        };
+        let mut any_is = false;
         for at in 0..steps {
-            let span = Span { sampled_s: sampled_s[at], to_start_s: to_start_s[at], to_end_s: to_end_s[at] };
-            let share = first[at] / difference[at];
-            let to_zero = is_counter & (difference[at] > 0.0) & (first[at] >= 0.0);
-            let value = difference[at] * span.factor(range_s, is_rate, to_zero.then_some(share));
-            out[at] = if sampled_s[at] > 0.0 { value } else { ABSENT };
+            out[at] = if sampled_s[at] > 0.0 { difference[at] * factor[at] } else { ABSENT };
+            any_is |= is_near_zero(at);
+        }
+        if self.is_counter && any_is {
+            for at in (0..steps).filter(|at| is_near_zero(*at)) {
+                let span =
+                    Span { sampled_s: sampled_s[at], to_start_s: to_start_s[at], to_end_s: to_end_s[at] };
+                out[at] = difference[at] * self.factor(span, Some(first[at] / difference[at]));
+            }
         }
         out
     }
@@ -169,6 +183,7 @@ mod tests {
         prop_oneof![
             8 => (0u32..1000).prop_map(f64::from),
             2 => -1e9..1e9,
+            1 => prop::num::f64::POSITIVE | prop::num::f64::NORMAL | prop::num::f64::SUBNORMAL,
             1 => Just(f64::NAN),
             1 => Just(f64::INFINITY),
             1 => Just(-0.0),

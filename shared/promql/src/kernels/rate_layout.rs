@@ -1,9 +1,12 @@
 //! Where the windows of all steps lie in the samples of a series, and what follows from their times alone. The series of
 //! a target mostly have the same times: then this is worked out once for all of them.
 
-use super::rate::Span;
+use std::collections::VecDeque;
 
-/// Layouts that are kept: about as many targets as come by turns in the order of series.
+use super::rate::Span;
+use super::rate_columns::Shape;
+
+/// Layouts that are kept at most: about as many targets as come by turns in the order of series.
 const KEPT: usize = 16;
 
 /// Where a window that only moves forward lies.
@@ -41,6 +44,7 @@ impl Sweep {
 }
 
 /// The windows of all steps over samples at some times, in columns.
+#[derive(Default)]
 pub(super) struct Layout {
     t_ms: Vec<i64>,
     /// The places of each window's first and last sample; both 0 where it has less than two.
@@ -50,19 +54,18 @@ pub(super) struct Layout {
     pub(super) sampled_s: Vec<f64>,
     pub(super) to_start_s: Vec<f64>,
     pub(super) to_end_s: Vec<f64>,
+    /// What differences are multiplied with, unless a counter would be taken to have been below zero.
+    pub(super) factor: Vec<f64>,
 }
 
 impl Layout {
-    fn new(t_ms: &[i64], windows: &[(i64, i64)]) -> Self {
+    /// Makes it that of other times, in the room that it has.
+    fn fill(&mut self, t_ms: &[i64], windows: &[(i64, i64)], shape: Shape) {
+        t_ms.clone_into(&mut self.t_ms);
         let steps = windows.len();
-        let mut layout = Self {
-            t_ms: t_ms.to_vec(),
-            first: vec![0; steps],
-            last: vec![0; steps],
-            sampled_s: vec![0.0; steps],
-            to_start_s: vec![0.0; steps],
-            to_end_s: vec![0.0; steps],
-        };
+        let (first, last) = (zeros(&mut self.first, steps), zeros(&mut self.last, steps));
+        let (sampled_s, to_start_s) = (zeros(&mut self.sampled_s, steps), zeros(&mut self.to_start_s, steps));
+        let (to_end_s, factor) = (zeros(&mut self.to_end_s, steps), zeros(&mut self.factor, steps));
         let mut sweep = Sweep::default();
         for (step, (after, until)) in windows.iter().enumerate() {
             sweep.advance(t_ms, *after, *until);
@@ -71,11 +74,14 @@ impl Layout {
                 continue;
             }
             let span = Span::new(&t_ms[from..to], *after, *until);
-            (layout.first[step], layout.last[step]) = (from as u32, to as u32 - 1);
-            layout.sampled_s[step] = span.sampled_s;
-            (layout.to_start_s[step], layout.to_end_s[step]) = (span.to_start_s, span.to_end_s);
+            (first[step], last[step]) = (from as u32, to as u32 - 1);
+            (sampled_s[step], to_start_s[step], to_end_s[step]) =
+                (span.sampled_s, span.to_start_s, span.to_end_s);
         }
-        layout
+        for at in 0..steps {
+            let span = Span { sampled_s: sampled_s[at], to_start_s: to_start_s[at], to_end_s: to_end_s[at] };
+            factor[at] = shape.factor(span, None);
+        }
     }
 
     /// The places of each window's first and last sample.
@@ -89,17 +95,29 @@ impl Layout {
     }
 }
 
-/// The layouts of the series that came last.
+/// So many zeros, as a slice of just that length: loops over several of them need no checks.
+#[inline]
+fn zeros<T: Clone + Default>(room: &mut Vec<T>, count: usize) -> &mut [T] {
+    room.clear();
+    room.resize(count, T::default());
+    &mut room[..count]
+}
+
+/// The layouts of the series that came last. Mostly the series of a target come together and one is enough, which stays in the
+/// processor's cache. There are more only when times come again whose layout has given way.
 pub(super) struct Layouts {
+    shape: Shape,
     windows: Vec<(i64, i64)>,
     kept: Vec<Layout>,
     /// The one that gives way next.
     oldest: usize,
+    /// The last times of those that have given way.
+    gone: VecDeque<Option<i64>>,
 }
 
 impl Layouts {
-    pub(super) fn new(windows: Vec<(i64, i64)>) -> Self {
-        Self { windows, kept: Vec::new(), oldest: 0 }
+    pub(super) fn new(shape: Shape, windows: Vec<(i64, i64)>) -> Self {
+        Self { shape, windows, kept: Vec::new(), oldest: 0, gone: VecDeque::new() }
     }
 
     /// The layout over samples at these times, which ascend.
@@ -109,14 +127,18 @@ impl Layouts {
     }
 
     fn add(&mut self, t_ms: &[i64]) -> usize {
-        let layout = Layout::new(t_ms, &self.windows);
-        if self.kept.len() < KEPT {
-            self.kept.push(layout);
-            return self.kept.len() - 1;
-        }
-        let at = self.oldest;
-        self.kept[at] = layout;
-        self.oldest = (at + 1) % KEPT;
+        let came_again = self.gone.contains(&t_ms.last().copied());
+        let at = if self.kept.is_empty() || came_again && self.kept.len() < KEPT {
+            self.kept.push(Layout::default());
+            self.kept.len() - 1
+        } else {
+            let at = self.oldest;
+            self.oldest = (at + 1) % self.kept.len();
+            self.gone.truncate(KEPT - 1);
+            self.gone.push_front(self.kept[at].t_ms.last().copied());
+            at
+        };
+        self.kept[at].fill(t_ms, &self.windows, self.shape);
         at
     }
 }
