@@ -8,6 +8,7 @@ mod config;
 mod door;
 mod error;
 mod exec;
+mod execute;
 mod maintain;
 mod metrics;
 mod node;

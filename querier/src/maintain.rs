@@ -39,10 +39,7 @@ pub(crate) fn tell_progress() -> impl Fn(Progress) {
 
 /// Reads the shards back that nobody has needed yet, until it is stopped.
 fn finish_replay(store: &Store, memory: &MemoryBudget, stopped: &Receiver<()>) -> Result<(), storage::Error> {
-    if store.is_replayed() {
-        return Ok(());
-    }
-    let (started, tell) = (Instant::now(), tell_progress());
+    let tell = tell_progress();
     store.replay(&|progress| {
         tell(progress);
         // Requests come in meanwhile.
@@ -50,7 +47,7 @@ fn finish_replay(store: &Store, memory: &MemoryBudget, stopped: &Receiver<()>) -
         matches!(stopped.try_recv(), Err(TryRecvError::Empty))
     })?;
     if store.is_replayed() {
-        tracing::info!(took = ?started.elapsed(), "the log is replayed");
+        tracing::info!("the log is replayed");
     }
     Ok(())
 }

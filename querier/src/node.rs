@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tricord_fragment::LocalNode;
 use tricord_metadata_client::{Cluster, Heartbeat, Identity, NodeAddress, ReplicaReport, Report};
 use tricord_model::HumanDuration;
 use tricord_runtime::{Health, MemoryBudget, Metrics as Registry, Rates, Shutdown, blocking};
@@ -18,7 +19,7 @@ use crate::maintain::{Maintenance, tell_progress};
 use crate::metrics::{Metrics, StoreCollector};
 use crate::replica::{Parts, Replicas};
 use crate::service::Service;
-use crate::task::{Quick, Threads};
+use crate::task::Threads;
 use crate::write::Writer;
 use crate::{Config, Error, TraceRules, sampling, span_metrics};
 use tricord_storage::{FlushReport, Store};
@@ -109,7 +110,7 @@ pub async fn start_behind(
         replicas: replicas.clone(),
         writer,
         threads: Threads::new(config.max_concurrent_queries, &deps.metrics),
-        quick: Quick::default(),
+        quick: Arc::default(),
         max_queued: config.max_queued_queries,
         metrics: metrics.clone(),
         draining: draining.clone(),
@@ -136,6 +137,12 @@ impl Querier {
     /// What other roles talk to.
     #[must_use]
     pub fn service(&self) -> Arc<dyn DataNode> {
+        self.service.clone()
+    }
+
+    /// What a proxy in this process may ask without a request.
+    #[must_use]
+    pub fn local(&self) -> Arc<dyn LocalNode> {
         self.service.clone()
     }
 

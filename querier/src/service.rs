@@ -4,23 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use tokio::time::timeout;
-use tracing::Instrument;
-use tricord_fragment::Fragment;
-use tricord_model::{Epoch, ShardId, Tenant};
 use tricord_runtime::{Rate, Rates, blocking, fair, now_ms};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
 
 use crate::metrics::Metrics;
-use crate::outgoing::{Form, Outgoing};
 use crate::replica::Replicas;
-use crate::task::{Quick, Task, Threads, work_off};
+use crate::task::{Quick, Threads};
 use crate::write::Writer;
 use tricord_storage::{self as storage, CleanReport, MergeReport, Store};
-
-/// How long a fragment may run when its caller names no limit.
-const MAX_QUERY_TIME: Duration = Duration::from_secs(120);
 
 /// How long cleaning tries again while deletes are left, and after which wait.
 const MAX_CLEAN_WAIT: Duration = Duration::from_secs(20);
@@ -31,21 +23,12 @@ pub(crate) struct Service {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) writer: Writer,
     pub(crate) threads: Threads,
-    pub(crate) quick: Quick,
+    pub(crate) quick: Arc<Quick>,
     pub(crate) max_queued: usize,
     pub(crate) metrics: Metrics,
     pub(crate) draining: Arc<AtomicBool>,
     /// What tenants may send, of those whose rate is counted here, and the clock for it.
     pub(crate) rates: (Rates, Instant),
-}
-
-/// Stops a query whose caller is gone or whose time is over.
-struct CancelOnDrop(Arc<AtomicBool>);
-
-impl Drop for CancelOnDrop {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 #[async_trait::async_trait]
@@ -105,15 +88,7 @@ impl DataNode for Service {
     }
 
     async fn execute(&self, request: pb::ExecuteRequest) -> Result<ResponseStream<pb::ExecuteChunk>, Error> {
-        let started = Instant::now();
-        let span = request_span(&request);
-        let tenant = request.tenant.clone();
-        let result = fair::working_for(&tenant, self.run(request)).instrument(span).await;
-        self.metrics.query(result.as_ref().map_or_else(|error| error.kind.as_str(), |_| "answered"));
-        self.metrics.query_seconds.observe(started.elapsed().as_secs_f64());
-        let answer = result?;
-        self.metrics.partial_bytes.observe(answer.len() as f64);
-        Ok(answer.into_messages())
+        Ok(self.answer(request).await?.into_messages())
     }
 
     async fn flush(&self, request: pb::FlushRequest) -> Result<pb::FlushResponse, Error> {
@@ -134,51 +109,6 @@ impl DataNode for Service {
         let mut status = blocking(move || status(&replicas)).await;
         self.replicas.bear_witness(&request, &mut status)?;
         Ok(status)
-    }
-}
-
-impl Service {
-    /// Answers a fragment.
-    async fn run(&self, request: pb::ExecuteRequest) -> Result<Outgoing, Error> {
-        self.replicas.check_meant(&request.cluster_id, 0)?;
-        let invalid = |error: String| Error::new(ErrorKind::Invalid, error);
-        let tenant = Tenant::new(&request.tenant)?;
-        let form = Form { uncompressed: request.uncompressed, in_parts: request.in_parts };
-        let fragment = Fragment::decode(&request.fragment).map_err(|error| invalid(error.to_string()))?;
-        let shards: Vec<(ShardId, Epoch)> =
-            request.shards.iter().map(|part| (ShardId(part.shard), Epoch(part.epoch))).collect();
-        let may_be_behind = request.may_be_behind;
-        self.replicas.all_readable(&shards, may_be_behind)?;
-        if self.threads.computing.waiting() >= self.max_queued {
-            let text = "too many query fragments wait on this data node: come back shortly";
-            return Err(Error::overloaded(text, Duration::from_secs(1)));
-        }
-        let cancelled = Arc::new(AtomicBool::new(false));
-        let _guard = CancelOnDrop(cancelled.clone());
-        let limit = match request.timeout_ms {
-            0 => MAX_QUERY_TIME,
-            ms => Duration::from_millis(ms).min(MAX_QUERY_TIME),
-        };
-        let ids: Vec<ShardId> = shards.iter().map(|(shard, _)| *shard).collect();
-        let store = self.replicas.store.clone();
-        let max_bytes = fragment.limits.max_bytes;
-        let shape = self.quick.shape(&tenant, ids.len(), &fragment);
-        let was_quick = shape.is_some_and(|shape| self.quick.begin(shape));
-        let task = Task::new(store, tenant, &ids, fragment, cancelled)?.expected_quick(was_quick);
-        let started = Instant::now();
-        let finish = move |task: &Task| {
-            let mut partial = task.finish()?;
-            partial.stats.micros = started.elapsed().as_micros() as u64;
-            fair::let_others_pass();
-            Outgoing::new(partial, max_bytes, form)
-        };
-        let work = work_off(task, &self.threads, self.metrics.cancelled.clone(), finish);
-        let late = |_| Error::new(ErrorKind::Timeout, format!("a query fragment took longer than {limit:?}"));
-        let answer = timeout(limit, work).await.map_err(late)??;
-        shape.into_iter().for_each(|shape| self.quick.end(shape, started.elapsed()));
-        // This process may have been stopped meanwhile, and others may have gone on without it.
-        self.replicas.all_readable(&shards, may_be_behind)?;
-        Ok(answer)
     }
 }
 
@@ -212,22 +142,6 @@ fn flush(
         merged_bytes: merged.bytes,
         deletes_left: cleaned.left,
     })
-}
-
-/// The span of a fragment, which continues the caller's trace.
-fn request_span(request: &pb::ExecuteRequest) -> tracing::Span {
-    if request.traceparent.is_empty() {
-        return tracing::Span::none();
-    }
-    tracing::info_span!(
-        target: "tricord::request",
-        "execute",
-        otel.name = "execute fragment",
-        otel.kind = "server",
-        tenant = %request.tenant,
-        traceparent = %request.traceparent,
-        shards = request.shards.len(),
-    )
 }
 
 fn status(replicas: &Replicas) -> pb::NodeStatusResponse {

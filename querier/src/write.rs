@@ -109,7 +109,7 @@ impl Writer {
                 request.shards.into_iter().map(|part| job.start(part)).collect()
             })
         };
-        let is_short = bytes <= SMALL_BYTES && self.replicas.is_replayed();
+        let is_short = bytes <= SMALL_BYTES && self.replicas.store.is_replayed();
         let answer = self.answer(shards, is_short, validate, started, request.timeout_ms).await;
         self.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
         Ok(answer)

@@ -56,7 +56,9 @@ pub fn series(partials: Vec<Partial>, limit: u64) -> Result<Cut<Vec<Labels>>, Er
 
 /// Several lists as one, sorted, each item once.
 fn united<T: Ord>(lists: Vec<Vec<T>>) -> Vec<T> {
-    let mut all: Vec<T> = lists.into_iter().flatten().collect();
+    let mut lists = lists.into_iter();
+    let mut all = lists.next().unwrap_or_default();
+    lists.for_each(|more| all.extend(more));
     // Each list is sorted mostly: runs are merged.
     if !all.is_sorted_by(|a, b| a < b) {
         all.sort();

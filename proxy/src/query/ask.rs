@@ -43,9 +43,18 @@ impl Engine {
         body: FragmentBody,
         asking: &Asking,
     ) -> Result<Scattered, Error> {
-        if let [tenant] = tenants.all() {
-            return self.scatter.run(&self.job(tenant, body, asking)).await;
+        match tenants.all() {
+            [tenant] => self.scatter.run(&self.job(tenant, body, asking)).await,
+            _ => Box::pin(self.ask_several(tenants, body, asking)).await,
         }
+    }
+
+    async fn ask_several(
+        &self,
+        tenants: &Tenants,
+        body: FragmentBody,
+        asking: &Asking,
+    ) -> Result<Scattered, Error> {
         let is_backward = matches!(&body, FragmentBody::LogLines(query) if !query.forward);
         let is_bounded = matches!(body, FragmentBody::Promql(_) | FragmentBody::Raw(_));
         let shown_spans = match &body {

@@ -36,6 +36,12 @@ impl Held {
         Self { permit: Some(permit), memory: None }
     }
 
+    /// So many bytes, if there is room for them now.
+    pub(crate) fn at_once(bytes: u64, budget: &MemoryBudget) -> Option<Self> {
+        let mut growing = Growing { bytes, ..Growing::new(budget) };
+        growing.fits().then(|| growing.held())
+    }
+
     /// Adds what something else holds.
     pub(crate) fn join(&mut self, other: Self) {
         self.permit = self.permit.take().or(other.permit);

@@ -1,6 +1,6 @@
 //! One request to one data node.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -73,15 +73,26 @@ impl Scatter {
                 let (held, bytes) = (incoming.memory.held(), incoming.size);
                 let took = started.elapsed();
                 self.recent.note(took);
-                let micros = took.as_micros() as u64;
-                self.metrics.fragment_seconds.observe(micros as f64 / 1e6);
-                self.metrics.partial_bytes.inc_by(bytes);
-                let stats = std::mem::take(&mut partial.stats);
-                let report = CallReport { node, shards: ids, stats, micros, bytes };
+                let report = self.report(node, ids, &mut partial, took, bytes);
                 Ok(Answered { partial, report, held })
             }
             Err(error) => Err(Refused { node, shards: ids, error, is_own: incoming.is_own }),
         }
+    }
+
+    /// Counts an answer of so many bytes, and takes out of it what it has cost.
+    pub(super) fn report(
+        &self,
+        node: NodeId,
+        shards: Vec<ShardId>,
+        partial: &mut Partial,
+        took: Duration,
+        bytes: u64,
+    ) -> CallReport {
+        let micros = took.as_micros() as u64;
+        self.metrics.fragment_seconds.observe(micros as f64 / 1e6);
+        self.metrics.partial_bytes.inc_by(bytes);
+        CallReport { node, shards, stats: std::mem::take(&mut partial.stats), micros, bytes }
     }
 
     /// Takes a node's answer. A node in this process gives the bytes as they lie there.

@@ -6,12 +6,13 @@
 mod assign;
 mod call;
 mod hedge;
+mod local;
 mod missing;
 mod survivors;
 
 use std::collections::HashSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
@@ -130,6 +131,7 @@ const TELL_EVERY: Duration = Duration::from_secs(10);
 /// Sends fragments to data nodes.
 pub struct Scatter {
     cluster: Cluster,
+    local: OnceLock<local::Local>,
     permits: Arc<Semaphore>,
     config: ScatterConfig,
     metrics: Metrics,
@@ -198,6 +200,7 @@ impl Scatter {
         let permits = Arc::new(Semaphore::new(config.max_in_flight));
         Self {
             cluster,
+            local: OnceLock::new(),
             permits,
             config,
             metrics,
@@ -222,7 +225,11 @@ impl Scatter {
     /// answer where another replica would answer the same. A shard without a live replica is no error: it is named in
     /// [`Scattered::missing`].
     pub async fn run(&self, job: &Job) -> Result<Scattered, Error> {
-        let run = self.run_to_end(job);
+        if let Some(done) = self.at_once(job) {
+            return Ok(done);
+        }
+        // Boxed: its size would be copied with every query, by each function that waits for this one.
+        let run = Box::pin(self.run_to_end(job));
         let left = job.deadline.saturating_duration_since(Instant::now());
         match tokio::time::timeout(left, run).await {
             Ok(result) => result,
@@ -307,13 +314,7 @@ impl Scatter {
             let text = "the cluster has no shards yet: it was not initialized, or metadata cannot be reached";
             return Err(Error::Unavailable(text.to_owned()));
         }
-        Ok(match &job.shards {
-            Shards::All => map.shards.iter().map(|config| config.shard).collect(),
-            Shards::OfTrace(id) => vec![trace_shard(&job.tenant, id, map.shards.len() as u32)],
-            Shards::OfTarget(Target { job: name, instance }) => {
-                vec![target_shard(&job.tenant, name, instance, map.shards.len() as u32)]
-            }
-        })
+        Ok(shards_of(job, &map))
     }
 
     fn refused(&self, refused: call::Refused, progress: &mut Progress) -> Result<(), Error> {
@@ -358,6 +359,17 @@ impl Scatter {
         progress.waiting.extend(refused.shards);
         progress.last_error = Some(refused.error);
         Ok(())
+    }
+}
+
+/// The shards that a job is for, of a map that has any.
+fn shards_of(job: &Job, map: &ShardMap) -> Vec<ShardId> {
+    match &job.shards {
+        Shards::All => map.shards.iter().map(|config| config.shard).collect(),
+        Shards::OfTrace(id) => vec![trace_shard(&job.tenant, id, map.shards.len() as u32)],
+        Shards::OfTarget(Target { job: name, instance }) => {
+            vec![target_shard(&job.tenant, name, instance, map.shards.len() as u32)]
+        }
     }
 }
 

@@ -126,6 +126,7 @@ impl Storage for Samples<'_> {
     }
 
     fn between(&self) {
+        self.reader.look_at_clock();
         fair::let_others_pass();
     }
 }

@@ -42,7 +42,7 @@ impl Replicas {
             return handle.clone();
         }
         let handle = Arc::new(ReplicaHandle::new(self.new_machine(shard, answered)));
-        shards.insert(shard, handle.clone());
+        Arc::make_mut(&mut shards).insert(shard, handle.clone());
         handle
     }
 
@@ -223,7 +223,7 @@ impl Replicas {
             let (replicas, id, version) = (self.clone(), handle.id, map.version);
             let dropped = blocking(move || {
                 replicas.forget_after(version)?;
-                replicas.shards.write().remove(&id);
+                Arc::make_mut(&mut replicas.shards.write()).remove(&id);
                 replicas.store.drop_shard(id)
             });
             match dropped.await {

@@ -57,7 +57,8 @@ pub(crate) struct Replicas {
     origin: Instant,
     /// Random number of this process; see `tricord_replication::Pulse`.
     session: u64,
-    shards: RwLock<BTreeMap<ShardId, Arc<ReplicaHandle>>>,
+    /// Copied when it changes, so that a query looks at all its shards without the lock.
+    shards: RwLock<Arc<BTreeMap<ShardId, Arc<ReplicaHandle>>>>,
     peers: Mutex<HashMap<NodeId, Arc<Peer>>>,
     answers: Mutex<HashMap<NodeId, Answers>>,
     links: Mutex<Links>,
@@ -70,8 +71,6 @@ pub(crate) struct Replicas {
     told_unsent: Seldom,
     /// Whether the machines know that the log has failed.
     log_failed: AtomicBool,
-    /// Whether the store was seen to have all shards back in memory.
-    replayed: AtomicBool,
     /// Releases that are on their way.
     releasing: AtomicUsize,
     /// Whether the node stops, and leaves all its shards.
@@ -128,7 +127,6 @@ impl Replicas {
             told_unanswered: Seldom::every(Duration::from_secs(10)),
             told_unsent: Seldom::every(Duration::from_secs(10)),
             log_failed: AtomicBool::new(false),
-            replayed: AtomicBool::new(false),
             releasing: AtomicUsize::new(0),
             stopping: AtomicBool::new(false),
             shutdown: parts.shutdown,
@@ -146,14 +144,6 @@ impl Replicas {
     /// Milliseconds of this process' monotonic clock. It starts late enough that an age can be taken off it.
     pub(crate) fn now_ms(&self) -> u64 {
         3_600_000 + u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX / 2)
-    }
-
-    /// Whether the log is replayed since the start: until then, whatever needs a shard may wait for seconds.
-    pub(crate) fn is_replayed(&self) -> bool {
-        if !self.replayed.load(Ordering::Relaxed) && self.store.is_replayed() {
-            self.replayed.store(true, Ordering::Relaxed);
-        }
-        self.replayed.load(Ordering::Relaxed)
     }
 
     pub(crate) fn shard(&self, shard: ShardId) -> Option<Arc<ReplicaHandle>> {
@@ -262,9 +252,13 @@ impl Replicas {
     pub(crate) fn all_readable(&self, all: &[(ShardId, Epoch)], may_be_behind: bool) -> Result<(), Error> {
         // One time for all: each lease has to reach beyond the beginning of this call.
         let now_ms = self.now_ms();
+        let shards = Arc::clone(&self.shards.read());
+        // Mostly all are asked for, in their order.
+        let mut in_order = shards.iter();
         all.iter().try_for_each(|(shard, epoch)| {
-            let handle = self.shard(*shard).ok_or_else(|| not_here(*shard))?;
-            self.may_answer(&handle, *epoch, now_ms, may_be_behind)
+            let next = in_order.next().filter(|(id, _)| *id == shard).map(|(_, handle)| handle);
+            let handle = next.or_else(|| shards.get(shard)).ok_or_else(|| not_here(*shard))?;
+            self.may_answer(handle, *epoch, now_ms, may_be_behind)
         })
     }
 

@@ -91,7 +91,7 @@ async fn count(service: Arc<Service>, cluster: Cluster, config: SpanMetricsConfi
     let mut began = Instant::now();
     loop {
         tokio::time::sleep(READ_EVERY.min(interval)).await;
-        if !service.replicas.is_replayed() {
+        if !service.replicas.store.is_replayed() {
             continue;
         }
         let is_over = began.elapsed() >= interval;

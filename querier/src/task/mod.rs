@@ -5,6 +5,7 @@
 //! folded.
 
 mod clock;
+mod joined;
 mod quick;
 mod workers;
 
@@ -13,19 +14,17 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tricord_fragment::{Fragment, FragmentBody, FragmentStats, Partial, PartialBody};
+use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
 use tricord_model::{ShardId, Tenant};
-use tricord_promql::aggregate::MergedGroups;
-use tricord_promql::eval::Notes;
 use tricord_runtime::fair;
-
-use tricord_storage::Store;
+use tricord_storage::{Reader, Store};
 use tricord_wire::Error;
 
 use crate::exec::promql::{Budget, Prepared};
-use crate::exec::{self, invalid, labels};
+use crate::exec::{self, labels};
 use clock::Clock;
-pub(crate) use quick::Quick;
+use joined::Joined;
+pub(crate) use quick::{Quick, Shape};
 pub(crate) use workers::{Threads, work_off};
 
 /// How many batches the shards are cut into at most: enough for the threads to finish together, and few enough that
@@ -54,7 +53,7 @@ pub(crate) enum Help {
 pub(crate) enum Progress {
     /// Nothing is left to begin.
     Done,
-    /// The rest should run on another thread: behind the work of others, or since it is not as quick as expected.
+    /// The rest should run on another thread, behind the work of others.
     StepsBack,
 }
 
@@ -85,14 +84,14 @@ pub(crate) struct Task {
     shards: Vec<ShardId>,
     /// How many shards a batch has, unless those before were quick.
     size: usize,
-    /// Whether the same was quick the last time.
-    is_quick: bool,
     /// The place of the first shard that nobody has begun with.
     next: AtomicUsize,
     budget: Budget,
     reached: labels::Reached,
     cancelled: Arc<AtomicBool>,
     done: Mutex<Option<Joined>>,
+    /// What all batches have taken together; `None` once one of them has needed files.
+    computed: Mutex<Option<Duration>>,
 }
 
 impl Task {
@@ -103,7 +102,7 @@ impl Task {
     pub(crate) fn new(
         store: Arc<Store>,
         tenant: Tenant,
-        shards: &[ShardId],
+        shards: Vec<ShardId>,
         fragment: Fragment,
         cancelled: Arc<AtomicBool>,
     ) -> Result<Self, Error> {
@@ -112,11 +111,11 @@ impl Task {
             _ => None,
         };
         let size = if can_be_cut(&fragment.body) { shards.len().div_ceil(BATCHES) } else { shards.len() };
-        let (shards, size) = (shards.to_vec(), size.max(1));
+        let size = size.max(1);
         let budget = Budget::new(fragment.limits);
         let (next, done) = (AtomicUsize::new(0), Mutex::new(None));
         let reached = labels::Reached::default();
-        let is_quick = false;
+        let computed = Mutex::new(Some(Duration::ZERO));
         Ok(Self {
             store,
             tenant,
@@ -124,18 +123,26 @@ impl Task {
             prepared,
             shards,
             size,
-            is_quick,
             next,
             budget,
             reached,
             cancelled,
             done,
+            computed,
         })
     }
 
-    /// The same where it is known whether it was quick the last time.
-    pub(crate) fn expected_quick(self, is_quick: bool) -> Self {
-        Self { is_quick, ..self }
+    /// The answer, of all shards at once and on this thread; `None` where that needs files, is not done by `until`, or fails.
+    pub(crate) fn at_once(self, until: Instant) -> Option<Partial> {
+        self.store.is_replayed().then_some(())?;
+        let reader = self.reader(&self.shards).ok()?.without_waiting(until);
+        let partial = self.over(&reader).ok()?;
+        self.finished(Joined::of(&self.fragment, partial)).ok()
+    }
+
+    /// What all threads have taken for it together; `None` where they have needed files.
+    pub(crate) fn computed(&self) -> Option<Duration> {
+        *self.computed.lock()
     }
 
     /// How many threads it can use.
@@ -146,9 +153,6 @@ impl Task {
     /// Takes the shards of the next batch, and how many are left behind it.
     fn next_batch(&self, before: Option<Worked>) -> Option<(&[ShardId], usize)> {
         let size = match before {
-            // A list is bounded by its limit however many shards it is of.
-            None if self.is_quick && self.prepared.is_none() => self.shards.len().max(1),
-            None if self.is_quick => self.size * GROWTH,
             // The first is small: by it the thread that begins sees what the others will take.
             None if self.size < self.shards.len() => self.size.div_ceil(4),
             Some(worked) if may_grow(&self.fragment.body) => {
@@ -164,28 +168,28 @@ impl Task {
     }
 
     /// Works batches off until none is left; any number of threads may do so. Others are called with `call_helpers`,
-    /// perhaps more than once, where that is worth it. No further batch is begun after `most`.
+    /// perhaps more than once, where that is worth it.
     ///
     /// # Errors
     /// `Limit` where the fragment passes one of its limits or its series do not allow the operation, `Invalid` where it
     /// makes no sense, `Cancelled` once the flag is set, and what storage fails with. Other threads stop then.
-    pub(crate) fn work(&self, call_helpers: &dyn Fn(Help), most: Duration) -> Result<Progress, Error> {
-        let result = self.work_off(call_helpers, most);
+    pub(crate) fn work(&self, call_helpers: &dyn Fn(Help)) -> Result<Progress, Error> {
+        let result = self.work_off(call_helpers);
         if result.is_err() {
             self.next.store(self.shards.len(), Ordering::Relaxed);
         }
         result
     }
 
-    fn work_off(&self, call_helpers: &dyn Fn(Help), most: Duration) -> Result<Progress, Error> {
+    fn work_off(&self, call_helpers: &dyn Fn(Help)) -> Result<Progress, Error> {
         let mut joined: Option<Joined> = None;
         let mut progress = Progress::Done;
         let mut worked: Option<Worked> = None;
         let clock = Clock::start();
         loop {
-            if let Some(worked) = worked
+            if worked.is_some()
                 && self.next.load(Ordering::Relaxed) < self.shards.len()
-                && (worked.took > most || fair::should_step_back())
+                && fair::should_step_back()
             {
                 progress = Progress::StepsBack;
                 break;
@@ -196,18 +200,23 @@ impl Task {
             if self.cancelled.load(Ordering::Relaxed) {
                 return Err(Error::new(tricord_wire::ErrorKind::Cancelled, "the query was cancelled"));
             }
-            let (partial, has_read) = self.batch(shards)?;
-            self.budget.keep(&partial)?;
+            let reader = self.reader(shards)?;
+            let partial = self.over(&reader)?;
+            // Not all scans are counted, but all blocks of samples are.
+            let has_read = self.prepared.is_none() || reader.bytes_read() > 0;
+            let has_needed_files = reader.has_needed_files();
+            drop(reader);
             joined = Some(match joined {
                 Some(joined) => joined.with(partial)?,
                 None => Joined::of(&self.fragment, partial),
             });
-            if let Some(Joined { body: Body::Other(body), .. }) = &mut joined {
+            if let Some(body) = joined.as_mut().and_then(Joined::list) {
                 self.reached.fold(&self.fragment, body)?;
                 self.keep_first(body);
             }
             let took = began.elapsed();
             worked.get_or_insert_default().add(shards.len(), took);
+            self.note_batch(took, has_needed_files);
             if took * left as u32 > WORTH_HELP * shards.len().max(1) as u32 {
                 let (passed, computed) = clock.read();
                 // Whoever has read no files has waited for a processor, and more threads would wait longer.
@@ -246,18 +255,23 @@ impl Task {
         }
     }
 
-    /// Also answers whether files may have been read for it.
-    fn batch(&self, shards: &[ShardId]) -> Result<(Partial, bool), Error> {
-        let reader = self
-            .store
-            .reader(shards, &self.tenant, self.fragment.horizon_ms)
-            .with_pauses(fair::let_others_pass);
-        let reader =
-            reader.with_cancel(Arc::clone(&self.cancelled)).without_logs(&self.fragment.past_logs)?;
+    fn note_batch(&self, took: Duration, has_needed_files: bool) {
+        let mut computed = self.computed.lock();
+        *computed = computed.filter(|_| !has_needed_files).map(|before| before + took);
+    }
+
+    fn reader(&self, shards: &[ShardId]) -> Result<Reader, Error> {
+        let reader = self.store.reader(shards, &self.tenant, self.fragment.horizon_ms);
+        let reader = reader.with_pauses(fair::let_others_pass).with_cancel(Arc::clone(&self.cancelled));
+        Ok(reader.without_logs(&self.fragment.past_logs)?)
+    }
+
+    /// What the shards of a reader answer.
+    fn over(&self, reader: &Reader) -> Result<Partial, Error> {
         let (prepared, reached) = (self.prepared.as_ref(), &self.reached);
-        let partial = exec::over(&reader, &self.fragment, prepared, &self.budget, reached, &self.cancelled)?;
-        // Not all scans are counted, but all blocks of samples are.
-        Ok((partial, prepared.is_none() || reader.bytes_read() > 0))
+        let partial = exec::over(reader, &self.fragment, prepared, &self.budget, reached, &self.cancelled)?;
+        self.budget.keep(&partial)?;
+        Ok(partial)
     }
 
     /// The answer, once all threads are done without an error.
@@ -267,7 +281,11 @@ impl Task {
     pub(crate) fn finish(&self) -> Result<Partial, Error> {
         let joined = self.done.lock().take();
         let lost = || Error::new(tricord_wire::ErrorKind::Internal, "a fragment ended without an answer");
-        let mut partial = joined.ok_or_else(lost)?.finish();
+        self.finished(joined.ok_or_else(lost)?)
+    }
+
+    fn finished(&self, joined: Joined) -> Result<Partial, Error> {
+        let mut partial = joined.finish();
         labels::cut(&self.fragment, &mut partial)?;
         exec::bound_spans(&self.fragment, &mut partial)?;
         self.keep_first(&mut partial.body);
@@ -302,116 +320,4 @@ fn may_grow(body: &FragmentBody) -> bool {
         FragmentBody::LabelNames(_) | FragmentBody::LabelValues { .. } | FragmentBody::Series(_) => true,
         _ => false,
     }
-}
-
-/// Partials of several batches, put together.
-struct Joined {
-    notes: Notes,
-    stats: FragmentStats,
-    truncated: bool,
-    body: Body,
-}
-
-enum Body {
-    Groups(MergedGroups),
-    Other(PartialBody),
-}
-
-impl Joined {
-    fn of(fragment: &Fragment, partial: Partial) -> Self {
-        let Partial { notes, stats, truncated, body } = partial;
-        let aggregate = match &fragment.body {
-            FragmentBody::Promql(promql) => promql.aggregate.as_ref(),
-            _ => None,
-        };
-        let body = match (body, aggregate) {
-            (PartialBody::Groups(groups), Some(spec)) => {
-                Body::Groups(MergedGroups::of_distinct(spec.op, groups))
-            }
-            (body, _) => Body::Other(body),
-        };
-        Self { notes, stats, truncated, body }
-    }
-
-    fn with(mut self, partial: Partial) -> Result<Self, Error> {
-        self.notes.merge(partial.notes);
-        self.stats.add(&partial.stats);
-        // All batches lie on the fragment's own grid.
-        if let Some(more) = partial.stats.steps {
-            match &mut self.stats.steps {
-                Some(steps) => steps.add(&more),
-                none => *none = Some(more),
-            }
-        }
-        self.truncated |= partial.truncated;
-        match (&mut self.body, partial.body) {
-            (Body::Groups(groups), PartialBody::Groups(more)) => {
-                groups.add(more).map_err(|error| invalid(error.to_string()))?;
-            }
-            (Body::Other(body), more) => extend(body, more)?,
-            _ => return Err(mixed()),
-        }
-        Ok(self)
-    }
-
-    fn and(self, other: Self) -> Result<Self, Error> {
-        let body = match other.body {
-            Body::Groups(groups) => PartialBody::Groups(groups.finish()),
-            Body::Other(body) => body,
-        };
-        let Self { notes, stats, truncated, .. } = other;
-        self.with(Partial { notes, stats, truncated, body })
-    }
-
-    fn finish(self) -> Partial {
-        let body = match self.body {
-            Body::Groups(groups) => PartialBody::Groups(groups.finish()),
-            Body::Other(body) => sorted(body),
-        };
-        Partial { notes: self.notes, stats: self.stats, truncated: self.truncated, body }
-    }
-}
-
-fn mixed() -> Error {
-    Error::new(tricord_wire::ErrorKind::Internal, "the shards of a fragment answered in different kinds")
-}
-
-fn extend(body: &mut PartialBody, more: PartialBody) -> Result<(), Error> {
-    match (body, more) {
-        (PartialBody::Columns(all), PartialBody::Columns(more)) => all.extend(more),
-        (PartialBody::Raw(all), PartialBody::Raw(more)) => all.extend(more),
-        (PartialBody::Names(all), PartialBody::Names(more)) => all.extend(more),
-        (PartialBody::Series(all), PartialBody::Series(more)) => all.extend(more),
-        (PartialBody::LogLines(all), PartialBody::LogLines(more)) => all.append(more),
-        (PartialBody::LogSeries(all), PartialBody::LogSeries(more)) => all.merge(more),
-        (PartialBody::LogStreams(all), PartialBody::LogStreams(more)) => all.extend(more),
-        (PartialBody::LogTotals(all), PartialBody::LogTotals(more)) => all.add(&more),
-        (PartialBody::Operations(all), PartialBody::Operations(more)) => all.extend(more),
-        (PartialBody::SpanSeries(all), PartialBody::SpanSeries(more)) => all.merge(more),
-        _ => return Err(mixed()),
-    }
-    Ok(())
-}
-
-/// The lists of all batches, sorted as one; names and label sets once each.
-fn sorted(mut body: PartialBody) -> PartialBody {
-    match &mut body {
-        PartialBody::Columns(all) => fair::sort_by(all, |a, b| a.labels.cmp(&b.labels)),
-        PartialBody::Raw(all) => fair::sort_by(all, |a, b| a.0.cmp(&b.0)),
-        PartialBody::Names(all) => {
-            all.sort();
-            all.dedup();
-        }
-        PartialBody::Series(all) => {
-            fair::sort_by(all, Ord::cmp);
-            all.dedup();
-        }
-        PartialBody::LogStreams(all) => all.sort_by(|a, b| a.labels.cmp(&b.labels)),
-        PartialBody::Operations(all) => {
-            all.sort();
-            all.dedup();
-        }
-        _ => {}
-    }
-    body
 }

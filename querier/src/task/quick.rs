@@ -1,5 +1,5 @@
 //! Which fragments were quick the last time. Dashboards and rules ask the same again and again, at later times; for a small
-//! one, handing it to another thread and back takes as long as the work.
+//! one, handing it to another thread and back takes longer than the work.
 
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use foldhash::fast::RandomState;
 use tricord_fragment::{Fragment, FragmentBody, LabelQuery};
 use tricord_model::Tenant;
 
-/// What takes no longer is quick.
+/// What takes no longer, and needs no files, is quick.
 const QUICK: Duration = Duration::from_millis(2);
 /// How many are remembered at most; of two with the same place the later one.
 const PLACES: usize = 1 << 15;

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -62,9 +61,6 @@ const WAITING: usize = 8;
 /// Readers at most, however many processors there are: writes need some of the process' blocking threads too.
 const MAX_READING: usize = 128;
 
-/// For so long a task goes on on its caller's thread: meanwhile nobody sees that the caller has gone, or that its time is over.
-const IN_PLACE: Duration = Duration::from_millis(5);
-
 /// Works a task off on as many threads as it is worth, and answers what `finish` makes of it. `cancelled` counts tasks
 /// that ended since their flag was set.
 ///
@@ -86,10 +82,7 @@ pub(crate) async fn work_off(
         end: Mutex::new(Some((Box::new(finish), sender))),
         cancelled,
     });
-    match workers.task.is_quick {
-        true => threads.computing.run_in_place(move || Member(workers).work(IN_PLACE)).await,
-        false => threads.computing.run(move || Member(workers).work(Duration::MAX)).await,
-    }
+    threads.computing.run(move || Member(workers).work()).await;
     receiver
         .await
         .unwrap_or_else(|_| Err(Error::new(ErrorKind::Internal, "a fragment ended without an answer")))
@@ -99,9 +92,9 @@ pub(crate) async fn work_off(
 struct Member(Arc<Workers>);
 
 impl Member {
-    fn work(self, most: Duration) {
+    fn work(self) {
         let workers = &self.0;
-        match workers.task.work(&|help| workers.call_helpers(help), most) {
+        match workers.task.work(&|help| workers.call_helpers(help)) {
             Ok(Progress::Done) => {}
             // Somebody takes this one's place before it leaves, so that the task does not end.
             Ok(Progress::StepsBack) => workers.clone().join().into_iter().for_each(Self::go_on_elsewhere),
@@ -111,7 +104,7 @@ impl Member {
 
     /// Goes on where the pool puts it now.
     fn go_on_elsewhere(self) {
-        self.0.threads.computing.clone().spawn(move || self.work(Duration::MAX));
+        self.0.threads.computing.clone().spawn(move || self.work());
     }
 }
 
@@ -137,7 +130,7 @@ impl Workers {
         let wanted = wanted.min(self.task.width());
         for _ in self.called.fetch_max(wanted, Ordering::Relaxed)..wanted {
             let workers = Arc::clone(self);
-            pool.spawn(move || workers.join().into_iter().for_each(|member| member.work(Duration::MAX)));
+            pool.spawn(move || workers.join().into_iter().for_each(Member::work));
         }
     }
 

@@ -23,7 +23,7 @@ impl Writer {
                 () = shutdown.cancelled() => return,
                 () = tokio::time::sleep(EVERY) => {}
             }
-            if !self.replicas.is_replayed() {
+            if !self.replicas.store.is_replayed() {
                 continue;
             }
             // At the bound of writes there is no hurry: those carry it along.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
 
 use parking_lot::RwLockReadGuard;
 use tricord_model::{ShardId, Tenant};
@@ -15,7 +16,7 @@ use crate::metrics::deletes::Tombstone;
 use crate::shard::handle::ShardHandle;
 use crate::shard::{ManifestEntry, Shard};
 use crate::store::Inner;
-use crate::window::disk::Disk;
+use crate::window::disk::{Disk, OnDisk, Patience};
 use crate::window::flush::MAX_WINDOWS;
 
 /// Up to so many series of a generation are looked at themselves, with all their labels, by lists of series, names and
@@ -25,7 +26,7 @@ pub(crate) const FEW: u64 = 256;
 /// A view over some shards of one tenant.
 pub struct Reader {
     pub(crate) inner: Arc<Inner>,
-    pub(crate) handles: Vec<Arc<ShardHandle>>,
+    pub(crate) handles: Arc<[Arc<ShardHandle>]>,
     pub(crate) tenant: Tenant,
     pub(crate) horizon_ms: i64,
     /// What hides log records that are past before that.
@@ -34,6 +35,7 @@ pub struct Reader {
     pub(crate) between: fn(),
     pub(crate) bytes: AtomicU64,
     skipped: Skipped,
+    patience: Patience,
     /// While it is held, no generation is removed that it may have found.
     _guard: Arc<()>,
 }
@@ -62,13 +64,26 @@ impl Range {
 impl Reader {
     pub(crate) fn new(
         inner: Arc<Inner>,
-        handles: Vec<Arc<ShardHandle>>,
+        handles: Arc<[Arc<ShardHandle>]>,
         tenant: Tenant,
         horizon_ms: i64,
     ) -> Self {
         let _guard = inner.retired.guard();
-        let (past_logs, cancel, bytes, skipped) = Default::default();
-        Self { inner, handles, tenant, horizon_ms, past_logs, cancel, between: || (), bytes, skipped, _guard }
+        let (past_logs, cancel, bytes, skipped, patience) = Default::default();
+        let between = || ();
+        Self {
+            inner,
+            handles,
+            tenant,
+            horizon_ms,
+            past_logs,
+            cancel,
+            between,
+            bytes,
+            skipped,
+            patience,
+            _guard,
+        }
     }
 
     /// Stops with [`Error::Cancelled`] once the flag is set.
@@ -83,6 +98,27 @@ impl Reader {
     pub fn with_pauses(mut self, between: fn()) -> Self {
         self.between = between;
         self
+    }
+
+    /// Reads metrics from memory and caches alone, and only until a moment. Where it would need a file or more time, it stops
+    /// with [`Error::Cancelled`].
+    #[must_use]
+    pub fn without_waiting(mut self, until: Instant) -> Self {
+        self.patience.until = Some(until);
+        self
+    }
+
+    /// Whether metrics were looked for in files, and not in memory and caches alone.
+    #[must_use]
+    pub fn has_needed_files(&self) -> bool {
+        self.patience.has_needed_files()
+    }
+
+    /// Sets the flag of [`Reader::with_cancel`] once the time of [`Reader::without_waiting`] is over.
+    pub fn look_at_clock(&self) {
+        if self.patience.until.is_some_and(|until| Instant::now() >= until) {
+            self.cancel.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Stored bytes read and inflated so far.
@@ -106,12 +142,18 @@ impl Reader {
     }
 
     pub(crate) fn check_cancel(&self) -> Result<(), Error> {
+        if self.patience.should_look() {
+            self.look_at_clock();
+        }
         if self.cancel.load(Ordering::Relaxed) { Err(Error::Cancelled) } else { Ok(()) }
     }
 
     /// Takes a shard's lock for reading; a damaged shard is an error, never less data.
     pub(crate) fn read<'c>(&self, handle: &'c ShardHandle) -> Result<RwLockReadGuard<'c, Shard>, Error> {
-        let shard = handle.state.read();
+        let shard = match self.patience.until {
+            Some(until) => handle.state.try_read_until(until).ok_or(Error::Cancelled)?,
+            None => handle.state.read(),
+        };
         shard.check()?;
         Ok(shard)
     }
@@ -140,17 +182,29 @@ impl Reader {
         range: Range,
         has: impl Fn(&ManifestEntry) -> bool,
     ) -> Result<Vec<(i64, ManifestEntry)>, Error> {
+        let mut generations = Vec::new();
+        self.add_generations(shard, range, has, &mut generations)?;
+        Ok(generations)
+    }
+
+    /// As [`Reader::generations`], into a list that is there already.
+    pub(crate) fn add_generations(
+        &self,
+        shard: &Shard,
+        range: Range,
+        has: impl Fn(&ManifestEntry) -> bool,
+        generations: &mut Vec<(i64, ManifestEntry)>,
+    ) -> Result<(), Error> {
         self.inner.damages.check(shard.id, range.from_ms, range.until_ms)?;
         let first = range.from_ms.saturating_sub(self.longest_ms());
-        let overlaps = |window_ms: i64, listed: &ManifestEntry| {
-            window_ms.saturating_add(self.span_ms(listed)) > range.from_ms
-        };
-        let mut generations = Vec::new();
         for (window_ms, manifest) in shard.manifest.range(first..=range.until_ms) {
-            let found = manifest.iter().filter(|listed| has(listed) && overlaps(*window_ms, listed));
-            generations.extend(found.map(|listed| (*window_ms, *listed)));
+            for listed in manifest {
+                if has(listed) && window_ms.saturating_add(self.span_ms(listed)) > range.from_ms {
+                    generations.push((*window_ms, *listed));
+                }
+            }
         }
-        Ok(generations)
+        Ok(())
     }
 
     /// No generation is for more time, in milliseconds.
@@ -164,6 +218,7 @@ impl Reader {
     }
 
     pub(crate) fn disk(&self, of: (i64, ManifestEntry), shard: ShardId) -> Disk<'_> {
-        Disk::new(self.inner.on_disk(), &self.inner.cache, of, shard, &self.tenant, &self.bytes)
+        let on = OnDisk { patience: Some(&self.patience), ..self.inner.on_disk() };
+        Disk::new(on, &self.inner.cache, of, shard, &self.tenant, &self.bytes)
     }
 }

@@ -10,7 +10,7 @@ use std::sync::mpsc::{Sender, channel};
 use tricord_model::{Seq, ShardId};
 
 use crate::shard::Shard;
-use crate::shard::handle::{ShardHandle, Unread};
+use crate::shard::handle::ShardHandle;
 use crate::shard::state::Meta;
 use crate::side_by_side::side_by_side;
 use crate::store::Inner;
@@ -57,7 +57,7 @@ impl Store {
     /// Whether all shards are back in memory.
     #[must_use]
     pub fn is_replayed(&self) -> bool {
-        self.inner.shards.all().iter().all(|handle| handle.read_back.get().is_some())
+        self.inner.shards.are_back()
     }
 }
 
@@ -107,18 +107,9 @@ impl Inner {
 
     /// Applies the entries that were in the log at the start. Later ones come from the log's own thread.
     fn apply_unread(&self, handle: &ShardHandle) -> Result<(), Error> {
-        let Unread { through, .. } = handle.unread;
-        let mut after = handle.state.read().base.seq;
-        while after < through {
-            for entry in self.entries_after(handle.id, after)? {
-                // What cannot be applied has fenced the shard.
-                if entry.seq > through || self.apply_to(handle, &entry).is_err() {
-                    return Ok(());
-                }
-                after = entry.seq;
-            }
-        }
-        Ok(())
+        let (after, through) = (handle.state.read().base.seq, handle.unread.through);
+        // What cannot be applied has fenced the shard.
+        self.visit_entries(handle.id, after, through, |entry| Ok(self.apply_to(handle, entry).is_ok()))
     }
 
     /// Puts a shard together again from its rows and what is left of its log. Where that fails it is fenced, as it has
@@ -144,20 +135,30 @@ impl Inner {
         let meta = meta.ok_or_else(|| Error::corrupt(format!("shard {} has no row", state.id)))?;
         let mut shard = self.load(state.id, Meta::decode(&meta)?)?;
         shard.succeed(state);
-        let (mut after, last) = (shard.base.seq, self.log()?.position(state.id).seq);
-        while after < last {
-            for entry in self.entries_after(state.id, after)? {
-                shard.apply(&entry)?;
-                after = entry.seq;
-            }
-        }
+        let (after, last) = (shard.base.seq, self.log()?.position(state.id).seq);
+        self.visit_entries(state.id, after, last, |entry| shard.apply(entry).map(|_| true))?;
         Ok(shard)
     }
 
-    /// Some entries behind one that is not the last: at least one.
-    fn entries_after(&self, shard: ShardId, after: Seq) -> Result<Vec<Entry>, Error> {
-        let entries = self.log()?.entries(shard, after, AT_ONCE)?.filter(|entries| !entries.is_empty());
-        entries.ok_or_else(|| Error::corrupt(format!("the log of shard {shard} has a gap")))
+    /// Visits a shard's entries behind one and up to another, until the visitor answers `false`.
+    fn visit_entries(
+        &self,
+        shard: ShardId,
+        mut after: Seq,
+        through: Seq,
+        mut visit: impl FnMut(&Entry) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        while after < through {
+            let entries = self.log()?.entries(shard, after, AT_ONCE)?.filter(|entries| !entries.is_empty());
+            let gap = || Error::corrupt(format!("the log of shard {shard} has a gap"));
+            for entry in entries.ok_or_else(gap)? {
+                if entry.seq > through || !visit(&entry)? {
+                    return Ok(());
+                }
+                after = entry.seq;
+            }
+        }
+        Ok(())
     }
 }
 

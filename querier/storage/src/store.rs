@@ -114,7 +114,7 @@ impl Inner {
     /// What windows are read with.
     pub(crate) fn on_disk(&self) -> OnDisk<'_> {
         let (rocks, damages, window_len_ms) = (&self.rocks, &self.damages, self.config.window_ms);
-        OnDisk { rocks, damages, shards: Some(&self.shards), window_len_ms }
+        OnDisk { rocks, damages, shards: Some(&self.shards), window_len_ms, patience: None }
     }
 
     pub(crate) fn log(&self) -> Result<&Arc<Log>, Error> {
@@ -460,7 +460,10 @@ impl Store {
     /// not here are left out: whether they may be read is the caller's to know.
     #[must_use]
     pub fn reader(self: &Arc<Self>, shards: &[ShardId], tenant: &Tenant, horizon_ms: i64) -> Reader {
-        let handles = shards.iter().filter_map(|shard| self.inner.find(*shard)).collect();
+        let (is_replayed, handles) = (self.is_replayed(), self.inner.shards.find_all(shards));
+        if !is_replayed {
+            handles.iter().for_each(|handle| _ = self.inner.read_back(handle));
+        }
         Reader::new(Arc::clone(&self.inner), handles, tenant.clone(), horizon_ms)
     }
 

@@ -10,9 +10,23 @@ pub mod log;
 mod partial;
 pub mod trace;
 
+use tricord_model::{Epoch, ShardId, Tenant};
+
 pub use fragment::{AggregateSpec, FRAGMENT_VERSION, Fragment, FragmentBody, LabelQuery, PromqlFragment};
 pub use limits::{Estimate, FragmentStats, QueryLimits};
 pub use partial::{Cardinality, Partial, PartialBody};
+
+/// A data node in the process of whoever asks.
+pub trait LocalNode: Send + Sync {
+    /// Answers a small fragment over shards under their epochs, within milliseconds and without waiting for anything; also tells
+    /// [`PartialBody::encoded_len`]. `None` means that it has to be asked for as of any other node.
+    fn at_once(
+        &self,
+        tenant: &Tenant,
+        shards: &[(ShardId, Epoch)],
+        fragment: &Fragment,
+    ) -> Option<(Partial, u64)>;
+}
 
 /// Why a fragment or partial could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -187,6 +187,16 @@ fn inflate(packed: &mut Reader<'_>) -> Result<Vec<u8>, Error> {
 }
 
 impl PartialBody {
+    /// How many bytes it has when it is encoded and not compressed.
+    ///
+    /// # Errors
+    /// [`Error::Encoding`] when a value cannot be written.
+    pub fn encoded_len(&self) -> Result<u64, Error> {
+        let mut bytes = Vec::with_capacity(self.size_hint());
+        self.encode(&mut Writer::new(&mut bytes))?;
+        Ok(bytes.len() as u64)
+    }
+
     /// About how many bytes it takes where that is known: growing a buffer of many megabytes copies it over and over.
     fn size_hint(&self) -> usize {
         const LABELS: usize = 256;
@@ -194,7 +204,8 @@ impl PartialBody {
             Self::Columns(columns) => columns.iter().map(|column| LABELS + 8 * column.floats.len()).sum(),
             Self::Raw(series) => series.iter().map(|(_, points)| LABELS + 16 * points.len()).sum(),
             Self::Spans(spans) => LABELS + spans.iter().map(|span| 64 + span.span.len()).sum::<usize>(),
-            _ => 256,
+            Self::Names(names) => LABELS + names.iter().map(|name| 2 + name.len()).sum::<usize>(),
+            _ => LABELS,
         }
     }
 

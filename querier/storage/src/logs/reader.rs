@@ -320,7 +320,7 @@ impl Reader {
             return Ok(windows);
         }
         let Some(range) = self.range(ms(query.start_ns), ms(query.end_ns - 1)) else { return Ok(windows) };
-        for handle in &self.handles {
+        for handle in self.handles.iter() {
             self.check_cancel()?;
             self.of_shard(handle, range, &mut windows)?;
         }

@@ -17,7 +17,7 @@ impl Reader {
     /// [`Error::Cancelled`].
     pub fn metadata(&self, family: &str, limit: u64) -> Result<Vec<(String, MetricMetadata)>, Error> {
         let mut found: BTreeMap<String, Vec<MetricMetadata>> = BTreeMap::new();
-        for handle in &self.handles {
+        for handle in self.handles.iter() {
             self.check_cancel()?;
             let shard = self.read(handle)?;
             let from = (self.tenant.clone(), family.to_owned());
@@ -47,7 +47,7 @@ impl Reader {
     /// [`Error::Cancelled`].
     pub fn cardinality(&self, top: usize) -> Result<Cardinality, Error> {
         let mut counts = Counts { min_ms: i64::MAX, max_ms: i64::MIN, ..Counts::default() };
-        for handle in &self.handles {
+        for handle in self.handles.iter() {
             self.check_cancel()?;
             let shard = self.read(handle)?;
             counts.add(&shard, self);

@@ -212,8 +212,8 @@ impl<'a> Disk<'a> {
     /// Visits the names of labels, sorted, until the visitor answers `false`. Their values are passed over.
     pub(crate) fn names(&self, visit: &mut dyn FnMut(&str) -> Result<bool, Error>) -> Result<(), Error> {
         let prefix = keys::section(self.prefix(), Section::Postings);
-        let mut cursor =
-            self.told(self.rocks().cursor(keys::INDEX, &prefix, &keys::after(&prefix)).map_err(Error::from))?;
+        let mut cursor = self
+            .told(self.files()?.cursor(keys::INDEX, &prefix, &keys::after(&prefix)).map_err(Error::from))?;
         while let Some((key, _)) = cursor.item() {
             let pair = keys::parse_label(key.get(prefix.len()..).unwrap_or_default());
             let pair = pair.ok_or_else(|| Error::corrupt("a key of the index is malformed"));

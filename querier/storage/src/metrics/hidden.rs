@@ -82,7 +82,7 @@ impl Reader {
             return Ok(!self.log_streams(&LogsQuery::of(deletion))?.is_empty());
         }
         let Some(range) = self.range(deletion.start_ms, deletion.end_ms) else { return Ok(false) };
-        for handle in &self.handles {
+        for handle in self.handles.iter() {
             let generations = {
                 let shard = self.read(handle)?;
                 if let Some(tenant) = shard.registry.find_tenant(&self.tenant) {

@@ -6,7 +6,7 @@ use std::collections::hash_map::Entry;
 
 use roaring::RoaringBitmap;
 use smallvec::SmallVec;
-use tricord_model::{Exemplar, Labels, Matcher, Points, Seq};
+use tricord_model::{Exemplar, Labels, Matcher, Points, Seq, ShardId};
 use tricord_promql::storage::set_reset_hints;
 
 use super::deletes::Deletes;
@@ -24,6 +24,16 @@ use crate::window::cache::{Kind, Row};
 
 /// From so many generations of a shard on it is remembered which of them have anything for some matchers.
 const MANY: usize = 4;
+/// The same for shards. The batches of a fragment have fewer, and other ones from time to time.
+const MANY_SHARDS: usize = if cfg!(test) { 2 } else { 20 };
+
+/// What is to be read of a shard on disk.
+struct InShard {
+    id: ShardId,
+    /// Where its generations are among those of all.
+    generations: std::ops::Range<usize>,
+    deletes: Deletes,
+}
 
 /// One series: what is on disk comes before what is in memory, in the order of the log.
 struct Series {
@@ -169,49 +179,69 @@ impl Reader {
             return Ok(Vec::new());
         }
         let mut gathered = Gathered::new(max_samples, last.cloned());
-        for handle in &self.handles {
+        let (mut generations, mut shards) = (Vec::new(), Vec::with_capacity(self.handles.len()));
+        for handle in self.handles.iter() {
             self.check_cancel_at(0)?;
-            let (generations, mut deletes) = self.select_head(handle, matchers, range, &mut gathered)?;
-            let key = (generations.len() >= MANY).then(|| self.having(handle, matchers, &generations));
-            let known = key.and_then(|key| self.inner.cache.known_places(key));
-            let mut having = RoaringBitmap::new();
-            for (at, of) in (0..).zip(generations) {
-                if known.as_ref().is_some_and(|having| !having.contains(at)) {
-                    continue;
-                }
-                self.check_cancel()?;
-                let deletes = self.hide(&deletes, &of).then_some(&mut deletes);
-                if self.select_disk(handle, of, deletes, matchers, range, &mut gathered)? {
-                    having.insert(at);
-                }
-            }
-            if let (Some(key), None) = (key, known) {
-                self.inner.cache.places(key, || Ok::<_, Error>(having))?;
+            let from = generations.len();
+            let deletes = self.select_head(handle, matchers, range, &mut generations, &mut gathered)?;
+            if generations.len() > from {
+                shards.push(InShard { id: handle.id, generations: from..generations.len(), deletes });
             }
         }
+        let all = shards
+            .iter()
+            .flat_map(|shard| generations[shard.generations.clone()].iter().map(|of| (shard.id, of)));
+        let key = (shards.len() >= MANY_SHARDS).then(|| self.having(Kind::ShardsHaving, matchers, all));
+        self.each_having(key, shards, |InShard { id, generations: at, mut deletes }| {
+            self.check_cancel_at(0)?;
+            let (generations, mut has_any) = (&generations[at], false);
+            let all = generations.iter().map(|of| (id, of));
+            let key = (generations.len() >= MANY).then(|| self.having(Kind::Having, matchers, all));
+            self.each_having(key, generations, |of| {
+                self.check_cancel()?;
+                let deletes = self.hide(&deletes, of).then_some(&mut deletes);
+                let has = self.select_disk(id, *of, deletes, matchers, range, &mut gathered)?;
+                has_any |= has;
+                Ok(has)
+            })?;
+            Ok(has_any)
+        })?;
         self.put_together(gathered, range)
     }
 
-    /// The key of which of these generations have series that satisfy all matchers. Over a long time most shards have none
-    /// of them anywhere, which is then asked once and not for each generation.
-    fn having(
+    /// The key of which of these generations, or of their shards, have series that satisfy all matchers. Mostly few have, which
+    /// is then asked once and not for each.
+    fn having<'g>(
         &self,
-        handle: &ShardHandle,
+        kind: Kind,
         matchers: &[Matcher],
-        generations: &[(i64, ManifestEntry)],
+        generations: impl Iterator<Item = (ShardId, &'g (i64, ManifestEntry))>,
     ) -> u128 {
-        let mut key = self.inner.cache.key(Kind::Having);
-        key.number(u64::from(handle.id.0)).bytes(self.tenant.as_str().as_bytes());
-        for matcher in matchers {
-            key.matcher(matcher);
-        }
-        for (window_ms, listed) in generations {
-            key.number(window_ms.cast_unsigned())
-                .number(u64::from(listed.class))
-                .number(u64::from(listed.number));
-            key.number(listed.through.0).number(listed.records[Signal::Metrics]);
-        }
+        let mut key = self.inner.cache.key(kind);
+        key.bytes(self.tenant.as_str().as_bytes()).number(matchers.len() as u64);
+        matchers.iter().for_each(|matcher| _ = key.matcher(matcher));
+        generations.for_each(|(shard, of)| _ = key.generation(shard, of));
         key.finish()
+    }
+
+    /// Reads those items that had anything when the same was last asked under a key, or else all; `read` tells whether one has.
+    fn each_having<T>(
+        &self,
+        key: Option<u128>,
+        items: impl IntoIterator<Item = T>,
+        mut read: impl FnMut(T) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        let known = key.and_then(|key| self.inner.cache.known_places(key));
+        let mut having = RoaringBitmap::new();
+        for (at, item) in (0..).zip(items) {
+            if known.as_ref().is_none_or(|known| known.contains(at)) && read(item)? && known.is_none() {
+                having.insert(at);
+            }
+        }
+        if let (Some(key), None) = (key, known) {
+            self.inner.cache.places(key, || Ok::<_, Error>(having))?;
+        }
+        Ok(())
     }
 
     /// Reads the pieces that were found, and leaves out series without samples.
@@ -234,23 +264,23 @@ impl Reader {
         Ok(all)
     }
 
+    /// Gathers what a shard has in memory, and adds the generations that it has on disk at that moment.
     fn select_head(
         &self,
         handle: &ShardHandle,
         matchers: &[Matcher],
         range: Range,
+        generations: &mut Vec<(i64, ManifestEntry)>,
         gathered: &mut Gathered,
-    ) -> Result<(Vec<(i64, ManifestEntry)>, Deletes), Error> {
+    ) -> Result<Deletes, Error> {
         let shard = self.read(handle)?;
-        let found = (
-            self.generations(&shard, range, |listed| listed.records[Signal::Metrics] > 0)?,
-            self.deletes(&shard, range),
-        );
-        let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(found) };
-        let windows: Vec<_> = self.windows(&shard.windows, range).collect();
+        self.add_generations(&shard, range, |listed| listed.records[Signal::Metrics] > 0, generations)?;
+        let deletes = self.deletes(&shard, range);
+        let windows: SmallVec<[_; 4]> = self.windows(&shard.windows, range).collect();
         if windows.is_empty() {
-            return Ok(found);
+            return Ok(deletes);
         }
+        let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(deletes) };
         // Ids ascend in the order of the log, and so do the parts of a window.
         for id in shard.registry.select(tenant, matchers) {
             let series = shard.registry.get(id).filter(|series| series.parts > 0);
@@ -273,21 +303,21 @@ impl Reader {
                 }
             }
         }
-        Ok(found)
+        Ok(deletes)
     }
 
     /// Answers whether the generation has any such series, in whatever time. `deletes` are there where they may hide
     /// something of it.
     fn select_disk(
         &self,
-        handle: &ShardHandle,
+        shard: ShardId,
         of: (i64, ManifestEntry),
         mut deletes: Option<&mut Deletes>,
         matchers: &[Matcher],
         range: Range,
         gathered: &mut Gathered,
     ) -> Result<bool, Error> {
-        let disk = self.disk(of, handle.id);
+        let disk = self.disk(of, shard);
         let rows = match disk.rows(matchers, |fingerprint| gathered.labels(fingerprint))? {
             Chosen::Rows(rows) => rows,
             Chosen::Many(places) => {
@@ -349,7 +379,7 @@ impl Reader {
     ) -> Result<Vec<(Labels, Vec<Exemplar>)>, Error> {
         let Some(range) = self.range(start_ms, end_ms) else { return Ok(Vec::new()) };
         let mut found: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
-        for handle in &self.handles {
+        for handle in self.handles.iter() {
             for matchers in alternatives(matchers) {
                 self.check_cancel()?;
                 self.handle_exemplars(handle, matchers, range, &mut found)?;

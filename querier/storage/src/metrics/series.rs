@@ -30,7 +30,7 @@ impl Reader {
     ) -> Result<Vec<Labels>, Error> {
         let Some(range) = self.range(start_ms, end_ms) else { return Ok(Vec::new()) };
         let (mut loose, mut on_disk) = (Vec::new(), Vec::new());
-        for handle in &self.handles {
+        for handle in self.handles.iter() {
             self.check_cancel()?;
             let (generations, mut deletes) = {
                 let shard = self.read(handle)?;
@@ -94,7 +94,7 @@ impl Reader {
             until.saturating_sub(from).max(0) as f64 / span_ms as f64
         };
         let (mut series, mut samples) = (0, 0.0);
-        for handle in &self.handles {
+        for handle in self.handles.iter() {
             self.check_cancel()?;
             let (mut most, generations) = {
                 let shard = self.read(handle)?;

@@ -1,9 +1,10 @@
 //! Names and values of labels, out of the postings: series are looked at only where few of them are asked for.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use roaring::RoaringBitmap;
-use tricord_model::Matcher;
+use tricord_model::{Matcher, ShardId};
 
 use super::deletes::Deletes;
 use super::samples::{alternatives, bound};
@@ -17,6 +18,9 @@ use crate::window::disk::Disk;
 
 /// So many values of a label are looked at for each series before the series are looked at instead.
 const VALUES_PER_SERIES: u64 = 4;
+
+/// A shard's part of a generation.
+type Part = (ShardId, (i64, ManifestEntry));
 
 /// Which texts are wanted.
 struct Wanted<'a> {
@@ -81,21 +85,31 @@ impl Reader {
     ) -> Result<Vec<String>, Error> {
         let Some(range) = self.range(start_ms, end_ms) else { return Ok(Vec::new()) };
         // Generations of which all series count, and others with those that do.
-        let (mut whole, mut parts) = (Vec::new(), Vec::new());
-        for handle in &self.handles {
+        let (mut whole, mut parts) = (Vec::with_capacity(self.handles.len()), Vec::new());
+        let mut generations = Vec::new();
+        for handle in self.handles.iter() {
             self.check_cancel()?;
-            let (generations, mut deletes) = {
+            let mut deletes = {
                 let shard = self.read(handle)?;
-                self.texts_in_head(&shard, matchers, range, &mut wanted);
-                (
-                    self.generations(&shard, range, |listed| listed.records[Signal::Metrics] > 0)?,
-                    self.deletes(&shard, range),
-                )
+                if !shard.windows.is_empty() {
+                    self.texts_in_head(&shard, matchers, range, &mut wanted);
+                }
+                self.add_generations(
+                    &shard,
+                    range,
+                    |listed| listed.records[Signal::Metrics] > 0,
+                    &mut generations,
+                )?;
+                self.deletes(&shard, range)
             };
-            for of in generations {
+            for of in generations.drain(..) {
+                if matchers.is_empty() && !self.hide(&deletes, &of) {
+                    whole.push((handle.id, of));
+                    continue;
+                }
                 let disk = self.disk(of, handle.id);
                 match self.places(&disk, &of, matchers, &mut deletes)? {
-                    None => whole.push(disk),
+                    None => whole.push((handle.id, of)),
                     Some(places) if places.is_empty() => {}
                     Some(places) => parts.push((disk, places)),
                 }
@@ -108,17 +122,12 @@ impl Reader {
         if whole.is_empty() {
             return Ok(wanted.found.into_iter().take(bound(limit)).collect());
         }
-        let mut key = self.inner.cache.key(Kind::Texts);
-        // No label has an empty name.
-        key.bytes(wanted.only.unwrap_or_default().as_bytes());
-        whole.iter().for_each(|disk| disk.identify(&mut key));
-        let on_disk = self.inner.cache.texts(key.finish(), || self.all_texts(wanted.only, &whole))?;
-        let on_disk = on_disk.iter().take_while(|text| !wanted.is_behind(text)).take(bound(limit));
+        let on_disk = self.all_texts(wanted.only, &whole)?;
+        let on_disk = &on_disk[..on_disk.partition_point(|text| !wanted.is_behind(text)).min(bound(limit))];
         if wanted.found.is_empty() {
-            return Ok(on_disk.cloned().collect());
+            return Ok(on_disk.to_vec());
         }
-        let on_disk: Vec<&String> = on_disk.collect();
-        on_disk.into_iter().for_each(|text| wanted.add(text));
+        on_disk.iter().for_each(|text| wanted.add(text));
         Ok(wanted.found.into_iter().take(bound(limit)).collect())
     }
 
@@ -140,28 +149,38 @@ impl Reader {
             all |= &*disk.places(matchers)?;
         }
         all -= gone;
-        let is_whole = all.len() == u64::from(disk.series_count()?);
+        let is_whole = all.len() == disk.places(&[])?.len();
         Ok((!is_whole).then_some(all))
     }
 
-    /// All values of a label, or all names, in some generations.
-    fn all_texts(&self, only: Option<&str>, disks: &[Disk<'_>]) -> Result<Vec<String>, Error> {
-        let (mut texts, mut distinct) = (Vec::new(), 0);
-        for disk in disks {
+    /// All values of a label, or all names, in some generations. Those of each one are kept too: when another has come, it
+    /// alone is read.
+    fn all_texts(&self, only: Option<&str>, all: &[Part]) -> Result<Arc<Vec<String>>, Error> {
+        let mut key = self.inner.cache.key(Kind::Texts);
+        // No label has an empty name.
+        key.bytes(only.unwrap_or_default().as_bytes());
+        key.bytes(self.tenant.as_str().as_bytes());
+        all.iter().for_each(|(shard, of)| _ = key.generation(*shard, of));
+        self.inner.cache.texts(key.finish(), || match all {
+            [(shard, of)] => stored_texts(only, &self.disk(*of, *shard)),
+            _ => self.united_texts(only, all),
+        })
+    }
+
+    fn united_texts(&self, only: Option<&str>, all: &[Part]) -> Result<Vec<String>, Error> {
+        let (mut texts, mut sorted) = (Vec::new(), 0);
+        for part in all {
             self.check_cancel()?;
-            let mut take = |text: &str| {
-                texts.push(text.to_owned());
-                Ok(true)
-            };
-            match only {
-                Some(name) => disk.values(name, &mut |value, _| take(value))?,
-                None => disk.names(&mut take)?,
+            for text in self.all_texts(only, std::slice::from_ref(part))?.iter() {
+                if texts[..sorted].binary_search(text).is_err() {
+                    texts.push(text.clone());
+                }
             }
             // Generations mostly have the same ones: what is kept stays within twice of what there is.
-            if texts.len() >= 2 * distinct {
+            if texts.len() >= 2 * sorted {
                 texts.sort();
                 texts.dedup();
-                distinct = texts.len();
+                sorted = texts.len();
             }
         }
         texts.sort();
@@ -195,6 +214,21 @@ impl Reader {
             }
         }
     }
+}
+
+/// All values of a label, or all names, in the index of a generation, sorted.
+fn stored_texts(only: Option<&str>, disk: &Disk<'_>) -> Result<Vec<String>, Error> {
+    let mut texts = Vec::new();
+    let mut take = |text: &str| {
+        texts.push(text.to_owned());
+        Ok(true)
+    };
+    match only {
+        Some(name) => disk.values(name, &mut |value, _| take(value))?,
+        None => disk.names(&mut take)?,
+    }
+    texts.shrink_to_fit();
+    Ok(texts)
 }
 
 /// Adds those of some series of a generation.

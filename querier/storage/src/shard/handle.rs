@@ -1,7 +1,7 @@
 //! A shard with its lock, and what is known of it without taking that.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
@@ -12,49 +12,96 @@ use crate::Error;
 
 /// The shards of a store, whether they are back in memory after a start or not.
 #[derive(Default)]
-pub(crate) struct Shards(RwLock<BTreeMap<ShardId, Arc<ShardHandle>>>);
+pub(crate) struct Shards {
+    all: RwLock<All>,
+    /// Whether all were seen back in memory. Those that come later are whole.
+    are_back: AtomicBool,
+}
+
+/// Shards by ascending number. They seldom change, and most queries ask for all.
+#[derive(Default)]
+struct All {
+    ids: Vec<ShardId>,
+    handles: Arc<[Arc<ShardHandle>]>,
+}
+
+impl All {
+    fn of(shards: BTreeMap<ShardId, Arc<ShardHandle>>) -> Self {
+        Self { ids: shards.keys().copied().collect(), handles: shards.into_values().collect() }
+    }
+
+    fn get(&self, shard: ShardId) -> Option<&Arc<ShardHandle>> {
+        self.handles.get(self.ids.binary_search(&shard).ok()?)
+    }
+}
 
 impl Shards {
+    /// Changes which there are. What is large goes when the lock is free again.
+    fn change(&self, change: impl FnOnce(&mut BTreeMap<ShardId, Arc<ShardHandle>>)) {
+        let mut all = self.all.write();
+        let mut shards = all.handles.iter().map(|handle| (handle.id, Arc::clone(handle))).collect();
+        change(&mut shards);
+        let _former = std::mem::replace(&mut *all, All::of(shards));
+        drop(all);
+    }
+
     /// A shard, where it is here.
     pub(crate) fn find(&self, shard: ShardId) -> Option<Arc<ShardHandle>> {
-        self.0.read().get(&shard).cloned()
+        self.all.read().get(shard).cloned()
+    }
+
+    /// Those of some shards that are here.
+    pub(crate) fn find_all(&self, shards: &[ShardId]) -> Arc<[Arc<ShardHandle>]> {
+        let all = self.all.read();
+        match all.ids == shards {
+            true => Arc::clone(&all.handles),
+            false => shards.iter().filter_map(|shard| all.get(*shard).cloned()).collect(),
+        }
     }
 
     /// All of them, ascending.
     pub(crate) fn all(&self) -> Vec<Arc<ShardHandle>> {
-        self.0.read().values().cloned().collect()
+        self.all.read().handles.to_vec()
+    }
+
+    /// Whether all of them are back in memory.
+    pub(crate) fn are_back(&self) -> bool {
+        let is_back = |handle: &Arc<ShardHandle>| handle.read_back.get().is_some();
+        if !self.are_back.load(Ordering::Acquire) && self.all.read().handles.iter().all(is_back) {
+            self.are_back.store(true, Ordering::Release);
+        }
+        self.are_back.load(Ordering::Acquire)
     }
 
     /// The numbers of all of them, ascending.
     pub(crate) fn ids(&self) -> Vec<ShardId> {
-        self.0.read().keys().copied().collect()
+        self.all.read().ids.clone()
     }
 
     /// The memory of all of them as last measured, in bytes.
     pub(crate) fn memory(&self) -> u64 {
-        self.0.read().values().map(|handle| handle.memory()).sum()
+        self.all.read().handles.iter().map(|handle| handle.memory()).sum()
     }
 
     /// Puts a shard in the place of what was there.
     pub(crate) fn put(&self, handle: Arc<ShardHandle>) {
-        self.0.write().insert(handle.id, handle);
+        self.change(|shards| _ = shards.insert(handle.id, handle));
     }
 
     /// Puts a shard there, unless there is one.
     pub(crate) fn put_new(&self, handle: Arc<ShardHandle>) {
-        self.0.write().entry(handle.id).or_insert(handle);
+        self.change(|shards| _ = shards.entry(handle.id).or_insert(handle));
     }
 
     /// Takes a shard out.
     pub(crate) fn remove(&self, shard: ShardId) {
-        let removed = self.0.write().remove(&shard);
-        // What is large goes when the lock is free again.
-        drop(removed);
+        self.change(|shards| _ = shards.remove(&shard));
     }
 
     /// Puts these in the place of all others.
     pub(crate) fn replace(&self, shards: BTreeMap<ShardId, Arc<ShardHandle>>) {
-        *self.0.write() = shards;
+        *self.all.write() = All::of(shards);
+        self.are_back.store(false, Ordering::Relaxed);
     }
 }
 

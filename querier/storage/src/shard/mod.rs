@@ -131,8 +131,9 @@ impl Shard {
     }
 
     /// Refuses the use of a shard that is damaged.
+    #[inline]
     pub(crate) fn check(&self) -> Result<(), Error> {
-        self.damage.clone().map_or(Ok(()), Err)
+        self.damage.as_ref().map_or(Ok(()), |error| Err(error.clone()))
     }
 
     /// An estimate of the memory that it takes, in bytes.

@@ -18,6 +18,7 @@ mod replay;
 mod replicas;
 mod rows;
 mod sampling;
+mod waiting;
 mod writes;
 
 use std::collections::BTreeMap;

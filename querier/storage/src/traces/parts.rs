@@ -65,7 +65,7 @@ impl Reader {
         let (from_ms, until_ms) = milliseconds(around.0, around.1);
         let Some(range) = self.range(from_ms, until_ms) else { return Ok(()) };
         let mut windows: BTreeMap<i64, Vec<Source<'_>>> = BTreeMap::new();
-        for handle in &self.handles {
+        for handle in self.handles.iter() {
             self.check_cancel()?;
             self.span_sources(handle, range, around, wanted.rollups(), &mut windows)?;
         }

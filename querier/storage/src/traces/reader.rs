@@ -71,7 +71,7 @@ impl Reader {
             spans.retain(|span| self.shows(span, start_ns, end_ns));
             if spans.is_empty() { Ok(()) } else { visit(spans) }
         };
-        for handle in &self.handles {
+        for handle in self.handles.iter() {
             let (head, generations) = {
                 let shard = self.read(handle)?;
                 let mut head = Vec::new();
@@ -121,7 +121,7 @@ impl Reader {
     pub fn is_left_out(&self, id: &TraceId, start_ns: u64, end_ns: u64) -> Result<bool, Error> {
         let (from_ms, until_ms) = milliseconds(start_ns, end_ns);
         let Some(range) = self.range(from_ms, until_ms) else { return Ok(false) };
-        for handle in &self.handles {
+        for handle in self.handles.iter() {
             let generations: Vec<_> = {
                 let shard = self.read(handle)?;
                 let all = self.generations(&shard, range, |_| true)?.into_iter();
@@ -156,7 +156,7 @@ impl Reader {
         let (from_ms, until_ms) = milliseconds(start_ns, end_ns);
         let Some(range) = self.range(from_ms, until_ms) else { return Ok(()) };
         let mut windows: BTreeMap<i64, Vec<Source<'_>>> = BTreeMap::new();
-        for handle in &self.handles {
+        for handle in self.handles.iter() {
             self.check_cancel()?;
             self.span_sources(handle, range, (start_ns, end_ns), None, &mut windows)?;
         }

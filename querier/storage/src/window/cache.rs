@@ -9,11 +9,13 @@ use std::sync::Arc;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use roaring::RoaringBitmap;
-use tricord_model::{Labels, Matcher, TraceId};
+use tricord_model::{Labels, Matcher, ShardId, TraceId};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::events::{Header, Minutes};
 use crate::metrics::values::Block;
+use crate::shard::ManifestEntry;
+use crate::signal::Signal;
 use crate::traces::Kept;
 
 /// Where the values of a series are in a generation.
@@ -148,6 +150,8 @@ pub(crate) enum Kind {
     LogMinutes = 9,
     SpanContexts = 10,
     SpanFilters = 11,
+    /// Places of shards among those with generations.
+    ShardsHaving = 12,
 }
 
 /// Puts a key together.
@@ -171,6 +175,24 @@ impl Key {
     #[inline]
     pub(crate) fn number(&mut self, number: u64) -> &mut Self {
         self.bytes.extend_from_slice(&number.to_le_bytes());
+        self
+    }
+
+    /// What tells a shard's part of a generation from any other.
+    #[inline]
+    pub(crate) fn generation(
+        &mut self,
+        shard: ShardId,
+        (window_ms, listed): &(i64, ManifestEntry),
+    ) -> &mut Self {
+        let numbers = [
+            window_ms.cast_unsigned(),
+            u64::from(listed.class) << 32 | u64::from(listed.number),
+            u64::from(shard.0),
+            listed.through.0,
+            listed.records[Signal::Metrics],
+        ];
+        self.bytes.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
         self
     }
 

@@ -1,6 +1,8 @@
 //! Reading one tenant's data of one shard in one generation of a window.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::time::Instant;
 
 use tricord_model::{ShardId, Tenant, moment};
 use tricord_rocks::{Pinned, Rocks, Visit};
@@ -11,7 +13,6 @@ use crate::Error;
 use crate::recovery::damage::Damages;
 use crate::shard::ManifestEntry;
 use crate::shard::handle::Shards;
-use crate::signal::Signal;
 
 /// What windows are read with.
 #[derive(Clone, Copy)]
@@ -22,16 +23,41 @@ pub(crate) struct OnDisk<'a> {
     /// Who says what still counts; `None` where all does that is read.
     pub(crate) shards: Option<&'a Shards>,
     pub(crate) window_len_ms: i64,
+    /// That of a reader for queries.
+    pub(crate) patience: Option<&'a Patience>,
+}
+
+/// Whether a reader may wait for files, and whether it has needed any.
+#[derive(Debug, Default)]
+pub(crate) struct Patience {
+    /// Where it may not: when it has to be done.
+    pub(crate) until: Option<Instant>,
+    has_needed_files: AtomicBool,
+    steps: AtomicU8,
+}
+
+impl Patience {
+    /// Whether to look at the clock at this step: that takes as long as a shard in which nothing is found.
+    pub(crate) fn should_look(&self) -> bool {
+        let steps = self.steps.load(Ordering::Relaxed);
+        self.steps.store(steps.wrapping_add(1), Ordering::Relaxed);
+        steps.is_multiple_of(8)
+    }
+
+    pub(crate) fn has_needed_files(&self) -> bool {
+        self.has_needed_files.load(Ordering::Relaxed)
+    }
 }
 
 /// A tenant's part of a generation.
 pub(crate) struct Disk<'a> {
     on: OnDisk<'a>,
-    rocks: &'a Rocks,
     pub(crate) cache: &'a ReadCache,
     shard: ShardId,
     window_ms: i64,
-    prefix: Vec<u8>,
+    tenant: &'a Tenant,
+    /// Made when a file is read: most questions are answered by the cache.
+    prefix: OnceLock<Vec<u8>>,
     /// What tells this generation from any other that ever has its number.
     listed: ManifestEntry,
     /// Stored bytes read so far.
@@ -44,11 +70,10 @@ impl<'a> Disk<'a> {
         cache: &'a ReadCache,
         (window_ms, listed): (i64, ManifestEntry),
         shard: ShardId,
-        tenant: &Tenant,
+        tenant: &'a Tenant,
         bytes: &'a AtomicU64,
     ) -> Self {
-        let (rocks, prefix) = (on.rocks, keys::tenant(listed.generation(window_ms), shard, tenant));
-        Self { on, rocks, cache, shard, window_ms, prefix, listed, bytes }
+        Self { on, cache, shard, window_ms, tenant, prefix: OnceLock::new(), listed, bytes }
     }
 
     /// What was read, or where it is damaged.
@@ -88,18 +113,13 @@ impl<'a> Disk<'a> {
         to: &[u8],
         visit: Visit<'_, Error>,
     ) -> Result<(), Error> {
-        self.told(self.rocks.scan::<Error>(family, from, to, visit))
+        self.told(self.files()?.scan::<Error>(family, from, to, visit))
     }
 
     pub(crate) fn key(&self, kind: Kind) -> Key {
         let mut key = self.cache.key(kind);
-        self.identify(&mut key);
+        key.bytes(self.tenant.as_str().as_bytes()).generation(self.shard, &(self.window_ms, self.listed));
         key
-    }
-
-    /// Adds to a key what tells this part of this generation from any other.
-    pub(crate) fn identify(&self, key: &mut Key) {
-        key.bytes(&self.prefix).number(self.listed.through.0).number(self.listed.records[Signal::Metrics]);
     }
 
     /// Whether it has the layout of merged windows.
@@ -107,13 +127,20 @@ impl<'a> Disk<'a> {
         self.listed.is_merged
     }
 
-    pub(crate) fn rocks(&self) -> &'a Rocks {
-        self.rocks
+    /// The files, where the reader may wait for them.
+    pub(crate) fn files(&self) -> Result<&'a Rocks, Error> {
+        match self.on.patience {
+            Some(Patience { until: Some(_), .. }) => return Err(Error::Cancelled),
+            Some(patience) => patience.has_needed_files.store(true, Ordering::Relaxed),
+            None => {}
+        }
+        Ok(self.on.rocks)
     }
 
     /// Where everything of the tenant in this generation lies.
     pub(crate) fn prefix(&self) -> &[u8] {
-        &self.prefix
+        self.prefix
+            .get_or_init(|| keys::tenant(self.listed.generation(self.window_ms), self.shard, self.tenant))
     }
 
     /// Where the blocks of a section lie: all, or of merged windows those of the one at a place.
@@ -127,13 +154,13 @@ impl<'a> Disk<'a> {
     }
 
     pub(crate) fn get(&self, family: &str, key: &[u8]) -> Result<Option<Pinned<'a>>, Error> {
-        let value = self.told(self.rocks.get(family, key).map_err(Error::from))?;
+        let value = self.told(self.files()?.get(family, key).map_err(Error::from))?;
         self.bytes.fetch_add(value.as_ref().map_or(0, |value| value.len() as u64), Ordering::Relaxed);
         Ok(value)
     }
 
     pub(crate) fn block(&self, family: &str, section: Section, number: u32) -> Result<Pinned<'a>, Error> {
-        let key = keys::block(&self.prefix, section, number);
+        let key = keys::block(self.prefix(), section, number);
         self.get(family, &key)?
             .ok_or_else(|| self.damaged(format!("block {number} of {section:?} is missing")))
     }

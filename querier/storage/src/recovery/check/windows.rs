@@ -220,7 +220,7 @@ fn read(
         return Err(Error::corrupt("it does not start where a window does"));
     }
     let damages = Damages::quiet();
-    let on = OnDisk { rocks, damages: &damages, shards: None, window_len_ms };
+    let on = OnDisk { rocks, damages: &damages, shards: None, window_len_ms, patience: None };
     let mut records = Records::default();
     for tenant in &tenants(rocks, part)? {
         let (cache, bytes) = (&ReadCache::new(0, 0), &AtomicU64::new(0));

@@ -1,0 +1,38 @@
+//! The short way to a data node in this process that has all shards: for a small fragment, choosing replicas, encoding it and
+//! decoding its answer take longer than to compute that.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use tricord_fragment::LocalNode;
+use tricord_model::{NodeId, ShardId};
+
+use super::{Job, Scatter, Scattered, shards_of};
+use crate::query::{Held, partial_bytes};
+
+/// A data node in this process.
+pub(super) type Local = (NodeId, Arc<dyn LocalNode>);
+
+impl Scatter {
+    /// Says that a data node is in this process. Only the first call counts.
+    pub fn set_local(&self, node: NodeId, service: Arc<dyn LocalNode>) {
+        let _ = self.local.set((node, service));
+    }
+
+    /// The answer of the node in this process, if that is the only one to ask and has it at once.
+    pub(super) fn at_once(&self, job: &Job) -> Option<Scattered> {
+        let ((node, service), map, started) = (self.local.get()?, self.cluster.map(), Instant::now());
+        if map.shards.is_empty() || started >= job.deadline {
+            return None;
+        }
+        let ids: Vec<ShardId> = shards_of(job, &map);
+        let mut shards = Vec::with_capacity(ids.len());
+        for id in &ids {
+            shards.push((*id, map.shard(*id).filter(|config| config.in_sync == [*node])?.epoch));
+        }
+        let (mut partial, bytes) = service.at_once(&job.tenant, &shards, &job.fragment)?;
+        let held = Held::at_once(partial_bytes(&partial, bytes), &self.memory)?;
+        let report = self.report(*node, ids, &mut partial, started.elapsed(), bytes);
+        Some(Scattered { partials: vec![partial], missing: Vec::new(), calls: vec![report], held })
+    }
+}
