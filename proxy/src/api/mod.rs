@@ -60,8 +60,8 @@ pub(crate) fn router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
         .merge(ui::routes())
         .with_state(proxy.clone())
         .method_not_allowed_fallback(wrong_method);
-    let routes = serving::around(routes, proxy.metrics().panics.clone());
-    let routes = proxy.settings().config.cors().on(routes);
+    let routes =
+        serving::around(routes, proxy.settings().config.cors().layer(), proxy.metrics().panics.clone());
     routes.merge(tempo::streaming::route(proxy)).merge(jaeger::storage::routes(proxy))
 }
 

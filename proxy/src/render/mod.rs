@@ -5,6 +5,7 @@ mod histogram;
 mod json;
 mod number;
 mod result;
+mod stamps;
 mod value;
 
 pub use explain::{Explained, ExplainedParts, RanParts, explain_parts, explain_text};

@@ -10,6 +10,7 @@ use tricord_promql::value::{Column, Grid, QueryValue, is_absent};
 use super::histogram::write_histogram;
 use super::json::write_string;
 use super::number::{write_float, write_timestamp};
+use super::stamps::Stamps;
 use super::value::write_labels;
 
 /// A part is at most so long, in bytes, but for what one value takes.
@@ -187,7 +188,7 @@ impl Values for Steps<'_> {
     }
 
     fn write_stamp(&self, out: &mut Vec<u8>, at: usize) {
-        out.extend_from_slice(self.stamps.of(at));
+        self.stamps.write(out, at);
     }
 
     fn histograms(&self) -> &[(u32, Arc<FloatHistogram>)] {
@@ -303,31 +304,6 @@ fn write_instant(out: &mut Vec<u8>, column: &Column, grid: Grid) {
         write_point(out, grid.start_ms, column.floats.first().copied().unwrap_or(f64::NAN));
     }
     out.push(b'}');
-}
-
-/// The beginnings of a range query's points, which all series share: `[time,"`.
-#[derive(Debug, Default)]
-struct Stamps {
-    text: Vec<u8>,
-    ends: Vec<usize>,
-}
-
-impl Stamps {
-    fn new(grid: Grid) -> Self {
-        let mut stamps = Self { text: Vec::new(), ends: Vec::with_capacity(grid.steps()) };
-        for step in 0..grid.steps() {
-            stamps.text.push(b'[');
-            write_timestamp(&mut stamps.text, grid.time(step));
-            stamps.text.extend_from_slice(b",\"");
-            stamps.ends.push(stamps.text.len());
-        }
-        stamps
-    }
-
-    fn of(&self, step: usize) -> &[u8] {
-        let from = if step == 0 { 0 } else { self.ends[step - 1] };
-        &self.text[from..self.ends[step]]
-    }
 }
 
 #[cfg(test)]

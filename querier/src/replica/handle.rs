@@ -11,6 +11,8 @@ use tricord_replication::{Action, OlderEpochs, Shard, View};
 
 use tricord_storage::{Entry, Store};
 
+use super::readable::Readable;
+
 /// Entries kept in memory for sending, per shard, in bytes. Older ones are read back from the log; those that are not
 /// durable yet stay whatever they weigh, and are bounded by the memory that writes in flight may take.
 const TAIL_BYTES: usize = 4 << 20;
@@ -34,6 +36,7 @@ pub(crate) struct ReplicaHandle {
     /// validated is appended under the role that validated it.
     pub(crate) order: Mutex<()>,
     state: Mutex<State>,
+    pub(super) readable: Readable,
     pub(crate) acknowledged: watch::Sender<Acknowledged>,
     /// Told at each entry that becomes durable.
     pub(crate) progressed: Notify,
@@ -65,6 +68,7 @@ impl ReplicaHandle {
             turn: tokio::sync::Mutex::default(),
             order: Mutex::default(),
             state: Mutex::new(State { machine, tail: Tail::default(), aside: false }),
+            readable: Readable::default(),
             acknowledged: watch::Sender::default(),
             progressed: Notify::new(),
             arrived_bytes: AtomicU64::new(0),
@@ -73,8 +77,14 @@ impl ReplicaHandle {
 
     /// Runs `work` on the machine. What it asks for within this node is done before anybody else sees the machine, so
     /// that an acknowledgement is never taken for one of a later tenure; the rest is returned.
-    pub(crate) fn with<R>(&self, store: &Store, work: impl FnOnce(&mut State) -> R) -> (R, Vec<Action>) {
+    pub(crate) fn with<R>(
+        &self,
+        store: &Store,
+        now_ms: u64,
+        work: impl FnOnce(&mut State) -> R,
+    ) -> (R, Vec<Action>) {
         let mut state = self.state.lock();
+        self.readable.withdraw();
         let result = work(&mut state);
         let mut outside = Vec::new();
         for action in state.machine.actions() {
@@ -92,6 +102,7 @@ impl ReplicaHandle {
         }
         let (unsent, durable) = (state.machine.unsent_after(), state.machine.durable_seq());
         state.tail.trim(unsent, durable);
+        self.readable.renew(&state.machine, now_ms);
         (result, outside)
     }
 

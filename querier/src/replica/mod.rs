@@ -9,6 +9,7 @@ mod formats;
 mod handle;
 mod heartbeat;
 mod propose;
+mod readable;
 mod receive;
 mod renew;
 mod restore;
@@ -166,7 +167,7 @@ impl Replicas {
         work: impl FnOnce(&mut State, u64) -> R,
     ) -> R {
         let now_ms = self.now_ms();
-        let (result, actions) = handle.with(&self.store, |state| work(state, now_ms));
+        let (result, actions) = handle.with(&self.store, now_ms, |state| work(state, now_ms));
         for action in actions {
             self.act(handle, action);
         }
@@ -230,6 +231,9 @@ impl Replicas {
         now_ms: u64,
         may_be_behind: bool,
     ) -> Result<(), Error> {
+        if handle.readable.is(epoch, now_ms) {
+            return Ok(());
+        }
         let shard = handle.id;
         let (known, may_read) = handle.peek(|machine| (machine.stored_epoch(), machine.may_read(now_ms)));
         if known != epoch {

@@ -41,8 +41,17 @@ impl Cors<'_> {
 
     /// The router, with answers that such pages may read. Where no origin is allowed it is as it was.
     pub fn on(&self, router: Router) -> Router {
+        match self.layer() {
+            Some(layer) => router.layer(layer),
+            None => router,
+        }
+    }
+
+    /// What [`Cors::on`] puts around routes, if anything.
+    #[must_use]
+    pub fn layer(&self) -> Option<CorsLayer> {
         if self.origins.is_empty() {
-            return router;
+            return None;
         }
         let origins = self.origins.to_vec();
         let allowed = move |origin: &HeaderValue, _: &_| {
@@ -62,7 +71,7 @@ impl Cors<'_> {
             .expose_headers(exposed)
             .allow_credentials(self.credentials)
             .max_age(MAX_AGE);
-        router.layer(layer)
+        Some(layer)
     }
 }
 

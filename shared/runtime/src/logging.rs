@@ -1,5 +1,7 @@
 //! The log on stderr, for people or as JSON lines, and the place where the collection of own spans and lines hooks in.
 
+mod fields;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tracing_subscriber::filter::{EnvFilter, LevelFilter};
@@ -31,7 +33,11 @@ pub fn init_logging(format: LogFormat, filter: &str, collected: Option<Collected
     let lines = match format {
         LogFormat::Text => {
             let colours = std::io::IsTerminal::is_terminal(&std::io::stderr());
-            fmt::layer().with_writer(std::io::stderr).with_ansi(colours).boxed()
+            fmt::layer()
+                .fmt_fields(fields::Fields::default())
+                .with_writer(std::io::stderr)
+                .with_ansi(colours)
+                .boxed()
         }
         LogFormat::Json => fmt::layer().json().flatten_event(true).with_writer(std::io::stderr).boxed(),
     };

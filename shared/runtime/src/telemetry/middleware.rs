@@ -18,6 +18,7 @@ use tracing::field::Empty;
 use tracing::{Instrument, Span};
 use tricord_model::Tenant;
 
+use super::span::is_collected;
 use crate::metrics::{Metrics, latency_histogram};
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -95,9 +96,12 @@ impl Service<Request> for Observed {
         Box::pin(async move {
             let response = answer.await?;
             let status = response.status();
-            span.record("http.response.status_code", u64::from(status.as_u16()));
-            if status.is_server_error() {
-                span.record("otel.status", "error");
+            // Nothing is logged after this: it is for Tricord's own traces alone.
+            if is_collected() {
+                span.record("http.response.status_code", u64::from(status.as_u16()));
+                if status.is_server_error() {
+                    span.record("otel.status", "error");
+                }
             }
             let labels = RouteLabels { method, route, code: status.as_u16() };
             latencies.get_or_create(&labels).observe(start.elapsed().as_secs_f64());

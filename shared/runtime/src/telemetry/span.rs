@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
@@ -105,7 +106,15 @@ fn parse_traceparent(text: &str) -> Option<([u8; 16], [u8; 8], bool)> {
     Some((unhex(trace)?, unhex(span)?, flags & 1 == 1))
 }
 
+/// Whether this process collects spans at all.
+static IS_COLLECTED: AtomicBool = AtomicBool::new(false);
+
+pub(super) fn is_collected() -> bool {
+    IS_COLLECTED.load(Ordering::Relaxed)
+}
+
 fn current_context() -> Option<TraceContext> {
+    is_collected().then_some(())?;
     let mut found = None;
     tracing::Span::current().with_subscriber(|(id, dispatch)| {
         let Some(registry) = dispatch.downcast_ref::<Registry>() else { return };
@@ -154,6 +163,7 @@ impl SpanLayer {
     where
         S: Subscriber + for<'a> LookupSpan<'a>,
     {
+        IS_COLLECTED.store(true, Ordering::Relaxed);
         Self(buffer).with_filter(filter_fn(is_request as fn(&Metadata<'_>) -> bool))
     }
 }

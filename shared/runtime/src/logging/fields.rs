@@ -1,0 +1,91 @@
+//! Fields as text. Those of a request's span are written for every request, in case it logs anything.
+
+use std::fmt;
+
+use tracing::field::{Field, Visit};
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::FormatFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+
+/// Writes what [`DefaultFields`] does, and sooner where all values are texts without anything to escape.
+#[derive(Debug, Default)]
+pub(super) struct Fields(DefaultFields);
+
+impl<'w> FormatFields<'w> for Fields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'w>, fields: R) -> fmt::Result {
+        let mut plain = Plain((!writer.has_ansi_escapes()).then(|| String::with_capacity(256)));
+        fields.record(&mut plain);
+        match plain.0 {
+            Some(text) => writer.write_str(&text),
+            None => self.0.format_fields(writer, fields),
+        }
+    }
+}
+
+/// The text so far; `None` once a field is of another kind.
+struct Plain(Option<String>);
+
+impl Visit for Plain {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        let name = field.name();
+        let is_plain = value.bytes().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\'))
+            && name != "message"
+            && !name.starts_with("log.");
+        match &mut self.0 {
+            Some(text) if is_plain => {
+                text.extend([if text.is_empty() { "" } else { " " }, name, "=\"", value, "\""])
+            }
+            text => *text = None,
+        }
+    }
+
+    fn record_debug(&mut self, _: &Field, _: &dyn fmt::Debug) {
+        self.0 = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::sync::Arc;
+
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    #[derive(Clone, Default)]
+    struct Lines(Arc<Mutex<Vec<u8>>>);
+
+    impl io::Write for Lines {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.lock().write(bytes)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    fn logged(fields: impl for<'w> FormatFields<'w> + Send + Sync + 'static) -> String {
+        let (lines, log) = (Lines::default(), tracing_subscriber::fmt().without_time().with_ansi(false));
+        let writer = lines.clone();
+        tracing::subscriber::with_default(
+            log.fmt_fields(fields).with_writer(move || writer.clone()).finish(),
+            || {
+                for tenant in ["", "it's {plain}", "a\"b", "a\\b", "new\nline", "\x1b[31m", "é"] {
+                    let _span = tracing::info_span!("http", http.route = "/a", tenant).entered();
+                    tracing::info!(tenant, count = 1, "said");
+                    tracing::info!(message = "text");
+                }
+            },
+        );
+        String::from_utf8(lines.0.lock().clone()).unwrap()
+    }
+
+    #[test]
+    fn lines_are_those_of_the_library() {
+        let own = logged(Fields::default());
+        assert!(own.contains(r#"http{http.route="/a" tenant="it's {plain}"}"#), "{own}");
+        assert_eq!(own, logged(DefaultFields::new()));
+    }
+}
