@@ -110,16 +110,21 @@ fn change(path: &std::path::Path, change: impl FnOnce(&mut Vec<u8>)) {
 #[test]
 fn damage_in_a_segment_with_a_summary_fences_its_shard_until_the_file_is_restored() {
     let (mut node, first) = with_closed_segments();
-    change(&first, |bytes| bytes[50] ^= 1);
-    assert!(node.open().unwrap_err().to_string().contains("at byte 8"), "who reads all at once sees it");
+    let bytes = std::fs::read(&first).unwrap();
+    let mut records = wal::segment::records(&bytes).map(|record| record.unwrap().0);
+    let entry = records.find(|record| record.kind == wal::record::Kind::Entry).unwrap();
+    let (last, place) =
+        (entry.offset as usize + entry.len as usize - 1, format!("01.log at byte {}", entry.offset));
+    change(&first, |bytes| bytes[last] ^= 1);
+    assert!(node.open().unwrap_err().to_string().contains(&place), "who reads all at once sees it");
     reopen_early(&mut node);
     assert!(node.store().replay(&|_| true).is_err());
     let damage = [0, 1, 2].map(|shard| node.store().damage(ShardId(shard)).map(|error| error.to_string()));
-    assert!(matches!(&damage, [Some(text), None, None] if text.contains("01.log at byte 8")), "{damage:?}");
+    assert!(matches!(&damage, [Some(text), None, None] if text.contains(&place)), "{damage:?}");
     node.store().flush().unwrap();
     node.store().maintain(NOW).unwrap();
     node.store = None;
-    change(&first, |bytes| bytes[50] ^= 1);
+    change(&first, |bytes| bytes[last] ^= 1);
     reopen_early(&mut node);
     assert_eq!(node.samples_of(&Tenant::default()), 90);
 }
@@ -143,6 +148,7 @@ fn summaries_go_with_their_segments() {
     let left_behind = first.with_file_name("00000000000000000000.log.summary");
     std::fs::write(left_behind, b"").unwrap();
     reopen_early(&mut node);
+    (0..3).map(ShardId).for_each(|shard| node.store().commit(shard, node.store().position(shard).seq));
     node.store().flush().unwrap();
     assert_eq!(std::fs::read_dir(first.parent().unwrap()).unwrap().count(), 1);
 }
