@@ -208,17 +208,17 @@ async fn samples_are_counted_over_all_shards() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_question_that_is_asked_again_and_again_sees_each_write_and_flush() -> Result<()> {
     let tricord = Single::start(BINARY).await?;
-    let (client, at) = (tricord.client(), now_ms() - 60_000);
+    let client = tricord.client();
     let mut hosts = Vec::new();
     for round in 0..6 {
         hosts.push(format!("h{round}"));
-        client.import(&format!("up{{instance=\"h{round}\"}} 1 {at}\n")).await?;
+        client.import(&format!("up{{instance=\"h{round}\"}} 1\n")).await?;
         if round % 2 == 1 {
             client.post("/api/v1/admin/flush", &[], "").await?.success()?;
         }
         for _ in 0..5 {
-            let values = client.api("/api/v1/label/instance/values", &[]).await?;
-            ensure!(values == json!(hosts), "{values} in round {round}");
+            let values = client.get("/api/v1/label/instance/values", &[]).await?.success()?.json()?;
+            ensure!(values["data"] == json!(hosts), "{values} in round {round}");
             let count = client.value("count(up)", None).await?;
             ensure!(count == hosts.len() as f64, "{count} in round {round}");
         }
