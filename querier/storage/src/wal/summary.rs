@@ -33,7 +33,7 @@ impl Summary {
     /// Adds the next record, which has so many bytes.
     pub(super) fn push(&mut self, kind: Kind, shard: ShardId, position: Position, len: u32) {
         let out = &mut Writer::new(&mut self.0);
-        out.u8(kind as u8);
+        out.u8(KINDS.iter().take_while(|known| **known != kind).count() as u8);
         [u64::from(shard.0), position.seq.0, position.epoch.0, u64::from(len)]
             .into_iter()
             .for_each(|n| out.u64(n));

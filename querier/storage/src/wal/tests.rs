@@ -20,6 +20,8 @@ struct Disk {
     /// Names that are durable.
     named: BTreeSet<PathBuf>,
     off: bool,
+    /// How long a file can get.
+    room: Option<usize>,
 }
 
 #[derive(Default)]
@@ -39,7 +41,7 @@ impl LossyFiles {
             (path.clone(), Contents { bytes: contents.bytes[..len].to_vec(), synced: len })
         };
         let files = disk.files.iter().filter(|(path, _)| named.contains(*path)).map(left).collect();
-        Self { disk: Arc::new(Mutex::new(Disk { files, named, off: false })) }
+        Self { disk: Arc::new(Mutex::new(Disk { files, named, ..Disk::default() })) }
     }
 
     /// Changes a byte of the only file, or of the first one.
@@ -62,8 +64,11 @@ impl LogFile for LossyFile {
         if disk.off {
             return Err(gone(&self.1));
         }
-        disk.files.get_mut(&self.1).ok_or_else(|| gone(&self.1))?.bytes.extend_from_slice(bytes);
-        Ok(())
+        let room = disk.room.unwrap_or(usize::MAX);
+        let file = &mut disk.files.get_mut(&self.1).ok_or_else(|| gone(&self.1))?.bytes;
+        let (fitting, rest) = bytes.split_at(bytes.len().min(room - file.len()));
+        file.extend_from_slice(fitting);
+        if rest.is_empty() { Ok(()) } else { Err(Error::Io("the disk is full".to_owned())) }
     }
 
     fn sync(&mut self) -> Result<(), Error> {
@@ -243,6 +248,24 @@ fn damage_in_an_older_segment_is_no_torn_tail() {
     let last = files.disk.lock().files.values().next().unwrap().bytes.len() - 1;
     files.flip(last);
     assert!(matches!(error_of(open(&files, 100)), Error::Corrupt(_)));
+}
+
+#[test]
+fn a_segment_that_a_full_disk_has_torn_stays_the_last() {
+    let files = LossyFiles::default();
+    // The first entry fills the segment, which waits for its sync when the second one fails.
+    let opened = Opened::open(config(FsyncMode::Interval(500), 1_000), Arc::new(files.clone())).unwrap();
+    let log = opened.start(Box::new(Seen::default())).unwrap();
+    let large = |seq| Entry { payload: vec![7; 2_000].into(), ..entry(0, seq) };
+    files.disk.lock().room = Some(3_000);
+    log.append_and_wait(vec![large(1)]).unwrap();
+    let is_torn = log.append_and_wait(vec![large(2)]).is_err();
+    while files.disk.lock().files.values().next().unwrap().synced < 2_000 {
+        std::thread::yield_now();
+    }
+    drop(log);
+    files.disk.lock().room = None;
+    assert_eq!(open(&files, 1_000).unwrap().1.len(), if is_torn { 1 } else { 2 });
 }
 
 #[test]

@@ -399,10 +399,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Closes a segment that is large enough, once all of it is durable.
+    /// Closes a segment that is large enough, once all of it is durable. Not after a failure: it may end with a part of a record
+    /// then, which only the last one may.
     fn roll_when_full(&mut self) -> Result<(), Error> {
         let is_full = !self.dirty && self.len >= self.shared.config.segment_bytes;
-        if is_full { self.roll() } else { Ok(()) }
+        if is_full && self.shared.failure().is_none() { self.roll() } else { Ok(()) }
     }
 
     fn roll(&mut self) -> Result<(), Error> {
