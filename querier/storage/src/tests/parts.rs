@@ -149,6 +149,19 @@ fn receipts_are_kept_until_they_are_counted() {
 }
 
 #[test]
+fn spans_of_a_fenced_shard_are_not_counted() {
+    let (node, shard) = (Node::with(|config| config.count_spans = true), ShardId(0));
+    node.write(0, Batch { spans: vec![span(1, 1, T0)], ..Batch::default() });
+    node.store().commit(shard, node.store().position(shard).seq);
+    let waiting = || {
+        (node.store().has_spans_to_count(shard), node.store().spans_to_count(shard, Seq(0), 1).unwrap().len())
+    };
+    assert_eq!(waiting(), (true, 1));
+    node.store().inner.find(shard).unwrap().state.write().damage = Some(Error::corrupt("a bit has flipped"));
+    assert_eq!(waiting(), (false, 0));
+}
+
+#[test]
 fn own_spans_are_not_counted() {
     let node = Node::with(|config| config.count_spans = true);
     node.write_as(&Tenant::own(), 0, Batch { spans: vec![span(1, 1, T0)], ..Batch::default() });

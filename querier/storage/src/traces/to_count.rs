@@ -123,10 +123,14 @@ impl ToCount {
 }
 
 impl Store {
-    /// Whether a shard has spans that are still to be counted, or that may decide what later ones count for.
+    /// Whether a shard has spans that are still to be counted, or that may decide what later ones count for. A fenced one has
+    /// none: it may not know what of them has arrived.
     #[must_use]
     pub fn has_spans_to_count(&self, shard: ShardId) -> bool {
-        self.inner.find(shard).is_some_and(|handle| !handle.state.read().to_count.entries.is_empty())
+        self.inner.find(shard).is_some_and(|handle| {
+            let state = handle.state.read();
+            state.damage.is_none() && !state.to_count.entries.is_empty()
+        })
     }
 
     /// The end of a period up to which everything that was counted of a shard's spans has arrived.
@@ -148,6 +152,9 @@ impl Store {
         let Some(handle) = self.inner.find(shard) else { return Ok(Vec::new()) };
         let (wanted, mut fresh) = {
             let mut state = handle.state.write();
+            if state.damage.is_some() {
+                return Ok(Vec::new());
+            }
             (state.to_count.between(after, state.committed), state.to_count.fresh.take())
         };
         let (mut found, mut bytes) = (Vec::new(), 0);
