@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderValue, Method, header};
+use axum::http::{Method, header};
 use axum::response::Response;
 use axum::routing::Route;
 use futures::future::BoxFuture;
@@ -20,14 +20,10 @@ use tower::{Layer, Service};
 use tower_http::compression::Compression;
 use tower_http::cors::CorsLayer;
 use tricord_model::Tenant;
-use tricord_runtime::fair;
+use tricord_runtime::{Cors, fair, panic_text};
 
 use super::respond;
 use crate::error::Error;
-
-/// Tells caches that a page would get another answer.
-const BY_ORIGIN: HeaderValue =
-    HeaderValue::from_static("origin, access-control-request-method, access-control-request-headers");
 
 /// Has what requests compute count for their tenant, so that no other one waits for that; turns panics into answers, and counts
 /// them; compresses answers for those who take that; and tells browsers which pages may read them.
@@ -67,7 +63,7 @@ impl Service<Request> for Serving {
         let (asker, panics) = (fair::asker_of(tenant.unwrap_or(Tenant::DEFAULT)), self.panics.clone());
         let answer = self.route.call(request).map_ok(move |mut answer| {
             if varies {
-                answer.headers_mut().append(header::VARY, BY_ORIGIN);
+                answer.headers_mut().append(header::VARY, Cors::VARY);
             }
             answer.map(Body::new)
         });
@@ -80,8 +76,7 @@ impl Service<Request> for Serving {
 }
 
 fn panicked(panic: &(dyn Any + Send)) -> Response {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("unknown");
+    let text = panic_text(panic);
     tracing::error!(panic = text, "a request panicked: this is a bug");
     respond(&Error::Internal(format!("unexpected error: {text}")))
 }

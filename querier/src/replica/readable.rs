@@ -39,3 +39,43 @@ impl Readable {
         is_under() && now_ms <= self.until_ms.load(SeqCst) && is_under()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tricord_model::{NodeId, Seq, ShardId};
+    use tricord_replication::{Boot, OlderEpochs, Position, Timing, View};
+
+    use super::*;
+
+    struct Trimmed;
+
+    impl OlderEpochs for Trimmed {
+        fn epoch_at(&self, _: Seq) -> Option<Epoch> {
+            None
+        }
+    }
+
+    #[test]
+    fn it_says_yes_only_for_a_moment_after_the_machine_has() {
+        let (node, epoch, now_ms) = (NodeId(1), Epoch(1), 10_000);
+        let (end, older) = (Position { seq: Seq(0), epoch: Epoch(0) }, Box::new(Trimmed));
+        let boot =
+            Boot { node, shard: ShardId(0), end, committed: Seq(0), stored_epoch: Epoch(0), now_ms, older };
+        let (mut machine, readable) = (Shard::new(boot, Timing::default()), Readable::default());
+        machine.epoch_stored(epoch);
+        readable.renew(&machine, now_ms);
+        assert!(!readable.is(epoch, now_ms), "it has no role yet");
+        machine.configure(
+            now_ms,
+            View { epoch, primary: Some(node), in_sync: vec![node], joining: vec![] },
+            1,
+        );
+        readable.renew(&machine, now_ms);
+        assert!(readable.is(epoch, now_ms + AHEAD_MS));
+        assert!(!readable.is(epoch, now_ms + AHEAD_MS + 1) && !readable.is(Epoch(2), now_ms));
+        readable.withdraw();
+        machine.epoch_stored(Epoch(2));
+        readable.renew(&machine, now_ms);
+        assert!(!readable.is(epoch, now_ms) && !readable.is(Epoch(2), now_ms), "another one may lead now");
+    }
+}

@@ -19,6 +19,10 @@ pub struct Cors<'a> {
 }
 
 impl Cors<'_> {
+    /// The header `Vary` of the layer, for answers that do not pass it: caches must know that a page would get another one.
+    pub const VARY: HeaderValue =
+        HeaderValue::from_static("origin, access-control-request-method, access-control-request-headers");
+
     /// Whether each origin can be one.
     ///
     /// # Errors
@@ -145,6 +149,7 @@ mod tests {
         }
         let (_, headers) = ask(&["*"], Method::OPTIONS, "http://a.example").await;
         assert_eq!(&headers["access-control-allow-headers"], "x-scope-orgid");
+        assert_eq!(headers["vary"], Cors::VARY);
     }
 
     #[test]

@@ -38,8 +38,8 @@ pub use process::{observe_process, resident_bytes};
 pub use rates::{Rate, Rates};
 pub use seldom::Seldom;
 pub use server::{
-    ServerLimits, bind, grpc_only, grpc_unimplemented, is_grpc, serve_changing, serve_grpc, serve_http,
-    serve_with,
+    ServerLimits, bind, grpc_only, grpc_unimplemented, is_grpc, panic_text, serve_changing, serve_grpc,
+    serve_http, serve_with,
 };
 pub use shutdown::Shutdown;
 pub use telemetry::OwnTelemetrySink;

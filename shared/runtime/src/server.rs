@@ -27,6 +27,7 @@ use crate::seldom::Seldom;
 use crate::shutdown::Shutdown;
 use crate::stalled::Stalled;
 use crate::web::{Roles, Web};
+pub use answering::panic_text;
 use answering::{Answering, Routes, fixed};
 use begin::Begun;
 use waiting::{Overdue, Socket, Waiting};
