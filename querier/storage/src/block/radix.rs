@@ -49,6 +49,20 @@ impl Groups {
         let number = (0..self.digits).fold(0, |all, at| all * self.radix + digits.get(at).unwrap_or(&0));
         (u128::from(number) << self.bits).div_ceil(u128::from(self.power)) as u64
     }
+
+    /// Reads whole groups, which have so many digits.
+    #[inline(always)]
+    fn split(self, digits: usize, mut input: BitReader<'_>, into: &mut [i64]) {
+        let to_top = 1u64.unbounded_shl(u64::BITS - self.bits);
+        for group in into.chunks_exact_mut(digits) {
+            let mut fraction = input.peek().wrapping_mul(to_top);
+            input.skip(self.bits);
+            for digit in group {
+                let product = u128::from(fraction) * u128::from(self.radix);
+                (*digit, fraction) = ((product >> u64::BITS) as i64, product as u64);
+            }
+        }
+    }
 }
 
 /// The least and the greatest of the steps that are no outliers.
@@ -153,6 +167,7 @@ pub(crate) fn decode<'r>(
     }))
 }
 
+#[inline(never)]
 fn read_digits<'r>(
     bytes: &[u8],
     groups: Groups,
@@ -160,25 +175,20 @@ fn read_digits<'r>(
     room: &'r mut Vec<i64>,
 ) -> &'r mut [i64] {
     let (first, skipped) = (places.start / groups.digits, places.start % groups.digits);
-    let count = (skipped + places.len()).div_ceil(groups.digits).next_multiple_of(2);
-    room.resize(room.len().max(count * groups.digits), 0);
-    let mut input = BitReader::at(bytes, first * groups.bits as usize);
-    let mut fraction = || {
-        let bits = input.peek().unbounded_shl(u64::BITS - groups.bits);
-        input.skip(groups.bits);
-        bits
-    };
-    let split = |fraction: u64| {
-        let product = u128::from(fraction) * u128::from(groups.radix);
-        ((product >> u64::BITS) as i64, product as u64)
-    };
-    // Two at a time: each multiplication waits for the one before in its group.
-    for both in room[..count * groups.digits].chunks_exact_mut(2 * groups.digits) {
-        let (mut a, mut b) = (fraction(), fraction());
-        let (of_a, of_b) = both.split_at_mut(groups.digits);
-        for (digit_a, digit_b) in of_a.iter_mut().zip(of_b) {
-            ((*digit_a, a), (*digit_b, b)) = (split(a), split(b));
-        }
+    let count = (skipped + places.len()).next_multiple_of(groups.digits);
+    room.resize(room.len().max(count), 0);
+    let (input, all) = (BitReader::at(bytes, first * groups.bits as usize), &mut room[..count]);
+    // A loop over few digits takes longer than they do, unless it is unrolled.
+    match groups.digits {
+        1 => groups.split(1, input, all),
+        2 => groups.split(2, input, all),
+        3 => groups.split(3, input, all),
+        4 => groups.split(4, input, all),
+        5 => groups.split(5, input, all),
+        6 => groups.split(6, input, all),
+        7 => groups.split(7, input, all),
+        8 => groups.split(8, input, all),
+        digits => groups.split(digits, input, all),
     }
     &mut room[skipped..][..places.len()]
 }

@@ -7,6 +7,9 @@ use super::rate_layout::{Layout, Layouts};
 use crate::functions::Function;
 use crate::value::ABSENT;
 
+/// Steps that are looked at together for a counter near zero. Tests have fewer steps.
+const CHUNK: usize = if cfg!(test) { 8 } else { 64 };
+
 /// Which of the functions, and over how much time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
@@ -101,30 +104,40 @@ impl Shape {
     }
 
     fn extrapolate(self, layout: &Layout, first: &[f64], difference: &[f64]) -> Vec<f64> {
-        let steps = layout.sampled_s.len();
-        let mut out = vec![ABSENT; steps];
-        // Slices of one length, so that the loops need no checks.
-        let (first, difference) = (&first[..steps], &difference[..steps]);
-        let (sampled_s, to_start_s) = (&layout.sampled_s[..steps], &layout.to_start_s[..steps]);
-        let (to_end_s, factor) = (&layout.to_end_s[..steps], &layout.factor[..steps]);
-        // Most counters are far from zero. The margin is for rounding: this only tells where to look closely.
-        let is_near_zero = |at: usize| {
-            let is_near = first[at] * sampled_s[at] <= 4.0 * difference[at] * to_start_s[at];
-            is_near & (difference[at] > 0.0) & (first[at] >= 0.0) & (sampled_s[at] > 0.0)
-        };
-        let mut any_is = false;
-        for at in 0..steps {
-            out[at] = if sampled_s[at] > 0.0 { difference[at] * factor[at] } else { ABSENT };
-            any_is |= is_near_zero(at);
+        let mut out: Vec<f64> =
+            difference.iter().zip(&layout.factor).map(|(by, factor)| by * factor).collect();
+        if self.is_counter {
+            for (from, out) in (0..).step_by(CHUNK).zip(out.chunks_mut(CHUNK)) {
+                self.stop_at_zero(layout, from, first, difference, out);
+            }
         }
-        if self.is_counter && any_is {
-            for at in (0..steps).filter(|at| is_near_zero(*at)) {
+        layout.empty.iter().for_each(|at| out[*at as usize] = ABSENT);
+        out
+    }
+
+    /// Corrects some steps from one on where a counter would be taken to have been below zero.
+    fn stop_at_zero(self, layout: &Layout, from: usize, first: &[f64], difference: &[f64], out: &mut [f64]) {
+        // Slices of one length, so that the loops need no checks.
+        let len = out.len();
+        let (first, difference) = (&first[from..][..len], &difference[from..][..len]);
+        let (sampled_s, to_start_s) = (&layout.sampled_s[from..][..len], &layout.to_start_s[from..][..len]);
+        // Most counters are far from zero. The margin is for rounding: this only tells where to look closely.
+        let mut is_any_near = false;
+        for at in 0..len {
+            let is_near = first[at] * sampled_s[at] <= 4.0 * difference[at] * to_start_s[at];
+            is_any_near |= is_near & (difference[at] > 0.0);
+        }
+        if !is_any_near {
+            return;
+        }
+        let to_end_s = &layout.to_end_s[from..][..len];
+        for at in 0..len {
+            if difference[at] > 0.0 && first[at] >= 0.0 {
                 let span =
                     Span { sampled_s: sampled_s[at], to_start_s: to_start_s[at], to_end_s: to_end_s[at] };
                 out[at] = difference[at] * self.factor(span, Some(first[at] / difference[at]));
             }
         }
-        out
     }
 }
 

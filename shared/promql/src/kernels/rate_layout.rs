@@ -50,6 +50,8 @@ pub(super) struct Layout {
     /// The places of each window's first and last sample; both 0 where it has less than two.
     first: Vec<u32>,
     last: Vec<u32>,
+    /// The windows that have less than two samples.
+    pub(super) empty: Vec<u32>,
     /// As in [`Span`]; all 0 where a window has less than two samples.
     pub(super) sampled_s: Vec<f64>,
     pub(super) to_start_s: Vec<f64>,
@@ -62,6 +64,7 @@ impl Layout {
     /// Makes it that of other times, in the room that it has.
     fn fill(&mut self, t_ms: &[i64], windows: &[(i64, i64)], shape: Shape) {
         t_ms.clone_into(&mut self.t_ms);
+        self.empty.clear();
         let steps = windows.len();
         let (first, last) = (zeros(&mut self.first, steps), zeros(&mut self.last, steps));
         let (sampled_s, to_start_s) = (zeros(&mut self.sampled_s, steps), zeros(&mut self.to_start_s, steps));
@@ -71,6 +74,7 @@ impl Layout {
             sweep.advance(t_ms, *after, *until);
             let Sweep { from, to, .. } = sweep;
             if to - from < 2 {
+                self.empty.push(step as u32);
                 continue;
             }
             let span = Span::new(&t_ms[from..to], *after, *until);
