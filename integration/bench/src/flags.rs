@@ -41,7 +41,11 @@ pub(crate) fn command() -> Command {
         ))
         .arg(list("scenarios", "A,B", "loads of part ingest"))
         .arg(list("wires", "v1,v2,otlp", "how they are sent; the peers take v1 only"))
-        .arg(count("rounds", "5", "rounds of writing per server, and of quiet and flood in part tenants"))
+        .arg(count(
+            "rounds",
+            "5",
+            "rounds of writing per server and step of growth, and of quiet and flood in part tenants",
+        ))
         .arg(count("asks", "11", "questions per query and server"))
         .arg(count(
             "series",

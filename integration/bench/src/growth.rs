@@ -63,16 +63,22 @@ pub(crate) async fn run(bench: &mut Bench, most: usize) -> Result<String> {
     let (data, mut groups) = (bench.dir.join("tricord-growth"), Vec::new());
     wait_for_quiet().await;
     for loads in [vec![HOUR, Scenario { ticks: 10 * HOUR.ticks, ..HOUR }], loads(most)] {
-        let mut steps = Vec::new();
-        for load in loads {
-            let is_largest = load.series + SERIES_PER_HOST > most;
-            let (began, later_ms) = (Instant::now(), is_largest.then_some(bench.start_ms));
-            let step = step::measure(&bench.programs, &data, load, end_ms, later_ms).await?;
-            say(&format!("{} series × {} samples took {:.0?}", load.series, load.ticks, began.elapsed()));
-            bench.note(&step)?;
-            steps.push(step);
+        let mut rounds = vec![Vec::new(); loads.len()];
+        for _ in 0..bench.rounds {
+            for (load, steps) in loads.iter().zip(&mut rounds) {
+                // Small steps take too little processor for one round to tell; the largest takes a quarter of an hour.
+                let is_largest = load.series + SERIES_PER_HOST > most;
+                if is_largest && !steps.is_empty() {
+                    continue;
+                }
+                let (began, later_ms) = (Instant::now(), is_largest.then_some(bench.start_ms));
+                let step = step::measure(&bench.programs, &data, *load, end_ms, later_ms).await?;
+                say(&format!("{} series × {} samples took {:.0?}", load.series, load.ticks, began.elapsed()));
+                bench.note(&step)?;
+                steps.push(step);
+            }
         }
-        groups.push(steps);
+        groups.push(rounds.iter().filter_map(|steps| Step::median(steps)).collect());
     }
     Ok(table(&groups))
 }

@@ -12,6 +12,7 @@ use crate::load::{SAMPLES_PER_REQUEST, Scenario, Wire, hosts_up};
 use crate::proc;
 use crate::programs::Programs;
 use crate::queries::{self, Query};
+use crate::report::median;
 use crate::server::{Kind, Server, metric};
 
 /// A query is repeated for so long: the kernel counts processor time in hundredths of a second.
@@ -43,6 +44,22 @@ pub(super) struct Step {
     /// A query over one host, per point read.
     pub(super) one_host_ns: f64,
     pub(super) idle: Option<Idle>,
+}
+
+impl Step {
+    /// The medians of some rounds of one load.
+    pub(super) fn median(rounds: &[Self]) -> Option<Self> {
+        let of = |figure: fn(&Self) -> f64| median(rounds.iter().map(figure));
+        Some(Self {
+            new_series_us: of(|step| step.new_series_us)?,
+            later_sample_us: of(|step| step.later_sample_us)?,
+            write_out_us: of(|step| step.write_out_us)?,
+            bytes_per_series: of(|step| step.bytes_per_series)?,
+            all_hosts_ns: of(|step| step.all_hosts_ns)?,
+            one_host_ns: of(|step| step.one_host_ns)?,
+            ..rounds.first()?.clone()
+        })
+    }
 }
 
 /// Memory once nearly all series are no longer written to.
