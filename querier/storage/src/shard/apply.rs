@@ -168,10 +168,8 @@ impl Shard {
             events.apply(section.whole(), &mut arrival)?;
             applied.records[signal] += arrival.count;
         }
-        for id in others.evicted {
-            self.registry.evict(id, entry.epoch);
-            self.rows.evict(entry.seq, id);
-        }
+        others.evicted.iter().for_each(|id| self.registry.evict(*id, entry.epoch));
+        self.rows.evict(entry.seq, &others.evicted);
         Ok(applied)
     }
 
