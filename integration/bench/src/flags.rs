@@ -44,7 +44,7 @@ pub(crate) fn command() -> Command {
         .arg(count(
             "rounds",
             "5",
-            "rounds of writing per server and step of growth, and of quiet and flood in part tenants",
+            "rounds of writing per server (three at most in part window) and step of growth, and of quiet and flood in part tenants",
         ))
         .arg(count("asks", "11", "questions per query and server"))
         .arg(count(

@@ -153,11 +153,12 @@ impl Bench {
     }
 
     /// A million series over a whole window, and a restart with all of it in the head. Prometheus is left out: it would take
-    /// half an hour to write.
+    /// half an hour to write. A heap that is garbage collected has another size at each look, so there are three rounds at most,
+    /// of five minutes each.
     pub(crate) async fn window(&mut self) -> Result<String> {
         let (scenario, mut restarts) = (Scenario::WINDOW, Vec::new());
         let start_ms = self.start_ms - scenario.span_ms();
-        for kind in self.servers_of("window") {
+        for kind in self.servers_of("window").repeat(self.rounds.min(3)) {
             wait_for_quiet().await;
             let data = self.data(kind, scenario);
             let server = restart::fill(kind, &self.programs, &data, scenario, start_ms).await?;
