@@ -16,7 +16,7 @@ use crate::decode::{Rejected, Sink};
 use crate::route::Router;
 
 /// About what a label set takes here.
-const SEEN_BYTES: u64 = 52;
+const SEEN_BYTES: u64 = size_of::<Seen>() as u64 + 12;
 /// They may take this part of what the process may hold.
 const PART_OF_MEMORY: u64 = 8;
 /// How often those are forgotten that were not sent since the last time: longer than between scrapes.
@@ -24,15 +24,24 @@ const SWEEP_EVERY: Duration = Duration::from_secs(6 * 60);
 /// Labels learnt from one request at most.
 const MAX_LEARNT: usize = 1 << 16;
 
-/// The hash of what a tenant's sender wrote.
-type Key = [u64; 2];
+/// 96 bits of the hash of what a tenant's sender wrote: that two of a billion are equal has a chance below 10⁻¹¹.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Key([u32; 3]);
+
+impl Key {
+    /// What tables go by.
+    #[inline]
+    fn hash(self) -> u64 {
+        u64::from(self.0[0]) | u64::from(self.0[1]) << 32
+    }
+}
 
 /// Labels that were checked: where they belong. Halves keep the alignment small, and so the lists.
 #[derive(Debug)]
 struct Seen {
     key: Key,
     fingerprint: [u64; 2],
-    shard: ShardId,
+    shard: u16,
     /// Whether they were sent since the last sweep.
     is_used: AtomicBool,
 }
@@ -57,7 +66,7 @@ impl Known {
             return Some(guess);
         }
         self.places
-            .find(key[0], |place| self.at(*place).is_some_and(|seen| seen.key == key))
+            .find(key.hash(), |place| self.at(*place).is_some_and(|seen| seen.key == key))
             .map(|p| *p as usize)
     }
 
@@ -68,8 +77,8 @@ impl Known {
 
     fn push(&mut self, seen: Seen) {
         let Self { list, places, .. } = self;
-        places.insert_unique(seen.key[0], list.len() as u32, |place| {
-            list.get(*place as usize).map_or(0, |seen| seen.key[0])
+        places.insert_unique(seen.key.hash(), list.len() as u32, |place| {
+            list.get(*place as usize).map_or(0, |seen| seen.key.hash())
         });
         list.push(seen);
     }
@@ -172,7 +181,8 @@ pub(crate) struct Recalling<'a> {
 impl Recalling<'_> {
     fn key(&self, sent: &[u8]) -> Key {
         // Not as a seed, with which long inputs take several times as long.
-        halves(xxh3_128(sent) ^ self.tenant)
+        let hash = xxh3_128(sent) ^ self.tenant;
+        Key([hash as u32, (hash >> 32) as u32, (hash >> 64) as u32])
     }
 
     fn learn(&mut self, seen: Seen) {
@@ -191,7 +201,7 @@ impl Recalling<'_> {
         if !is_used.load(Ordering::Relaxed) {
             is_used.store(true, Ordering::Relaxed);
         }
-        Some((u128::from(*low) | u128::from(*high) << 64, *shard))
+        Some((u128::from(*low) | u128::from(*high) << 64, ShardId((*shard).into())))
     }
 }
 
@@ -200,7 +210,9 @@ impl Sink for Recalling<'_> {
         let placed = self.router.place(labels, data);
         // Only what is read as a whole the same way on the other side.
         let is_whole = |sent: &&[u8]| tricord_model::read_sent_labels(sent, &mut Vec::new()) == sent.len();
-        if let (Some((fingerprint, shard)), Some(sent)) = (placed, sent.filter(is_whole)) {
+        if let (Some((fingerprint, shard)), Some(sent)) = (placed, sent.filter(is_whole))
+            && let Ok(shard) = u16::try_from(shard.0)
+        {
             self.learn(Seen {
                 key: self.key(sent),
                 fingerprint: halves(fingerprint),

@@ -3,11 +3,13 @@
 
 use smallvec::SmallVec;
 
-use super::paged::Paged;
+use super::paged::{PAGE, Paged};
 
 /// Words of a chunk.
 const WORDS: usize = 7;
 const WORD_BITS: u32 = u32::BITS;
+/// The pool grows by so much at a time.
+pub(super) const PAGE_BYTES: usize = PAGE * size_of::<Chunk>();
 
 #[derive(Clone, Debug)]
 struct Chunk {
@@ -109,5 +111,13 @@ impl Chunks {
         into.truncate(into.len() - unused * size_of::<u32>());
         // With zeros behind it, so that its last bits are read as quickly as all others.
         into.extend_from_slice(&u128::from(row.pending).to_le_bytes());
+    }
+
+    /// Appends the bytes of a row, and no more.
+    pub(crate) fn copy(&self, row: Row, into: &mut Vec<u8>) {
+        let mut bytes = RowBytes::new();
+        self.read(row, &mut bytes);
+        let pending = (u32::from(row.fill) % WORD_BITS).div_ceil(u8::BITS) as usize;
+        into.extend_from_slice(&bytes[..bytes.len() - size_of::<u128>() + pending]);
     }
 }

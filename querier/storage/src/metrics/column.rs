@@ -5,15 +5,13 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use tricord_model::{Exemplar, FloatHistogram, Points, Sample, Value};
 
-use super::chunks::Chunks;
-use super::stream::Stream;
+use super::stream::Floats;
 
 /// Samples as they arrived: times may go back, and may repeat.
 #[derive(Clone, Copy)]
 pub(crate) struct Column<'a> {
     /// Times as offsets from the window's start, in milliseconds, and floats; 0 where a histogram is.
-    pub(super) floats: &'a Stream,
-    pub(super) chunks: &'a Chunks,
+    pub(super) floats: Floats<'a>,
     pub(super) rest: Option<&'a Rest>,
 }
 
@@ -44,7 +42,7 @@ impl<'a> Column<'a> {
     ) -> Option<(Vec<Sample>, Vec<Exemplar>)> {
         let goes = |t_ms: i64| (from_ms..=until_ms).contains(&t_ms);
         let (mut samples, mut at) = (Vec::new(), 0);
-        self.floats.read(self.chunks, |offset, value| {
+        self.floats.read(|offset, value| {
             let t_ms = window_ms + i64::from(offset);
             if !goes(t_ms) {
                 samples.push(self.sample(t_ms, at, value));
@@ -70,7 +68,7 @@ impl<'a> Column<'a> {
     /// The offsets of the earliest and of the latest sample.
     pub(crate) fn span(&self) -> Option<(u32, u32)> {
         let mut span = None;
-        self.floats.read(self.chunks, |offset, _| {
+        self.floats.read(|offset, _| {
             let (min, max) = span.unwrap_or((offset, offset));
             span = Some((offset.min(min), offset.max(max)));
             true
@@ -87,7 +85,7 @@ impl<'a> Column<'a> {
         points.t_ms.reserve_exact(self.floats.len());
         points.floats.reserve_exact(self.floats.len());
         let mut from = 0;
-        self.floats.read(self.chunks, |offset, value| {
+        self.floats.read(|offset, value| {
             let t_ms = window_ms + i64::from(offset);
             if t_ms > until_ms {
                 return false;
@@ -113,7 +111,7 @@ impl<'a> Column<'a> {
 
     fn unsorted_points(&self, window_ms: i64, from_ms: i64, until_ms: i64) -> Points {
         let mut samples = Vec::with_capacity(self.floats.len());
-        self.floats.read(self.chunks, |offset, value| {
+        self.floats.read(|offset, value| {
             samples.push((offset, samples.len(), value));
             true
         });

@@ -1,10 +1,11 @@
-//! The columns of a memtable, in the order in which their series first came.
+//! The columns of a memtable: those that grow, in the order in which their series first came, and those that are packed.
 
 use hashbrown::HashTable;
 use tricord_model::{Exemplar, Sample, Value};
 
 use super::chunks::Chunks;
 use super::column::{Column, Rest};
+use super::packed::Packed;
 use super::paged::Paged;
 use super::registry::hash_id;
 use super::stream::Stream;
@@ -21,24 +22,40 @@ pub(crate) struct Columns {
     chunks: Chunks,
     /// By place, up to the last column that has more than floats.
     rests: Paged<Option<Box<Rest>>>,
+    /// Of packed columns too.
     rest_bytes: usize,
+    /// None of these is among the entries.
+    packed: Packed,
+    was_packed: bool,
 }
 
 impl Columns {
     /// How many series there are.
     pub(crate) fn len(&self) -> usize {
-        self.by_id.len()
+        self.by_id.len() + self.packed.len()
     }
 
     /// Whether there is no series.
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
+        self.len() == 0
     }
 
     /// An estimate of the memory that they take, in bytes.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
-        self.len() * COLUMN_BYTES + self.chunks.bytes() + self.rest_bytes
+        self.by_id.len() * COLUMN_BYTES + self.chunks.bytes() + self.rest_bytes + self.packed.bytes()
+    }
+
+    /// Gives back the room that columns need to grow. It does so once: who still writes afterwards will go on.
+    pub(crate) fn pack(&mut self) {
+        if self.was_packed || self.is_empty() || !Packed::can_hold(self.len(), &self.chunks) {
+            return;
+        }
+        let Self { mut entries, chunks, mut rests, rest_bytes, .. } = std::mem::take(self);
+        let mut rests = rests.take_all();
+        let columns = entries.take_all().map(|(id, floats)| (id, floats, rests.next().flatten()));
+        let packed = Packed::new(columns.collect(), &chunks);
+        *self = Self { packed, was_packed: true, rest_bytes, ..Self::default() };
     }
 
     fn find(&self, id: u32) -> Option<usize> {
@@ -58,26 +75,26 @@ impl Columns {
 
     fn at(&self, place: usize) -> Option<Column<'_>> {
         let (_, floats) = self.entries.get(place)?;
-        Some(Column { floats, chunks: &self.chunks, rest: self.rest(place) })
+        Some(Column { floats: floats.floats(&self.chunks), rest: self.rest(place) })
     }
 
     /// The column of a series.
     pub(crate) fn get(&self, id: &u32) -> Option<Column<'_>> {
-        self.at(self.find(*id)?)
+        self.find(*id).map_or_else(|| self.packed.get(*id), |place| self.at(place))
     }
 
     /// Whether a series has a column.
     pub(crate) fn contains_key(&self, id: &u32) -> bool {
-        self.find(*id).is_some()
+        self.find(*id).is_some() || self.packed.contains(*id)
     }
 
     /// The ids of the series.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &u32> {
-        self.entries.iter().map(|(id, _)| id)
+        self.packed.keys().chain(self.entries.iter().map(|(id, _)| id))
     }
 
-    /// Where the column of a series is. `guess` is where it is looked for first; it is left behind the column, since senders
-    /// mostly keep an order.
+    /// Where the column of a series is, unless it is packed. `guess` is where it is looked for first; it is left behind the
+    /// column, since senders mostly keep an order.
     #[inline]
     pub(crate) fn place(&self, id: u32, guess: &mut usize) -> Option<usize> {
         let place = if self.is_at(*guess, id) { *guess } else { self.find(id)? };
@@ -85,13 +102,40 @@ impl Columns {
         Some(place)
     }
 
-    /// As [`Columns::place`], and a column is made where there is none; also answers whether that was so.
+    /// As [`Columns::place`], but a column is unpacked, or made where there is none; also answers whether it was made.
     #[inline]
     pub(crate) fn entry(&mut self, id: u32, guess: &mut usize) -> (usize, bool) {
-        match self.place(id, guess) {
+        match self.place(id, guess).or_else(|| self.unpack(id)) {
             Some(place) => (place, false),
             None => (self.add(id, Stream::default()), true),
         }
+    }
+
+    /// Lets a packed column grow again; answers its place. Once that is so for most, it is for all: they would be there twice.
+    fn unpack(&mut self, id: u32) -> Option<usize> {
+        let place = self.unpack_one(id)?;
+        if self.packed.is_mostly_taken() {
+            let others: Vec<u32> = self.packed.keys().copied().collect();
+            others.into_iter().for_each(|id| _ = self.unpack_one(id));
+            self.packed = Packed::default();
+        }
+        Some(place)
+    }
+
+    fn unpack_one(&mut self, id: u32) -> Option<usize> {
+        let (floats, rest) = self.packed.take(id, &mut self.chunks)?;
+        let place = self.add(id, floats);
+        if rest.is_some() {
+            *Self::rest_in(&mut self.rests, place)? = rest;
+        }
+        Some(place)
+    }
+
+    fn rest_in(rests: &mut Paged<Option<Box<Rest>>>, place: usize) -> Option<&mut Option<Box<Rest>>> {
+        while rests.len() <= place {
+            rests.push(None);
+        }
+        rests.get_mut(place)
     }
 
     fn add(&mut self, id: u32, floats: Stream) -> usize {
@@ -138,21 +182,17 @@ impl Columns {
 
     /// `change` answers how many bytes it adds.
     fn change_rest(&mut self, place: usize, change: impl FnOnce(&mut Rest) -> usize) {
-        while self.rests.len() <= place {
-            self.rests.push(None);
-        }
-        let Some(rest) = self.rests.get_mut(place) else { return };
+        let Some(rest) = Self::rest_in(&mut self.rests, place) else { return };
         self.rest_bytes += if rest.is_none() { size_of::<Rest>() } else { 0 };
         self.rest_bytes += change(rest.get_or_insert_default());
     }
 
     /// Removes the samples and exemplars of a series between two times, both included; answers how many samples went.
     pub(crate) fn delete(&mut self, id: u32, window_ms: i64, (from_ms, until_ms): (i64, i64)) -> usize {
-        let Some(place) = self.find(id) else { return 0 };
-        let kept = self.at(place).and_then(|column| column.without(window_ms, from_ms, until_ms));
-        let Some(((samples, exemplars), (_, floats))) = kept.zip(self.entries.get_mut(place)) else {
-            return 0;
-        };
+        let kept = self.get(&id).and_then(|column| column.without(window_ms, from_ms, until_ms));
+        let Some((samples, exemplars)) = kept else { return 0 };
+        let (place, _) = self.entry(id, &mut 0);
+        let Some((_, floats)) = self.entries.get_mut(place) else { return 0 };
         let deleted = floats.len() - samples.len();
         floats.clear(&mut self.chunks);
         self.rest_bytes -= self.rests.get_mut(place).and_then(Option::take).map_or(0, |rest| rest.bytes());
@@ -181,7 +221,50 @@ impl Columns {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        /// Whatever comes before and after, packed columns answer as those that never were.
+        #[test]
+        fn packing_changes_nothing(
+            steps in prop::collection::vec((0u8..24, prop::sample::select(vec![0, 1, 2, 5, 9, u32::MAX]), 0i64..50), 0..200),
+        ) {
+            let (mut plain, mut packed) = (Columns::default(), Columns::default());
+            for (what, id, t_ms) in steps {
+                let step = |columns: &mut Columns| {
+                    if what == 0 {
+                        let (deleted, mut released) = (columns.delete(id, 0, (t_ms - 30, t_ms + 30)), Vec::new());
+                        columns.remove_empty(&mut released);
+                        return (deleted, released);
+                    }
+                    let (place, is_new) = columns.entry(id, &mut 1);
+                    let sample = Sample::float(t_ms, f64::from(what) / 4.0);
+                    match what {
+                        1 => columns.push_exemplar(place, Exemplar { labels: Default::default(), t_ms, value: 1.0 }),
+                        2 => columns.push(place, 0, &Sample { start_ms: 7, ..sample }),
+                        _ => columns.push(place, 0, &sample),
+                    }
+                    (usize::from(is_new), Vec::new())
+                };
+                prop_assert_eq!(step(&mut packed), step(&mut plain));
+                if what == 3 {
+                    packed.pack();
+                }
+                let ids: BTreeSet<u32> = plain.keys().copied().collect();
+                prop_assert_eq!(&packed.keys().copied().collect::<BTreeSet<_>>(), &ids);
+                prop_assert_eq!((packed.len(), packed.keys().count()), (ids.len(), ids.len()));
+                for id in (0..10).chain([u32::MAX]) {
+                    let all = |column: Column<'_>| (column.len(), column.points(0, 0, 50), column.exemplars().to_vec());
+                    prop_assert_eq!(packed.get(&id).map(all), plain.get(&id).map(all));
+                    prop_assert_eq!(packed.contains_key(&id), ids.contains(&id));
+                }
+            }
+        }
+    }
 
     #[test]
     fn a_wrong_guess_costs_time_only() {

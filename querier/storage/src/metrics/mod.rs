@@ -15,6 +15,7 @@ pub(crate) mod intervals;
 pub(crate) mod label_sets;
 pub(crate) mod merge;
 pub(crate) mod ordered;
+mod packed;
 mod paged;
 pub(crate) mod pieces;
 pub(crate) mod postings;

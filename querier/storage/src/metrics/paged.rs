@@ -1,7 +1,7 @@
 //! A list that grows page by page: nothing is copied as it grows, and little lies unused at its end.
 
-/// Items of a page.
-const PAGE: usize = 512;
+/// Items of a page. With 512 and what the allocator adds for alignment, a page would take its next size, up to a quarter more.
+pub(super) const PAGE: usize = 511;
 
 /// A list of items that stay where they are.
 #[derive(Clone, Debug)]

@@ -1,5 +1,8 @@
 //! The series of a shard that are in memory: by fingerprint, by id, and by label.
 
+mod second;
+mod series;
+
 use std::collections::HashMap;
 
 use foldhash::fast::FixedState;
@@ -10,10 +13,11 @@ use tricord_model::codec::{CodecError, Writer};
 use tricord_model::{Epoch, Labels, Matcher, Tenant};
 
 use super::delta::Totals;
-use super::label_sets::{LabelSet, LabelSets};
+use super::label_sets::LabelSets;
 use super::paged::Paged;
 use super::postings::Postings;
 use crate::shard::idle::Idle;
+pub(crate) use series::{Flag, Series};
 
 /// About what the totals of a series take in memory.
 const TOTALS_BYTES: usize = 400;
@@ -35,53 +39,6 @@ fn hash_fingerprint(fingerprint: u128) -> u64 {
     fingerprint as u64
 }
 
-/// A series in memory.
-#[derive(Clone, Debug)]
-pub(crate) struct Series {
-    /// Its id in the shard.
-    pub(crate) id: u32,
-    /// Whose it is.
-    pub(crate) tenant: u32,
-    /// Its labels, among those of its tenant.
-    pub(crate) labels: LabelSet,
-    /// The fingerprint of the labels.
-    pub(crate) fingerprint: u128,
-    /// The epoch under which its labels were last in the log.
-    pub(crate) announced: Epoch,
-    /// Parts in memory that hold samples of it.
-    pub(crate) parts: u32,
-    /// Whether it is forgotten but for those parts.
-    pub(crate) evicted: bool,
-    /// Whether it was read from its row, which need not be written again then.
-    pub(crate) has_row: bool,
-    /// Whether its row is still to be written.
-    pub(crate) awaits_row: bool,
-    /// When it was last written, by the clock of the primary; only there.
-    pub(crate) used_ms: i64,
-    /// The newest window, by its start, that has let go of it since its samples are written out or deleted;
-    /// `i64::MAX` while none has.
-    pub(crate) left_ms: i64,
-}
-
-impl Series {
-    fn new(id: u32, tenant: u32, labels: LabelSet, fingerprint: u128, announced: Epoch) -> Self {
-        let (evicted, has_row, awaits_row, used_ms, left_ms) = (false, false, false, i64::MIN, i64::MAX);
-        Self {
-            id,
-            tenant,
-            labels,
-            fingerprint,
-            announced,
-            parts: 0,
-            evicted,
-            has_row,
-            awaits_row,
-            used_ms,
-            left_ms,
-        }
-    }
-}
-
 /// A tenant in a shard.
 #[derive(Default)]
 struct TenantSeries {
@@ -100,6 +57,9 @@ pub(crate) struct Registry {
     numbers: HashMap<Tenant, u32>,
     slots: Paged<Option<Series>>,
     free: Vec<u32>,
+    /// The id that belongs in the first slot. Until a series leaves, ids and slots mostly ascend together.
+    first_id: u32,
+    /// The slots of series for which that is not so.
     by_id: HashTable<u32>,
     /// Of series of increments, by id.
     totals: FastMap<u32, Box<Totals>>,
@@ -160,7 +120,7 @@ impl Registry {
             at(&self.slots, *slot)
                 .is_some_and(|series| series.fingerprint == fingerprint && series.tenant == tenant)
         };
-        if is_it(&guess) && at(&self.slots, guess).is_some_and(|series| !series.evicted) {
+        if is_it(&guess) && at(&self.slots, guess).is_some_and(|series| !series.is(Flag::Evicted)) {
             return Some(guess);
         }
         of.by_fingerprint.find(hash_fingerprint(fingerprint), is_it).copied()
@@ -170,10 +130,8 @@ impl Registry {
     #[inline]
     pub(crate) fn slot(&self, id: u32, guess: u32) -> Option<u32> {
         let is_it = |slot: &u32| at(&self.slots, *slot).is_some_and(|series| series.id == id);
-        if is_it(&guess) {
-            return Some(guess);
-        }
-        self.by_id.find(hash_id(id), is_it).copied()
+        let likely = [guess, id.wrapping_sub(self.first_id)].into_iter().find(is_it);
+        likely.or_else(|| self.by_id.find(hash_id(id), is_it).copied())
     }
 
     /// The series in a slot.
@@ -212,7 +170,7 @@ impl Registry {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.by_id.len()
+        self.slots.len() - self.free.len()
     }
 
     /// An estimate of the memory that it takes, in bytes.
@@ -272,12 +230,12 @@ impl Registry {
             self.remove(slot);
             return None;
         }
-        if known.evicted && epoch <= known.announced {
+        if known.is(Flag::Evicted) && epoch <= known.announced {
             // An entry that comes before the one which forgets it: nobody may find it for writing again.
             return Some(slot);
         }
         known.announced = known.announced.max(epoch);
-        known.evicted = false;
+        known.set(Flag::Evicted, false);
         self.name(tenant, fingerprint, slot);
         Some(slot)
     }
@@ -327,8 +285,12 @@ impl Registry {
         if let Some(free) = self.slots.get_mut(slot as usize) {
             *free = Some(series);
         }
-        let hash = |slot: &u32| at(&self.slots, *slot).map_or(0, |series| hash_id(series.id));
-        self.by_id.insert_unique(hash_id(id), slot, hash);
+        if self.slots.len() == 1 {
+            self.first_id = id;
+        } else if slot != id.wrapping_sub(self.first_id) {
+            let hash = |slot: &u32| at(&self.slots, *slot).map_or(0, |series| hash_id(series.id));
+            self.by_id.insert_unique(hash_id(id), slot, hash);
+        }
         slot
     }
 
@@ -348,13 +310,15 @@ impl Registry {
         };
         let old = std::mem::replace(self, new);
         let mut all: Vec<(&Series, u32)> =
-            old.by_id.iter().filter_map(|slot| Some((at(&old.slots, *slot)?, *slot))).collect();
+            old.slots.iter().zip(0..).filter_map(|(series, slot)| Some((series.as_ref()?, slot))).collect();
         all.sort_unstable_by_key(|(series, _)| series.id);
         for (series, old_slot) in all {
             let Series { id, tenant, fingerprint, .. } = *series;
             let pairs = old.label_sets(tenant).pairs(series.labels);
             let Some(labels) = self.index(tenant, |postings| postings.add(id, pairs)) else { continue };
-            let slot = self.fill_slot(Series { labels, ..*series });
+            let mut moved = series.clone();
+            moved.labels = labels;
+            let slot = self.fill_slot(moved);
             if old.find(tenant, fingerprint, u32::MAX) == Some(old_slot) {
                 self.name(tenant, fingerprint, slot);
             }
@@ -367,7 +331,8 @@ impl Registry {
     pub(crate) fn retire(&mut self, id: u32, epoch: Epoch) {
         let Some(slot) = self.slot(id, u32::MAX) else { return };
         let Some(series) = self.in_slot(slot) else { return };
-        (series.evicted, series.has_row) = (true, false);
+        series.set(Flag::Evicted, true);
+        series.set(Flag::HasRow, false);
         series.announced = series.announced.max(epoch);
         let (tenant, fingerprint) = (series.tenant, series.fingerprint);
         self.unname(tenant, fingerprint, slot);
@@ -377,7 +342,7 @@ impl Registry {
     pub(crate) fn evict(&mut self, id: u32, epoch: Epoch) {
         self.retire(id, epoch);
         let Some(slot) = self.slot(id, u32::MAX) else { return };
-        if at(&self.slots, slot).is_some_and(|series| series.parts == 0) {
+        if at(&self.slots, slot).is_some_and(|series| series.parts() == 0) {
             self.remove(slot);
         }
     }
@@ -386,9 +351,8 @@ impl Registry {
     pub(crate) fn release(&mut self, id: u32, window_ms: i64) {
         let Some(slot) = self.slot(id, u32::MAX) else { return };
         let Some(series) = self.in_slot(slot) else { return };
-        series.left_ms = if series.left_ms == i64::MAX { window_ms } else { series.left_ms.max(window_ms) };
-        series.parts = series.parts.saturating_sub(1);
-        if series.parts == 0 && series.evicted {
+        series.release(window_ms);
+        if series.parts() == 0 && series.is(Flag::Evicted) {
             self.remove(slot);
         }
     }
@@ -396,7 +360,7 @@ impl Registry {
     fn remove(&mut self, slot: u32) {
         let Some(series) = at(&self.slots, slot) else { return };
         let (id, tenant, fingerprint) = (series.id, series.tenant, series.fingerprint);
-        if series.awaits_row {
+        if series.is(Flag::AwaitsRow) {
             let mut row = Vec::new();
             self.encode(id, &mut Writer::new(&mut row));
             self.left.insert(id, row);
@@ -432,7 +396,7 @@ impl Registry {
         for id in ids {
             self.left.remove(&id);
             let Some(slot) = self.slot(id, guess) else { continue };
-            self.in_slot(slot).into_iter().for_each(|series| series.awaits_row = false);
+            self.in_slot(slot).into_iter().for_each(|series| series.set(Flag::AwaitsRow, false));
             guess = slot + 1;
         }
         self.left.shrink_to(2 * self.left.len());
@@ -450,8 +414,8 @@ impl Registry {
     pub(crate) fn idle(&mut self, idle: Idle, now_ms: i64) -> Vec<u32> {
         let mut found = Vec::new();
         for series in self.slots.iter_mut().flatten() {
-            if series.used_ms == i64::MIN {
-                series.used_ms = now_ms;
+            if series.used_ms() == i64::MIN {
+                series.use_at(now_ms);
             } else if idle.is(series) {
                 found.push(series.id);
             }
@@ -461,7 +425,7 @@ impl Registry {
 
     /// Whether a series is idle, and was last used before a time.
     pub(crate) fn is_idle(&self, id: u32, idle: Idle, before_ms: i64) -> bool {
-        self.get(id).is_some_and(|series| idle.is(series) && series.used_ms < before_ms)
+        self.get(id).is_some_and(|series| idle.is(series) && series.used_ms() < before_ms)
     }
 
     /// Label names of a tenant with their values and series.

@@ -283,7 +283,7 @@ impl Reader {
         let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(deletes) };
         // Ids ascend in the order of the log, and so do the parts of a window.
         for id in shard.registry.select(tenant, matchers) {
-            let series = shard.registry.get(id).filter(|series| series.parts > 0);
+            let series = shard.registry.get(id).filter(|series| series.parts() > 0);
             let Some(series) = series else { continue };
             let labels = LazyCell::new(|| shard.registry.labels(series));
             if gathered.last.is_some() && !gathered.wants(&labels) {

@@ -5,6 +5,8 @@
 //! that difference. Any other has a one bit, two bits for how its time is given, a bit for whether a layout follows, then
 //! time, layout and difference. This lives in memory alone: blocks on disk have codecs of their own.
 
+use tricord_model::codec::{Reader, Writer};
+
 use super::chunks::{Chunks, Row, RowBytes};
 use crate::block::bits::{BitReader, PEEK_BITS, mask, width};
 use crate::block::floats::POWERS;
@@ -110,16 +112,25 @@ impl Layout {
 }
 
 impl Stream {
+    /// What [`Stream::pack`] writes beside the chunks at most: the count, and the bits that are pending.
+    pub(crate) const PACKED_EXTRA: usize = 9;
+
     /// How many samples there are.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.len as usize
     }
 
-    /// Whether times go back or repeat.
+    /// Its samples, to be read.
     #[inline]
-    pub(crate) fn is_unsorted(&self) -> bool {
-        self.is_unsorted
+    pub(crate) fn floats<'a>(&self, chunks: &'a Chunks) -> Floats<'a> {
+        Floats { len: self.len, is_unsorted: self.is_unsorted, bits: Bits::Chunked(self.row, chunks) }
+    }
+
+    /// Appends all that [`Floats::packed`] needs.
+    pub(crate) fn pack(&self, chunks: &Chunks, into: &mut Vec<u8>) {
+        Writer::new(into).u64(u64::from(self.len) << 1 | u64::from(self.is_unsorted));
+        chunks.copy(self.row, into);
     }
 
     /// Empties it.
@@ -203,13 +214,55 @@ impl Stream {
         }
         chunks.put_long(row, difference, width.into());
     }
+}
+
+/// The samples of a stream, wherever its bits lie.
+#[derive(Clone, Copy)]
+pub(crate) struct Floats<'a> {
+    len: u32,
+    is_unsorted: bool,
+    bits: Bits<'a>,
+}
+
+#[derive(Clone, Copy)]
+enum Bits<'a> {
+    Chunked(Row, &'a Chunks),
+    /// Others may follow them.
+    Packed(&'a [u8]),
+}
+
+impl<'a> Floats<'a> {
+    /// Those that [`Stream::pack`] has written at the beginning of some bytes.
+    pub(crate) fn packed(bytes: &'a [u8]) -> Self {
+        let mut input = Reader::new(bytes);
+        let head = input.u64().unwrap_or(0);
+        Self { len: (head >> 1) as u32, is_unsorted: head & 1 == 1, bits: Bits::Packed(input.rest()) }
+    }
+
+    /// How many samples there are.
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.len as usize
+    }
+
+    /// Whether times go back or repeat.
+    #[inline]
+    pub(crate) fn is_unsorted(&self) -> bool {
+        self.is_unsorted
+    }
 
     /// Hands the samples to `each` in the order of arrival, until it answers `false`.
     #[inline]
-    pub(crate) fn read(&self, chunks: &Chunks, mut each: impl FnMut(u32, f64) -> bool) {
-        let mut bytes = RowBytes::new();
-        chunks.read(self.row, &mut bytes);
-        let input = &mut BitReader::at(&bytes, 0);
+    pub(crate) fn read(&self, mut each: impl FnMut(u32, f64) -> bool) {
+        let mut joined = RowBytes::new();
+        let bytes = match self.bits {
+            Bits::Packed(bytes) => bytes,
+            Bits::Chunked(row, chunks) => {
+                chunks.read(row, &mut joined);
+                &joined
+            }
+        };
+        let input = &mut BitReader::at(bytes, 0);
         let (mut offset, mut step, mut last, mut layout) = (0u32, 0u32, 0u64, Layout::default());
         for _ in 0..self.len {
             let (next, width) = (input.peek(), u32::from(layout.width));
@@ -245,9 +298,9 @@ mod tests {
 
     use super::*;
 
-    fn all(stream: &Stream, chunks: &Chunks) -> Vec<(u32, u64)> {
+    fn all(floats: Floats<'_>) -> Vec<(u32, u64)> {
         let mut read = Vec::new();
-        stream.read(chunks, |offset, value| {
+        floats.read(|offset, value| {
             read.push((offset, value.to_bits()));
             true
         });
@@ -291,9 +344,14 @@ mod tests {
                 }
             }
             for (stream, expected) in &mut streams {
-                prop_assert_eq!(all(stream, &chunks), &expected[..]);
-                prop_assert_eq!(stream.len(), expected.len());
-                prop_assert_eq!(stream.is_unsorted(), !expected.is_sorted_by(|a, b| a.0 < b.0));
+                let mut packed = Vec::new();
+                stream.pack(&chunks, &mut packed);
+                packed.extend([0xff; 16]);
+                for floats in [stream.floats(&chunks), Floats::packed(&packed)] {
+                    prop_assert_eq!(all(floats), &expected[..]);
+                    prop_assert_eq!(floats.len(), expected.len());
+                    prop_assert_eq!(floats.is_unsorted(), !expected.is_sorted_by(|a, b| a.0 < b.0));
+                }
                 stream.clear(&mut chunks);
             }
             prop_assert_eq!(chunks.bytes(), 0);
@@ -308,7 +366,7 @@ mod tests {
                 let xor = 1 << first | 1 << last;
                 let samples: Vec<(u32, u64)> = (0..).zip([xor, 0, xor, xor, 1]).collect();
                 samples.iter().for_each(|(at, bits)| stream.push(&mut chunks, *at, f64::from_bits(*bits)));
-                assert_eq!(all(&stream, &chunks), samples);
+                assert_eq!(all(stream.floats(&chunks)), samples);
             }
         }
     }
@@ -333,7 +391,7 @@ mod tests {
     fn reading_stops_when_told() {
         let (mut stream, mut chunks, mut seen) = (Stream::default(), Chunks::default(), 0);
         (0..1000).for_each(|n| stream.push(&mut chunks, n, 42.5));
-        stream.read(&chunks, |_, _| {
+        stream.floats(&chunks).read(|_, _| {
             seen += 1;
             seen < 700
         });

@@ -8,8 +8,12 @@ use super::payload::{AppliedSeries, PayloadReader, Single};
 use super::{Applied, PendingRow, Shard};
 use crate::metrics;
 use crate::metrics::deletes::is_delete;
+use crate::metrics::registry::Flag;
 use crate::signal::{EVENTS, Signal, Tables};
 use crate::{Entry, Error, Position};
+
+/// A window is packed when the next one has so many samples for each of its series: then hardly any more will come for it.
+const SAMPLES_BEFORE_PACKING: u64 = 4;
 
 /// Where the series before the current one was found. Senders mostly keep an order, so the next one is looked for behind
 /// it; and most samples are of the same window.
@@ -170,7 +174,20 @@ impl Shard {
         }
         others.evicted.iter().for_each(|id| self.registry.evict(*id, entry.epoch));
         self.rows.evict(entry.seq, &others.evicted);
+        self.pack_former_window();
         Ok(applied)
+    }
+
+    /// Packs the samples of the window before the newest one, once senders have moved on.
+    fn pack_former_window(&mut self) {
+        let mut open = self.windows.values_mut().rev().map(|window| window.open.as_mut());
+        let (Some(Some(newest)), Some(Some(former))) = (open.next(), open.next()) else { return };
+        let former = &mut former.tables.metrics;
+        if newest.tables.metrics.samples >= SAMPLES_BEFORE_PACKING * former.columns.len() as u64 {
+            let before = former.bytes();
+            former.columns.pack();
+            self.memtable_bytes = (self.memtable_bytes + former.bytes()).saturating_sub(before);
+        }
     }
 
     /// Applies the following series that bring no more than one float; answers how many are new in memory.
@@ -218,8 +235,8 @@ impl Shard {
             Some(labels) => {
                 let slot = self.registry.insert_encoded(id, tenant, labels, entry.epoch, cursor.slot)?;
                 let known = slot.and_then(|slot| self.registry.in_slot(slot));
-                if let Some(known) = known.filter(|known| !known.has_row) {
-                    known.awaits_row = true;
+                if let Some(known) = known.filter(|known| !known.is(Flag::HasRow)) {
+                    known.set(Flag::AwaitsRow, true);
                     self.rows.push_series(entry.seq, id);
                 }
                 slot
@@ -273,7 +290,7 @@ impl Shard {
 
     fn count_part(&mut self, slot: u32, is_new: bool) {
         if let (true, Some(series)) = (is_new, self.registry.in_slot(slot)) {
-            series.parts += 1;
+            series.hold();
         }
     }
 
@@ -298,7 +315,7 @@ impl Shard {
         let memtable = open.get_or_insert_with(|| MemTable { from: seq, ..MemTable::default() });
         let before = memtable.tables.bytes();
         let result = work(&mut memtable.tables);
-        self.memtable_bytes += memtable.tables.bytes() - before;
+        self.memtable_bytes = (self.memtable_bytes + memtable.tables.bytes()).saturating_sub(before);
         result
     }
 

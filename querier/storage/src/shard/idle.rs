@@ -1,6 +1,6 @@
 //! When a series that is in memory counts as idle, so that its primary forgets it.
 
-use crate::metrics::registry::Series;
+use crate::metrics::registry::{Flag, Series};
 
 /// Which series are idle: everything of theirs is written out, and either nobody has written to them for long, or what is
 /// written by now is of a much later time than the last that they had.
@@ -23,10 +23,11 @@ impl Default for Idle {
 
 impl Idle {
     pub(crate) fn is(self, series: &Series) -> bool {
-        let is_old = series.used_ms < self.used_before_ms;
+        let is_old = series.used_ms() < self.used_before_ms;
         // One whose forgetting was cut from the log comes up again, by the clock alone.
-        let is_left =
-            series.left_ms < self.left_before_ms && series.used_ms < self.quiet_before_ms && !series.evicted;
-        series.parts == 0 && (is_old || is_left)
+        let is_left = series.left_ms() < self.left_before_ms
+            && series.used_ms() < self.quiet_before_ms
+            && !series.is(Flag::Evicted);
+        series.parts() == 0 && (is_old || is_left)
     }
 }

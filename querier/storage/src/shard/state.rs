@@ -13,6 +13,7 @@ use super::{PendingRow, Shard};
 use crate::metrics::deletes::{self, Tombstone};
 use crate::metrics::delta::DeltaState;
 use crate::metrics::intervals::Intervals;
+use crate::metrics::registry::Flag;
 use crate::metrics::registry::Registry;
 use crate::recovery::repair::RowsHealth;
 use crate::shard::handle::ShardHandle;
@@ -175,7 +176,7 @@ impl Inner {
             let slot =
                 shard.registry.insert_encoded(id_of(key)?, tenant, input.rest(), Epoch(0), u32::MAX)?;
             if let Some(series) = slot.and_then(|slot| shard.registry.in_slot(slot)) {
-                series.has_row = true;
+                series.set(Flag::HasRow, true);
             }
             Ok(true)
         })?;
@@ -312,7 +313,7 @@ impl Inner {
         }
         shard.rows.through(through).for_each(|row| put_row(batch, shard, row));
         for id in shard.rows.evicted_through(base.seq) {
-            if shard.registry.get(id).is_none_or(|series| series.evicted) {
+            if shard.registry.get(id).is_none_or(|series| series.is(Flag::Evicted)) {
                 batch.delete(keys::STATE, &keys::series_row(shard.id, Row::Series, id));
                 batch.delete(keys::STATE, &keys::series_row(shard.id, Row::Delta, id));
             }

@@ -229,7 +229,7 @@ impl Shard {
     #[inline]
     fn use_known(&mut self, slot: u32, now_ms: i64) -> Option<(u32, Option<Labels>)> {
         let series = self.registry.in_slot(slot)?;
-        series.used_ms = now_ms;
+        series.use_at(now_ms);
         let introduce = is_to_introduce(series.announced, self.epoch);
         series.announced = self.epoch;
         Some((series.id, if introduce { self.registry.labels_in(slot) } else { None }))
@@ -312,7 +312,7 @@ impl Shard {
         let id = self.registry.next_id();
         let slot = self.registry.insert(id, tenant, labels, fingerprint, epoch);
         if let Some(series) = slot.and_then(|slot| self.registry.in_slot(slot)) {
-            series.used_ms = now_ms;
+            series.use_at(now_ms);
         }
         (id, true)
     }

@@ -6,7 +6,7 @@ use super::merges::{DAY, LATER, fill};
 use super::*;
 use crate::metrics::deletes::MAX_TOMBSTONES;
 
-fn of(name: &str, start_ms: i64, end_ms: i64) -> Deletion {
+pub(super) fn of(name: &str, start_ms: i64, end_ms: i64) -> Deletion {
     Deletion {
         selectors: vec![vec![Matcher::equal("__name__", name)]],
         start_ms,

@@ -12,6 +12,7 @@ mod logs;
 mod lost;
 mod merges;
 mod model;
+mod packing;
 mod parts;
 mod removal;
 mod replay;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use tricord_model::{Epoch, Seq, ShardId};
 
+use super::places::Places;
 use super::{Kind, Record};
 use crate::{Error, Position};
 
@@ -22,7 +23,7 @@ struct ShardIndex {
     base: Position,
     /// Whether `base` is known, or only guessed from the first entry found.
     rooted: bool,
-    places: VecDeque<Place>,
+    places: Places,
     /// Runs of equal epochs: the first entry of each.
     epochs: VecDeque<Position>,
 }
@@ -41,7 +42,7 @@ impl ShardIndex {
         if self.epochs.back().is_none_or(|run| run.epoch != epoch) {
             self.epochs.push_back(Position { seq, epoch });
         }
-        self.places.push_back(place);
+        self.places.push(place);
     }
 
     fn cut(&mut self, after: Seq) {
@@ -63,8 +64,7 @@ impl ShardIndex {
             return;
         }
         let epoch = self.epoch_of(seq);
-        let count = ((seq.0 - self.base.seq.0) as usize).min(self.places.len());
-        self.places.drain(..count);
+        self.places.drop_first((seq.0 - self.base.seq.0) as usize);
         self.base = Position { seq, epoch };
         while self.epochs.get(1).is_some_and(|run| run.seq <= seq.next()) {
             self.epochs.pop_front();
@@ -159,7 +159,7 @@ impl Index {
     pub(crate) fn places_in(&self, shard: ShardId, segment: u64) -> Vec<Place> {
         let Some(ShardIndex { places, .. }) = self.shards.get(&shard) else { return Vec::new() };
         let from = places.partition_point(|place| place.segment < segment);
-        places.range(from..).take_while(|place| place.segment == segment).copied().collect()
+        places.after(from).take_while(|place| place.segment == segment).copied().collect()
     }
 
     pub(crate) fn last(&self, shard: ShardId) -> Position {
@@ -198,7 +198,7 @@ impl Index {
     pub(crate) fn places_after(&self, shard: ShardId, after: Seq) -> Option<impl Iterator<Item = &Place>> {
         let shard = self.shards.get(&shard);
         let from = after.0.checked_sub(shard.map_or(0, |shard| shard.base.seq.0))? as usize;
-        Some(shard.into_iter().flat_map(move |shard| shard.places.iter().skip(from)))
+        Some(shard.into_iter().flat_map(move |shard| shard.places.after(from)))
     }
 
     /// The places of entries after one, of at most so many bytes but at least one; `None` when some are trimmed.

@@ -6,6 +6,7 @@
 
 pub mod files;
 mod index;
+mod places;
 pub(crate) mod record;
 pub(crate) mod segment;
 mod summary;

@@ -30,7 +30,7 @@ fn what_is_forgotten_stays_so_until_a_later_epoch_introduces_it() {
     assert!(registry.insert_encoded(5, tenant, &encoded, Epoch(3), 0).unwrap().is_some());
     assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
     let first = registry.slot(5, 0).unwrap();
-    registry.in_slot(first).unwrap().parts += 1;
+    registry.in_slot(first).unwrap().hold();
     registry.evict(5, Epoch(3));
     assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
     assert!(registry.get(5).is_some());
@@ -67,7 +67,7 @@ proptest! {
                 }
                 (0 | 1, Some(id)) => {
                     let slot = registry.slot(id, 0).unwrap();
-                    registry.in_slot(slot).unwrap().parts += 1;
+                    registry.in_slot(slot).unwrap().hold();
                     held.get_mut(&id).unwrap().1 += 1;
                 }
                 (2, Some(id)) => {
@@ -96,7 +96,7 @@ proptest! {
             prop_assert_eq!(registry.len(), held.len());
             for (id, (n, parts, _)) in &held {
                 let series = registry.get(*id).unwrap();
-                prop_assert_eq!((registry.labels(series), series.parts), (labels(*n), *parts));
+                prop_assert_eq!((registry.labels(series), series.parts()), (labels(*n), *parts));
             }
             let odd = held.iter().filter(|(_, (n, ..))| n % 2 == 1).map(|(id, _)| *id);
             let matcher = Matcher::new("odd", tricord_model::MatchOp::Equal, "yes").unwrap();
