@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn columns_of_any_length_are_found_on_their_pages() {
         let mut chunks = Chunks::default();
-        let lens = [300, 1_500, 1, 9_000, 700, 700, 700, 5];
+        let lens = [300, 1_500, 1, 9_000, 1_500, 1_500, 1_500, 5];
         let value = |id: u32, at: u32| f64::from(id + at).sqrt();
         let column = |(id, len): (u32, u32)| {
             let mut stream = Stream::default();
