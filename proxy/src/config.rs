@@ -29,7 +29,8 @@ pub struct Config {
     pub max_partial_bytes: ByteSize,
     /// Requests to data nodes in flight, over all queries.
     pub max_fragments_in_flight: usize,
-    /// How long to look for a live replica before a shard counts as missing.
+    /// How long to look for a live replica before a shard counts as missing; five times as long while all its replicas
+    /// answer that they do not serve yet, as when its primary changes.
     pub missing_shard_wait: HumanDuration,
     /// How long a data node may take for a fragment at most before another replica is asked too: that is sooner where 19
     /// of 20 fragments are answered sooner. 0 never asks twice.

@@ -8,9 +8,9 @@ mod call;
 mod hedge;
 mod local;
 mod missing;
+mod progress;
 mod survivors;
 
-use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -33,6 +33,7 @@ use crate::query::Held;
 pub use assign::Spread;
 use call::Answered;
 pub use missing::{Lack, MissingShard};
+use progress::Progress;
 
 /// Which shards a fragment runs over.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,9 +123,6 @@ impl Default for ScatterConfig {
     }
 }
 
-/// The waits between rounds in which nobody could answer for a shard.
-const FIRST_WAIT: Duration = Duration::from_millis(25);
-const MAX_WAIT: Duration = Duration::from_millis(400);
 /// How often the log says that answers are partial.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
@@ -141,56 +139,6 @@ pub struct Scatter {
     hedges: hedge::Allowance,
     recent: hedge::Recent,
     told_missing: Seldom,
-}
-
-/// What is still to be answered.
-struct Progress {
-    waiting: Vec<ShardId>,
-    tried: HashSet<(ShardId, NodeId)>,
-    /// After a batch was refused for one of its shards, each is asked for alone.
-    alone: bool,
-    /// Shards that a replica could not answer for since its data is damaged.
-    damaged: HashSet<ShardId>,
-    /// Replicas that are there, and may not answer as usual.
-    held_back: HashSet<(ShardId, NodeId)>,
-    /// Shards that nobody will answer for as usual.
-    forlorn: Vec<ShardId>,
-    /// The latest reason why a shard was not answered.
-    last_error: Option<tricord_wire::Error>,
-    wait: Duration,
-}
-
-impl Progress {
-    fn new(waiting: Vec<ShardId>) -> Self {
-        Self {
-            waiting,
-            tried: HashSet::new(),
-            alone: false,
-            damaged: HashSet::new(),
-            held_back: HashSet::new(),
-            forlorn: Vec::new(),
-            last_error: None,
-            wait: FIRST_WAIT,
-        }
-    }
-
-    /// What is to be asked for now. Shards for which that is in vain are set aside.
-    fn take_waiting(&mut self, map: &ShardMap) -> Vec<ShardId> {
-        if self.held_back.is_empty() {
-            return std::mem::take(&mut self.waiting);
-        }
-        let waiting = std::mem::take(&mut self.waiting).into_iter();
-        let (forlorn, waiting): (Vec<_>, Vec<_>) =
-            waiting.partition(|shard| survivors::is_forlorn(map, *shard, &self.held_back));
-        self.forlorn.extend(forlorn);
-        waiting
-    }
-
-    /// Whether every replica was asked, and what is left failed in a way that waiting does not heal.
-    fn is_hopeless(&self) -> bool {
-        let is_broken = self.last_error.as_ref().is_some_and(|error| error.kind == WireKind::Internal);
-        is_broken || self.waiting.iter().all(|shard| self.damaged.contains(shard))
-    }
 }
 
 impl Scatter {
@@ -241,8 +189,7 @@ impl Scatter {
         let waiting = self.shards(job).await?;
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let encoded: bytes::Bytes = job.fragment.encode()?.into();
-        let give_up = Instant::now() + self.config.retry_for;
-        let mut progress = Progress::new(waiting);
+        let mut progress = Progress::new(waiting, Instant::now());
         let mut done = Scattered::default();
         let mut in_flight = FuturesUnordered::new();
         loop {
@@ -265,21 +212,16 @@ impl Scatter {
                     }
                 }
                 Some(Err(refused)) => self.refused(refused, &mut progress)?,
-                None if progress.waiting.is_empty()
-                    || Instant::now() >= give_up
-                    || progress.is_hopeless() =>
-                {
-                    self.ask_survivors(job, &encoded, &mut progress, &mut done).await?;
-                    done.missing.extend(missing(progress)?);
-                    break;
-                }
                 None => {
-                    let _ = self.cluster.newer_than(map.version, progress.wait).await;
-                    progress.wait = (progress.wait * 2).min(MAX_WAIT);
-                    progress.tried.clear();
+                    match progress.next_round(&map, self.config.retry_for, job.deadline, Instant::now()) {
+                        Some(wait) => _ = self.cluster.newer_than(map.version, wait).await,
+                        None => break,
+                    }
                 }
             }
         }
+        self.ask_survivors(job, &encoded, &mut progress, &mut done).await?;
+        done.missing.extend(missing(progress)?);
         self.tell_missing(&done.missing);
         Ok(done)
     }
@@ -355,9 +297,7 @@ impl Scatter {
         }
         self.metrics.retries.inc();
         tracing::debug!(node = refused.node.0, error = %refused.error, "a data node refused a fragment");
-        progress.tried.extend(refused.shards.iter().map(|shard| (*shard, refused.node)));
-        progress.waiting.extend(refused.shards);
-        progress.last_error = Some(refused.error);
+        progress.retry(refused.node, refused.shards, refused.error);
         Ok(())
     }
 }

@@ -11,7 +11,8 @@ use tricord_wire::ErrorKind;
 
 use super::call::Answered;
 use super::missing::{Lack, MissingShard};
-use super::{Job, Progress, Scatter, Scattered, batches};
+use super::progress::Progress;
+use super::{Job, Scatter, Scattered, batches};
 use crate::error::Error;
 
 /// Whether waiting for an ordinary answer is in vain by the map: fewer replicas are alive than a write needs, and those

@@ -1,0 +1,162 @@
+//! What is still to be answered of a fragment, and for how long that is waited for.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use tricord_model::{NodeId, ShardId};
+use tricord_routing::ShardMap;
+use tricord_wire::{Error as WireError, ErrorKind as WireKind};
+
+use super::survivors;
+
+/// The waits between rounds in which nobody could answer for a shard.
+const FIRST_WAIT: Duration = Duration::from_millis(25);
+const MAX_WAIT: Duration = Duration::from_millis(400);
+/// A shard whose configuration changes is waited for so many times as long as one without a replica. Its replicas have an epoch
+/// to sync, and a new primary may have to wait for the lease of the former one. Half of the query's time is left for
+/// an answer that says what it lacks.
+const CHANGE_WAITS: u32 = 5;
+
+/// What is still to be answered.
+pub(super) struct Progress {
+    pub(super) waiting: Vec<ShardId>,
+    pub(super) tried: HashSet<(ShardId, NodeId)>,
+    /// After a batch was refused for one of its shards, each is asked for alone.
+    pub(super) alone: bool,
+    /// Shards that a replica could not answer for since its data is damaged.
+    pub(super) damaged: HashSet<ShardId>,
+    /// Replicas that are there, and may not answer as usual.
+    pub(super) held_back: HashSet<(ShardId, NodeId)>,
+    /// Replicas whose last word was that they are under another epoch, or do not serve yet.
+    changing: HashSet<(ShardId, NodeId)>,
+    /// Shards that nobody will answer for as usual.
+    pub(super) forlorn: Vec<ShardId>,
+    /// The latest reason why a shard was not answered.
+    pub(super) last_error: Option<WireError>,
+    began: Instant,
+    /// When a shard was first found changing: its fragment may have run for long before that.
+    changing_since: Option<Instant>,
+    wait: Duration,
+}
+
+impl Progress {
+    pub(super) fn new(waiting: Vec<ShardId>, began: Instant) -> Self {
+        Self {
+            waiting,
+            tried: HashSet::new(),
+            alone: false,
+            damaged: HashSet::new(),
+            held_back: HashSet::new(),
+            changing: HashSet::new(),
+            forlorn: Vec::new(),
+            last_error: None,
+            began,
+            changing_since: None,
+            wait: FIRST_WAIT,
+        }
+    }
+
+    /// What is to be asked for now. Shards for which that is in vain are set aside.
+    pub(super) fn take_waiting(&mut self, map: &ShardMap) -> Vec<ShardId> {
+        if self.held_back.is_empty() {
+            return std::mem::take(&mut self.waiting);
+        }
+        let waiting = std::mem::take(&mut self.waiting).into_iter();
+        let (forlorn, waiting): (Vec<_>, Vec<_>) =
+            waiting.partition(|shard| survivors::is_forlorn(map, *shard, &self.held_back));
+        self.forlorn.extend(forlorn);
+        waiting
+    }
+
+    /// Has shards asked for elsewhere that a node has refused.
+    pub(super) fn retry(&mut self, node: NodeId, shards: Vec<ShardId>, error: WireError) {
+        for replica in shards.iter().map(|shard| (*shard, node)) {
+            self.tried.insert(replica);
+            match error.kind {
+                WireKind::StaleEpoch | WireKind::NotServing => self.changing.insert(replica),
+                _ => self.changing.remove(&replica),
+            };
+        }
+        self.waiting.extend(shards);
+        self.last_error = Some(error);
+    }
+
+    /// After a round in which all replicas were asked: how long to wait before the next one, unless there is none.
+    pub(super) fn next_round(
+        &mut self,
+        map: &ShardMap,
+        retry_for: Duration,
+        deadline: Instant,
+        now: Instant,
+    ) -> Option<Duration> {
+        let awaits_change = self.waiting.iter().any(|shard| self.is_changing(map, *shard)) && {
+            let since = *self.changing_since.get_or_insert(now);
+            now - since < retry_for.saturating_mul(CHANGE_WAITS).min((deadline - since) / 2)
+        };
+        if now - self.began >= retry_for && !awaits_change || self.is_hopeless() {
+            return None;
+        }
+        self.tried.clear();
+        let wait = self.wait;
+        self.wait = (wait * 2).min(MAX_WAIT);
+        Some(wait)
+    }
+
+    /// Whether all in-sync replicas of a shard are there, and only between two configurations.
+    fn is_changing(&self, map: &ShardMap, shard: ShardId) -> bool {
+        let in_sync = map.shard(shard).map_or(&[][..], |config| &config.in_sync);
+        !in_sync.is_empty() && in_sync.iter().all(|node| self.changing.contains(&(shard, *node)))
+    }
+
+    /// Whether nothing is left, or only what has failed in a way that waiting does not heal.
+    fn is_hopeless(&self) -> bool {
+        let is_broken = self.last_error.as_ref().is_some_and(|error| error.kind == WireKind::Internal);
+        is_broken || self.waiting.iter().all(|shard| self.damaged.contains(shard))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use tricord_model::Epoch;
+    use tricord_routing::ShardConfig;
+
+    use super::*;
+
+    /// The second at which a shard is given up whose two replicas refuse so each second of some, with 2 to retry for. The query
+    /// began at 0, and ends with them.
+    fn given_up_at(seconds: Range<u64>, refusals: impl Fn(u64) -> [WireKind; 2]) -> Option<u64> {
+        let (shard, nodes) = (ShardId(0), [NodeId(1), NodeId(2)]);
+        let config =
+            ShardConfig { shard, epoch: Epoch(1), primary: None, in_sync: nodes.to_vec(), joining: vec![] };
+        let map = ShardMap { shards: vec![config], ..ShardMap::default() };
+        let began = Instant::now();
+        let at = |second: u64| began + Duration::from_secs(second);
+        let mut progress = Progress::new(vec![shard], began);
+        seconds.clone().find(|second| {
+            for (node, kind) in nodes.into_iter().zip(refusals(*second)) {
+                let shards = progress.take_waiting(&map);
+                progress.retry(node, shards, WireError::new(kind, "refused"));
+            }
+            progress.next_round(&map, Duration::from_secs(2), at(seconds.end), at(*second)).is_none()
+        })
+    }
+
+    #[test]
+    fn a_shard_is_waited_for_longer_while_all_its_replicas_answer() {
+        use WireKind::{Internal, NotServing, StaleEpoch, Unavailable};
+
+        assert_eq!(given_up_at(0..120, |_| [Unavailable, Unavailable]), Some(2));
+        assert_eq!(given_up_at(0..120, |_| [Unavailable, NotServing]), Some(2));
+        assert_eq!(given_up_at(30..120, |_| [Unavailable, NotServing]), Some(30));
+        assert_eq!(given_up_at(0..120, |_| [StaleEpoch, NotServing]), Some(10));
+        assert_eq!(given_up_at(30..120, |_| [StaleEpoch, NotServing]), Some(40));
+        assert_eq!(given_up_at(0..8, |_| [NotServing, NotServing]), Some(4));
+        assert_eq!(
+            given_up_at(0..120, |at| [if at < 4 { StaleEpoch } else { Unavailable }, StaleEpoch]),
+            Some(4)
+        );
+        assert_eq!(given_up_at(0..120, |_| [StaleEpoch, Internal]), Some(0));
+    }
+}
