@@ -46,7 +46,7 @@ test: test-deps rocksdb ## all tests: units, upstream PromQL cases where their f
 	if [ -d ../shared/logql ]; then set -- "$$@" recorded_answers; fi; \
 	if [ -w /sys/fs/cgroup/blkio/cgroup.procs ]; then set -- "$$@" a_slow_disk; fi; \
 	if [ -x "$(TRICORD_CACHE)/s3/bin/minio" ]; then set -- "$$@" object_storage; else echo "object storage is not tested: there is no server for it" >&2; fi; \
-	[ $$# = 0 ] || cargo test --release --locked --workspace --test integration -- --ignored "$$@"
+	[ $$# = 0 ] || cargo test --release --locked --workspace --test integration -- --ignored --test-threads 1 "$$@"
 	@if [ -x deploy/check.sh ]; then PATH="$(VENV)/bin:$$PATH" deploy/check.sh; fi
 
 fuzz-promql: test-deps rocksdb ## random queries against Debian's Prometheus, random texts for the parser (SEEDS=1..30 QUERIES=400)
