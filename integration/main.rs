@@ -39,6 +39,7 @@ mod retention;
 mod rpc_tls;
 mod rule_files;
 mod rules;
+mod scratch;
 mod sent_data;
 mod settings;
 mod several_tenants;

@@ -12,7 +12,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A value that the process tells of itself.
-async fn metric(client: &Client, name: &str) -> Result<f64> {
+pub(crate) async fn metric(client: &Client, name: &str) -> Result<f64> {
     let text = client.get("/metrics", &[]).await?.success()?.text();
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.with_context(|| format!("no metric {name}"))?.trim().parse().context("no number")

@@ -209,7 +209,8 @@ impl Collector for StoreCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let stats = self.0.stats();
         let gauges = [
-            ("tricord_querier_memory_bytes", "Data not yet written out", stats.memory_bytes),
+            ("tricord_querier_memory_bytes", "Memory of data not yet written out", stats.memory_bytes),
+            ("tricord_querier_scratch_bytes", "Recent samples in scratch files", stats.scratch_bytes),
             ("tricord_querier_series_in_memory", "Series in memory", stats.series),
             ("tricord_querier_log_bytes", "Log on disk", stats.log_bytes),
             (

@@ -244,8 +244,10 @@ impl ClassStats {
 /// Counts of what a store holds and did, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreStats {
-    /// Bytes of data not yet written out.
+    /// Bytes in memory of data not yet written out.
     pub memory_bytes: u64,
+    /// Bytes of it in scratch files.
+    pub scratch_bytes: u64,
     /// Series in memory.
     pub series: u64,
     /// Samples appended to the head since the start.

@@ -1,10 +1,11 @@
-//! What must happen from time to time: sealing, writing out, retention, trimming the log, forgetting idle series.
+//! What must happen from time to time: sealing, spilling, writing out, retention, trimming the log, forgetting idle series.
 
 use std::collections::{BTreeMap, HashSet};
 
 use tricord_model::{Seq, ShardId};
 
 use crate::shard::ManifestEntry;
+use crate::shard::handle::ShardHandle;
 use crate::shard::idle::Idle;
 use crate::store::Inner;
 use crate::window::keys;
@@ -26,14 +27,16 @@ const SHORT_IDLE_MS: i64 = 2 * 60_000;
 const QUIET_MS: i64 = 15_000;
 
 impl Store {
-    /// Seals windows that are over, or that must go to make room; writes them out; drops what is past retention; trims
-    /// the log; finds idle series. To be called every few seconds.
+    /// Spills the samples of large memtables; seals windows that are over, or that must go to make room; writes them out; drops
+    /// what is past retention; trims the log; finds idle series. To be called every few seconds.
     ///
     /// # Errors
     /// [`Error`] when the disk is full or fails; the next call tries again.
     pub fn maintain(&self, now_ms: i64) -> Result<FlushReport, Error> {
         let inner = &self.inner;
         inner.apply_retention(now_ms)?;
+        // All that follows is done even so: it makes room on a disk that is full.
+        let spilled = inner.handles().iter().map(|handle| inner.spill(handle)).fold(Ok(()), Result::and);
         let chosen = inner.windows_to_seal(now_ms);
         let report = inner.write_out(&|shard, window_ms| chosen.contains(&(shard.id, window_ms)))?;
         inner.trim()?;
@@ -42,11 +45,19 @@ impl Store {
         inner.find_idle(now_ms);
         inner.refresh_manifest_copy()?;
         self.repair_unneeded();
-        Ok(report)
+        spilled.map(|()| report)
     }
 }
 
 impl Inner {
+    /// Moves the samples of a shard's large memtables to scratch files.
+    pub(crate) fn spill(&self, handle: &ShardHandle) -> Result<(), Error> {
+        let mut shard = handle.state.write();
+        let spilled = shard.spill(&self.config.dir);
+        handle.note_memory(shard.bytes() as u64);
+        spilled
+    }
+
     fn windows_to_seal(&self, now_ms: i64) -> HashSet<(ShardId, i64)> {
         let mut chosen = HashSet::new();
         let mut open: BTreeMap<i64, Vec<(ShardId, usize)>> = BTreeMap::new();

@@ -35,7 +35,7 @@ pub struct Reader {
     pub(crate) between: fn(),
     pub(crate) bytes: AtomicU64,
     skipped: Skipped,
-    patience: Patience,
+    pub(crate) patience: Patience,
     /// While it is held, no generation is removed that it may have found.
     _guard: Arc<()>,
 }

@@ -71,7 +71,8 @@ impl Inner {
                 tracing::error!(shard = handle.id.0, %error, "the shard cannot be read: it is fenced");
                 handle.state.write().damage = Some(error.clone());
             }
-            handle.measure();
+            // Or all samples would be in memory at once. Maintenance tries again, and tells what fails.
+            let _ = self.spill(handle);
             read
         })
     }

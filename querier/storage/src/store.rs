@@ -406,8 +406,11 @@ impl Store {
         let (merged_windows, merged_bytes, merges_waiting) = self.inner.merges.counts();
         let (damaged, fenced) = (self.inner.damages.counts(), self.inner.fenced_shards());
         let files = |family| rocks.property(family, "rocksdb.total-sst-files-size");
+        let handles = self.inner.shards.all();
+        let sum = |of: fn(&Shard) -> u64| handles.iter().map(|handle| of(&handle.state.read())).sum();
         StoreStats {
             memory_bytes: self.memory(),
+            scratch_bytes: sum(Shard::scratch_bytes),
             series: self.shards().into_iter().map(|shard| self.series_in(shard)).sum(),
             samples: counters.records[Signal::Metrics as usize].load(Ordering::Relaxed),
             duplicate_samples: counters.duplicates.load(Ordering::Relaxed),
@@ -425,13 +428,7 @@ impl Store {
             damaged_windows: damaged.windows,
             damaged_shards: damaged.shards + fenced,
             damage_found: damaged.found,
-            tombstones: self
-                .inner
-                .shards
-                .all()
-                .iter()
-                .map(|handle| handle.state.read().tombstones.hiding(Seq(u64::MAX)))
-                .sum(),
+            tombstones: sum(|shard| shard.tombstones.hiding(Seq(u64::MAX))),
             deleted_samples: counters.deleted.load(Ordering::Relaxed),
         }
     }

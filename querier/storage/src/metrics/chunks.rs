@@ -101,23 +101,33 @@ impl Chunks {
         self.free = free;
     }
 
-    /// Puts a row together.
-    pub(crate) fn read(&self, row: Row, into: &mut RowBytes) {
+    /// Appends the whole words of a row: all but the bits that are pending.
+    pub(crate) fn words(&self, row: Row, into: &mut RowBytes) {
         let linked = |link: Link| self.all.get((link as usize).checked_sub(1)?);
         let chunks: SmallVec<[&Chunk; 32]> =
             std::iter::successors(linked(row.last), |chunk| linked(chunk.before)).collect();
         chunks.iter().rev().for_each(|chunk| into.extend_from_slice(chunk.words.as_flattened()));
         let unused = (WORDS - usize::from(row.fill) / WORD_BITS as usize) % WORDS;
         into.truncate(into.len() - unused * size_of::<u32>());
-        // With zeros behind it, so that its last bits are read as quickly as all others.
+    }
+
+    /// Appends a row, with zeros behind it, so that its last bits are read as quickly as all others.
+    pub(crate) fn read(&self, row: Row, into: &mut RowBytes) {
+        self.words(row, into);
         into.extend_from_slice(&u128::from(row.pending).to_le_bytes());
     }
 
     /// Appends the bytes of a row, and no more.
-    pub(crate) fn copy(&self, row: Row, into: &mut Vec<u8>) {
-        let mut bytes = RowBytes::new();
-        self.read(row, &mut bytes);
+    pub(crate) fn copy(&self, row: Row, into: &mut RowBytes) {
+        self.words(row, into);
         let pending = (u32::from(row.fill) % WORD_BITS).div_ceil(u8::BITS) as usize;
-        into.extend_from_slice(&bytes[..bytes.len() - size_of::<u128>() + pending]);
+        into.extend_from_slice(&{ row.pending }.to_le_bytes()[..pending]);
+    }
+}
+
+impl Row {
+    /// What is left of it without its [whole words](Chunks::words).
+    pub(crate) fn without_words(self) -> Self {
+        Self { last: 0, pending: self.pending, fill: self.fill % WORD_BITS as u8 }
     }
 }

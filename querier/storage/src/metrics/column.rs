@@ -5,15 +5,23 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use tricord_model::{Exemplar, FloatHistogram, Points, Sample, Value};
 
+use super::chunks::RowBytes;
+use super::spilled::{Part, ReadAhead};
 use super::stream::Floats;
+use crate::Error;
 
 /// Samples as they arrived: times may go back, and may repeat.
 #[derive(Clone, Copy)]
 pub(crate) struct Column<'a> {
     /// Times as offsets from the window's start, in milliseconds, and floats; 0 where a histogram is.
     pub(super) floats: Floats<'a>,
+    /// Where their bits begin, unless all are in memory.
+    pub(super) spilled: Option<Part<'a>>,
     pub(super) rest: Option<&'a Rest>,
 }
+
+/// What a delete leaves of a column.
+type Kept = (Vec<Sample>, Vec<Exemplar>);
 
 /// What a series has beside floats.
 #[derive(Clone, Debug, Default)]
@@ -32,27 +40,42 @@ impl<'a> Column<'a> {
         self.floats.len()
     }
 
+    /// Whether reading its samples takes a file.
+    pub(crate) fn is_spilled(&self) -> bool {
+        self.spilled.is_some()
+    }
+
+    /// Hands times and floats to `each` in the order of arrival, until it answers `false`.
+    #[inline]
+    pub(super) fn read(
+        &self,
+        files: &mut ReadAhead<'a>,
+        each: impl FnMut(u32, f64) -> bool,
+    ) -> Result<(), Error> {
+        let mut bytes = RowBytes::new();
+        if let Some(part) = self.spilled {
+            bytes.extend_from_slice(files.read(part)?);
+        }
+        self.floats.read(&mut bytes, each);
+        Ok(())
+    }
+
     /// What is left without the samples and exemplars between two times, both included, in the order of arrival; `None`
     /// where there are none between them.
-    pub(super) fn without(
-        &self,
-        window_ms: i64,
-        from_ms: i64,
-        until_ms: i64,
-    ) -> Option<(Vec<Sample>, Vec<Exemplar>)> {
+    pub(super) fn without(&self, window_ms: i64, from_ms: i64, until_ms: i64) -> Result<Option<Kept>, Error> {
         let goes = |t_ms: i64| (from_ms..=until_ms).contains(&t_ms);
         let (mut samples, mut at) = (Vec::new(), 0);
-        self.floats.read(|offset, value| {
+        self.read(&mut ReadAhead::default(), |offset, value| {
             let t_ms = window_ms + i64::from(offset);
             if !goes(t_ms) {
                 samples.push(self.sample(t_ms, at, value));
             }
             at += 1;
             true
-        });
+        })?;
         let exemplars: Vec<_> = self.exemplars().iter().filter(|one| !goes(one.t_ms)).cloned().collect();
         let is_same = samples.len() == self.len() && exemplars.len() == self.exemplars().len();
-        (!is_same).then_some((samples, exemplars))
+        Ok((!is_same).then_some((samples, exemplars)))
     }
 
     /// The exemplars in the order of the log.
@@ -66,26 +89,32 @@ impl<'a> Column<'a> {
     }
 
     /// The offsets of the earliest and of the latest sample.
-    pub(crate) fn span(&self) -> Option<(u32, u32)> {
+    pub(crate) fn span(&self, files: &mut ReadAhead<'a>) -> Result<Option<(u32, u32)>, Error> {
         let mut span = None;
-        self.floats.read(|offset, _| {
+        self.read(files, |offset, _| {
             let (min, max) = span.unwrap_or((offset, offset));
             span = Some((offset.min(min), offset.max(max)));
             true
-        });
-        span
+        })?;
+        Ok(span)
     }
 
     /// The samples in `[from_ms, until_ms]`, sorted; of several for one time the first that arrived stays.
-    pub(crate) fn points(&self, window_ms: i64, from_ms: i64, until_ms: i64) -> Points {
+    pub(crate) fn points(
+        &self,
+        files: &mut ReadAhead<'a>,
+        window_ms: i64,
+        from_ms: i64,
+        until_ms: i64,
+    ) -> Result<Points, Error> {
         if self.floats.is_unsorted() {
-            return self.unsorted_points(window_ms, from_ms, until_ms);
+            return self.unsorted_points(files, window_ms, from_ms, until_ms);
         }
         let mut points = Points::default();
         points.t_ms.reserve_exact(self.floats.len());
         points.floats.reserve_exact(self.floats.len());
         let mut from = 0;
-        self.floats.read(|offset, value| {
+        self.read(files, |offset, value| {
             let t_ms = window_ms + i64::from(offset);
             if t_ms > until_ms {
                 return false;
@@ -97,7 +126,7 @@ impl<'a> Column<'a> {
                 points.floats.push(value);
             }
             true
-        });
+        })?;
         if let Some(rest) = self.rest {
             let to = from + points.t_ms.len();
             let places = rest.histograms.iter().filter(|(at, _)| (from..to).contains(&(*at as usize)));
@@ -106,22 +135,28 @@ impl<'a> Column<'a> {
                 points.start_ms = (from..to).map(|at| rest.start_at(at)).collect();
             }
         }
-        points
+        Ok(points)
     }
 
-    fn unsorted_points(&self, window_ms: i64, from_ms: i64, until_ms: i64) -> Points {
+    fn unsorted_points(
+        &self,
+        files: &mut ReadAhead<'a>,
+        window_ms: i64,
+        from_ms: i64,
+        until_ms: i64,
+    ) -> Result<Points, Error> {
         let mut samples = Vec::with_capacity(self.floats.len());
-        self.floats.read(|offset, value| {
+        self.read(files, |offset, value| {
             samples.push((offset, samples.len(), value));
             true
-        });
+        })?;
         // By time, and by place where it is equal.
         samples.sort_unstable_by_key(|(offset, at, _)| (*offset, *at));
         samples.dedup_by_key(|(offset, ..)| *offset);
         let sample =
             |(offset, at, value): (u32, usize, f64)| self.sample(window_ms + i64::from(offset), at, value);
         let within = |sample: &Sample| (from_ms..=until_ms).contains(&sample.t_ms);
-        samples.into_iter().map(sample).filter(within).collect()
+        Ok(samples.into_iter().map(sample).filter(within).collect())
     }
 
     fn sample(&self, t_ms: i64, at: usize, float: f64) -> Sample {
@@ -184,6 +219,14 @@ fn histogram_bytes(histogram: &FloatHistogram) -> usize {
 }
 
 #[cfg(test)]
+impl Column<'_> {
+    /// As [`Column::points`], of one column alone.
+    pub(super) fn between(&self, window_ms: i64, from_ms: i64, until_ms: i64) -> Points {
+        self.points(&mut ReadAhead::default(), window_ms, from_ms, until_ms).unwrap()
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::metrics::columns::Columns;
@@ -191,7 +234,7 @@ mod tests {
     /// An empty column of series 0, at place 0.
     fn one() -> Columns {
         let mut columns = Columns::default();
-        columns.entry(0, &mut 0);
+        columns.entry(0, &mut 0).unwrap();
         columns
     }
 
@@ -205,10 +248,10 @@ mod tests {
         for (t, v) in [(1030, 3.0), (1010, 1.0), (1030, 9.0), (1020, 2.0)] {
             column.push(0, 1000, &Sample::float(t, v));
         }
-        let points = of(&column).points(1000, 1000, 1030);
+        let points = of(&column).between(1000, 1000, 1030);
         assert_eq!((points.t_ms, points.floats), (vec![1010, 1020, 1030], vec![1.0, 2.0, 3.0]));
-        assert_eq!(of(&column).points(1000, 1011, 1029).t_ms, [1020]);
-        assert_eq!(of(&column).span(), Some((10, 30)));
+        assert_eq!(of(&column).between(1000, 1011, 1029).t_ms, [1020]);
+        assert_eq!(of(&column).span(&mut ReadAhead::default()).unwrap(), Some((10, 30)));
     }
 
     #[test]
@@ -218,10 +261,10 @@ mod tests {
             let start_ms = if n == 7 { 3 } else { 0 };
             column.push(0, 0, &Sample { t_ms: n * 10, start_ms, value: Value::Float(n as f64) });
         });
-        let points = of(&column).points(0, 65, 80);
+        let points = of(&column).between(0, 65, 80);
         assert_eq!((points.t_ms, points.floats, points.start_ms), (vec![70, 80], vec![7.0, 8.0], vec![3, 0]));
-        assert_eq!(of(&column).points(0, 91, 200), Points::default());
-        assert_eq!(of(&one()).span(), None);
+        assert_eq!(of(&column).between(0, 91, 200), Points::default());
+        assert_eq!(of(&one()).span(&mut ReadAhead::default()).unwrap(), None);
     }
 
     #[test]
@@ -231,8 +274,8 @@ mod tests {
         for (at, start_ms) in starts.into_iter().enumerate() {
             column.push(0, 0, &Sample { start_ms, ..Sample::float(at as i64, 1.0) });
         }
-        assert_eq!(of(&column).points(0, 0, 7).start_ms, starts);
-        assert_eq!(of(&column).points(0, 3, 6).start_ms, starts[3..7]);
+        assert_eq!(of(&column).between(0, 0, 7).start_ms, starts);
+        assert_eq!(of(&column).between(0, 3, 6).start_ms, starts[3..7]);
         assert_eq!(of(&column).rest.as_ref().map(|rest| rest.starts.len()), Some(3));
     }
 
@@ -242,7 +285,7 @@ mod tests {
         let mut column = one();
         column.push(0, 0, &Sample { t_ms: 20, start_ms: 5, value: Value::Histogram(Arc::clone(&histogram)) });
         column.push(0, 0, &Sample::float(10, 1.0));
-        let points = of(&column).points(0, 0, 100);
+        let points = of(&column).between(0, 0, 100);
         assert_eq!(points.histograms, [(1, histogram)]);
         assert_eq!(points.start_ms, [0, 5]);
     }
@@ -259,13 +302,16 @@ mod tests {
         for t_ms in [12, 31] {
             column.push_exemplar(0, Exemplar { labels: Default::default(), t_ms, value: 1.0 });
         }
-        assert!(of(&column).without(0, 41, 90).is_none() && of(&column).without(0, 13, 19).is_none());
-        assert_eq!(column.delete(0, 0, (25, 35)), 2);
+        assert!(
+            of(&column).without(0, 41, 90).unwrap().is_none()
+                && of(&column).without(0, 13, 19).unwrap().is_none()
+        );
+        assert_eq!(column.delete(0, 0, (25, 35)).unwrap(), 2);
         let kept = of(&column);
-        let points = kept.points(0, 0, 100);
+        let points = kept.between(0, 0, 100);
         assert_eq!((&points.t_ms[..], &points.start_ms[..]), (&[10, 20, 40][..], &[0, 5, 7][..]));
         assert_eq!((points.histograms, kept.exemplars().len()), (vec![(1, histogram)], 1));
-        assert_eq!(column.delete(0, 0, (0, 100)), 3);
+        assert_eq!(column.delete(0, 0, (0, 100)).unwrap(), 3);
         let none = of(&column);
         assert_eq!((none.len(), none.exemplars().len(), column.bytes()), (0, 0, one().bytes()));
     }

@@ -6,6 +6,7 @@ use tricord_fragment::Cardinality;
 use tricord_model::{METRIC_NAME, MetricMetadata};
 
 use super::samples::bound;
+use super::spilled::ReadAhead;
 use crate::Error;
 use crate::reader::Reader;
 use crate::shard::Shard;
@@ -44,13 +45,13 @@ impl Reader {
     /// Counts over the series in memory, each list with its `top` entries.
     ///
     /// # Errors
-    /// [`Error::Cancelled`].
+    /// [`Error::Corrupt`] when stored data is damaged, [`Error::Cancelled`].
     pub fn cardinality(&self, top: usize) -> Result<Cardinality, Error> {
         let mut counts = Counts { min_ms: i64::MAX, max_ms: i64::MIN, ..Counts::default() };
         for handle in self.handles.iter() {
             self.check_cancel()?;
             let shard = self.read(handle)?;
-            counts.add(&shard, self);
+            counts.add(&shard, self)?;
         }
         Ok(counts.finish(top))
     }
@@ -66,8 +67,8 @@ struct Counts {
 }
 
 impl Counts {
-    fn add(&mut self, shard: &Shard, reader: &Reader) {
-        let Some(tenant) = shard.registry.find_tenant(&reader.tenant) else { return };
+    fn add(&mut self, shard: &Shard, reader: &Reader) -> Result<(), Error> {
+        let Some(tenant) = shard.registry.find_tenant(&reader.tenant) else { return Ok(()) };
         let own = shard.registry.select(tenant, &[]);
         self.series += own.len();
         for (window_ms, window) in &shard.windows {
@@ -75,13 +76,14 @@ impl Counts {
             let columns = window
                 .memtables()
                 .flat_map(|memtable| own.iter().filter_map(|id| memtable.tables.metrics.columns.get(&id)));
+            let mut files = ReadAhead::default();
             for column in columns {
-                let Some((min, max)) = column.span() else { continue };
+                let Some((min, max)) = column.span(&mut files)? else { continue };
                 self.min_ms = self.min_ms.min(window_ms + i64::from(min));
                 self.max_ms = self.max_ms.max(window_ms + i64::from(max));
             }
         }
-        let Some(postings) = shard.registry.postings(tenant) else { return };
+        let Some(postings) = shard.registry.postings(tenant) else { return Ok(()) };
         for name in postings.names() {
             let sums = self.values.entry(name.to_owned()).or_default();
             for (value, ids) in postings.values(name) {
@@ -94,6 +96,7 @@ impl Counts {
                 }
             }
         }
+        Ok(())
     }
 
     fn finish(self, top: usize) -> Cardinality {

@@ -9,6 +9,7 @@ use tricord_model::{Exemplar, Labels, Points, Tenant};
 
 use super::label_sets::{Ranked, Sorted};
 use super::merge::merge;
+use super::spilled::ReadAhead;
 use super::values::BlockBuilder;
 use crate::Error;
 use crate::block::times::TimesBuilder;
@@ -40,10 +41,10 @@ impl Writer {
     fn write_series(&mut self, prefix: &[u8], job: &Job, series: &Sorted<'_>) -> Result<u64, Error> {
         let mut times = TimesBuilder::default();
         let mut block = BlockBuilder::default();
-        let mut block_number = 0;
+        let (mut block_number, mut files) = (0, ReadAhead::default());
         let (mut places, mut with_exemplars, mut samples) = (Vec::new(), Vec::new(), 0);
         for (_, same) in series.sets() {
-            let (points, exemplars) = held(job, same);
+            let (points, exemplars) = held(job, same, &mut files)?;
             if !exemplars.is_empty() {
                 with_exemplars.push((places.len(), exemplars));
             }
@@ -166,16 +167,20 @@ pub(crate) fn by_name(a: &Labels, b: &Labels) -> Ordering {
 }
 
 /// What a job has of the series with one set of labels. Ids ascend in the order of the log: the smaller one's samples came first.
-fn held(job: &Job, same: &[Ranked]) -> (Points, Vec<Exemplar>) {
+fn held<'a>(
+    job: &'a Job,
+    same: &[Ranked],
+    files: &mut ReadAhead<'a>,
+) -> Result<(Points, Vec<Exemplar>), Error> {
     let (mut columns, mut exemplars) = (Vec::new(), Vec::new());
     for memtable in &job.memtables {
         for column in same.iter().filter_map(|series| memtable.tables.metrics.columns.get(&series.id)) {
-            columns.push(column.points(job.window_ms, i64::MIN, i64::MAX));
+            columns.push(column.points(files, job.window_ms, i64::MIN, i64::MAX)?);
             exemplars.extend(column.exemplars().iter().cloned());
         }
     }
     sort_exemplars(&mut exemplars);
-    (merge(columns).0, exemplars)
+    Ok((merge(columns).0, exemplars))
 }
 
 /// Sorts exemplars by time and drops exact repetitions.

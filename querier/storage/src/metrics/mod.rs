@@ -22,6 +22,7 @@ pub(crate) mod postings;
 pub(crate) mod registry;
 pub(crate) mod samples;
 pub(crate) mod series;
+mod spilled;
 pub(crate) mod stream;
 mod table;
 pub(crate) mod texts;

@@ -2,7 +2,7 @@
 //! about eighty while it grows.
 
 use super::chunks::{self, Chunks};
-use super::column::{Column, Rest};
+use super::column::Rest;
 use super::stream::{Floats, Stream};
 
 /// Bytes of a page. As many as in a page of chunks: one shard's columns then go where those of the shard before have been, and
@@ -16,12 +16,52 @@ const TAKEN: u32 = u32::MAX;
 pub(super) struct Packed {
     /// Ascending ids, and where their floats begin, as if all pages before were full.
     series: Box<[(u32, u32)]>,
-    /// The floats of a series are on one page, which is longer than the others if they need that.
-    pages: Vec<Vec<u8>>,
-    page_bytes: usize,
+    pages: Pages,
     /// By place, up to the last column that has more than floats.
     rests: Vec<Option<Box<Rest>>>,
     taken: usize,
+    /// Whether the pages have no bits any more.
+    is_spilled: bool,
+}
+
+/// The floats of a series are on one page, which is longer than the others if they need that.
+#[derive(Clone, Default)]
+struct Pages {
+    all: Vec<Vec<u8>>,
+    bytes: usize,
+}
+
+impl Pages {
+    /// Packs floats, and notes where each begin.
+    fn of<'a>(all: impl Iterator<Item = (Floats<'a>, &'a mut u32)>) -> Self {
+        let (mut pages, mut bytes) = (Vec::<Vec<u8>>::new(), Vec::new());
+        for (floats, begin) in all {
+            bytes.clear();
+            floats.pack(&mut bytes);
+            if pages.last().is_none_or(|page| page.len() + bytes.len() > PAGE) {
+                pages.push(Vec::with_capacity(PAGE.max(bytes.len())));
+            }
+            let last = pages.len() - 1;
+            *begin = (last * PAGE + pages[last].len()) as u32;
+            pages[last].extend_from_slice(&bytes);
+        }
+        pages.last_mut().into_iter().for_each(Vec::shrink_to_fit);
+        Self { bytes: pages.iter().map(Vec::capacity).sum(), all: pages }
+    }
+
+    fn floats(&self, begin: u32) -> Floats<'_> {
+        Floats::packed(&self.all[begin as usize / PAGE][begin as usize % PAGE..])
+    }
+}
+
+/// The place of an id among ascending ones.
+pub(super) fn place_of(series: &[(u32, u32)], id: u32) -> Option<usize> {
+    // Where no series has left, ids have no gaps.
+    let guess = id.checked_sub(series.first()?.0)? as usize;
+    match series.get(guess) {
+        Some((known, _)) if *known == id => Some(guess),
+        _ => series.binary_search_by_key(&id, |(id, _)| *id).ok(),
+    }
 }
 
 impl Packed {
@@ -34,27 +74,25 @@ impl Packed {
     /// Packs the columns of different series, which it [can hold](Packed::can_hold).
     pub(super) fn new(mut columns: Vec<(u32, Stream, Option<Box<Rest>>)>, chunks: &Chunks) -> Self {
         columns.sort_unstable_by_key(|(id, ..)| *id);
-        let (mut pages, mut floats) = (Vec::<Vec<u8>>::new(), Vec::new());
-        let mut series = Vec::with_capacity(columns.len());
-        let mut rests =
-            Vec::with_capacity(columns.iter().rposition(|(.., rest)| rest.is_some()).map_or(0, |at| at + 1));
-        for (id, stream, rest) in columns {
-            if rest.is_some() {
-                rests.resize(series.len(), None);
-                rests.push(rest);
-            }
-            floats.clear();
-            stream.pack(chunks, &mut floats);
-            if pages.last().is_none_or(|page| page.len() + floats.len() > PAGE) {
-                pages.push(Vec::with_capacity(PAGE.max(floats.len())));
-            }
-            let last = pages.len() - 1;
-            series.push((id, (last * PAGE + pages[last].len()) as u32));
-            pages[last].extend_from_slice(&floats);
+        let mut series: Box<[_]> = columns.iter().map(|(id, ..)| (*id, 0)).collect();
+        let floats = columns.iter().map(|(_, stream, _)| stream.floats(chunks));
+        let pages = Pages::of(floats.zip(series.iter_mut().map(|(_, begin)| begin)));
+        let with_rest = columns.iter().rposition(|(.., rest)| rest.is_some()).map_or(0, |at| at + 1);
+        let rests = columns[..with_rest].iter_mut().map(|(.., rest)| rest.take()).collect();
+        Self { series, pages, rests, taken: 0, is_spilled: false }
+    }
+
+    /// About how much memory spilling would free.
+    pub(super) fn spillable_bytes(&self) -> usize {
+        if self.is_spilled { 0 } else { self.pages.bytes }
+    }
+
+    /// Forgets the bits of all columns, as they were spilled.
+    pub(super) fn spilled(&mut self) {
+        if !std::mem::replace(&mut self.is_spilled, true) {
+            let left = self.series.iter_mut().map(|(_, begin)| begin).filter(|begin| **begin != TAKEN);
+            self.pages = Pages::of(left.map(|begin| (self.pages.floats(*begin).all_spilled(), begin)));
         }
-        pages.last_mut().into_iter().for_each(Vec::shrink_to_fit);
-        let page_bytes = pages.iter().map(Vec::capacity).sum();
-        Self { series: series.into(), pages, page_bytes, rests, taken: 0 }
     }
 
     /// How many columns are left.
@@ -70,7 +108,7 @@ impl Packed {
     /// The memory that it takes, without what columns have beside floats. It stays when they are taken out.
     #[inline]
     pub(super) fn bytes(&self) -> usize {
-        size_of_val(&*self.series) + self.page_bytes + size_of_val(self.rests.as_slice())
+        size_of_val(&*self.series) + self.pages.bytes + size_of_val(self.rests.as_slice())
     }
 
     /// The ids of the columns that are left.
@@ -79,46 +117,32 @@ impl Packed {
     }
 
     fn find(&self, id: u32) -> Option<usize> {
-        // Where no series has left, ids have no gaps.
-        let guess = id.checked_sub(self.series.first()?.0)? as usize;
-        let place = match self.series.get(guess) {
-            Some((known, _)) if *known == id => guess,
-            _ => self.series.binary_search_by_key(&id, |(id, _)| *id).ok()?,
-        };
-        (self.series[place].1 != TAKEN).then_some(place)
+        place_of(&self.series, id).filter(|place| self.series[*place].1 != TAKEN)
     }
 
     pub(super) fn contains(&self, id: u32) -> bool {
         self.find(id).is_some()
     }
 
-    fn floats(&self, place: usize) -> Floats<'_> {
-        let begin = self.series[place].1 as usize;
-        Floats::packed(&self.pages[begin / PAGE][begin % PAGE..])
-    }
-
-    /// The column of a series.
-    pub(super) fn get(&self, id: u32) -> Option<Column<'_>> {
+    /// The floats of a series, and what it has beside them.
+    pub(super) fn get(&self, id: u32) -> Option<(Floats<'_>, Option<&Rest>)> {
         let place = self.find(id)?;
-        Some(Column { floats: self.floats(place), rest: self.rests.get(place).and_then(Option::as_deref) })
+        Some((self.pages.floats(self.series[place].1), self.rests.get(place).and_then(Option::as_deref)))
     }
 
-    /// Takes the column of a series out, so that it can grow in these chunks.
-    pub(super) fn take(&mut self, id: u32, chunks: &mut Chunks) -> Option<(Stream, Option<Box<Rest>>)> {
-        let (place, mut stream) = (self.find(id)?, Stream::default());
-        self.floats(place).read(|offset, value| {
-            stream.push(chunks, offset, value);
-            true
-        });
+    /// Takes the column of a series out; answers what it has beside floats.
+    pub(super) fn take(&mut self, id: u32) -> Option<Box<Rest>> {
+        let place = self.find(id)?;
         self.series[place].1 = TAKEN;
         self.taken += 1;
-        Some((stream, self.rests.get_mut(place).and_then(Option::take)))
+        self.rests.get_mut(place)?.take()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metrics::column::Column;
 
     #[test]
     fn columns_of_any_length_are_found_on_their_pages() {
@@ -131,9 +155,10 @@ mod tests {
             (id, stream, None)
         };
         let packed = Packed::new((0..).zip(lens).map(column).collect(), &chunks);
-        assert!(packed.pages.len() >= 4 && packed.pages.iter().any(|page| page.len() > PAGE));
+        assert!(packed.pages.all.len() >= 4 && packed.pages.all.iter().any(|page| page.len() > PAGE));
         for (id, len) in (0..).zip(lens) {
-            let floats = packed.get(id).unwrap().points(0, 0, i64::MAX).floats;
+            let column = Column { floats: packed.get(id).unwrap().0, spilled: None, rest: None };
+            let floats = column.between(0, 0, i64::MAX).floats;
             assert!(floats.into_iter().eq((0..len).map(|at| value(id, at))), "{id}");
         }
     }

@@ -15,6 +15,7 @@ use super::flush::sort_exemplars;
 use super::merge::{Pieces, drop_before};
 use super::pieces::{Blocks, Piece};
 use super::registry::FastMap;
+use super::spilled::ReadAhead;
 use crate::Error;
 use crate::reader::{Range, Reader};
 use crate::shard::ManifestEntry;
@@ -281,6 +282,7 @@ impl Reader {
             return Ok(deletes);
         }
         let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(deletes) };
+        let mut files = ReadAhead::default();
         // Ids ascend in the order of the log, and so do the parts of a window.
         for id in shard.registry.select(tenant, matchers) {
             let series = shard.registry.get(id).filter(|series| series.parts() > 0);
@@ -293,9 +295,12 @@ impl Reader {
                 for column in
                     window.memtables().filter_map(|memtable| memtable.tables.metrics.columns.get(&id))
                 {
+                    if column.is_spilled() {
+                        self.patience.need_files()?;
+                    }
                     // With what precedes the range, for the hints of histograms.
                     let from_ms = if column.has_histograms() { *window_ms } else { range.from_ms };
-                    let points = column.points(*window_ms, from_ms, range.until_ms);
+                    let points = column.points(&mut files, *window_ms, from_ms, range.until_ms)?;
                     if !points.is_empty() {
                         let counted = range.count(&points.t_ms);
                         gathered.series(series.fingerprint, counted, &labels)?.head.push(points);

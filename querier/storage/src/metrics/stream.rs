@@ -3,7 +3,7 @@
 //! Most values are decimal numbers with few digits, and are written as the difference of integers; all others as the XOR
 //! with the one before. A sample that keeps the step of time and fits the [`Layout`] of the one before is a zero bit and
 //! that difference. Any other has a one bit, two bits for how its time is given, a bit for whether a layout follows, then
-//! time, layout and difference. This lives in memory alone: blocks on disk have codecs of their own.
+//! time, layout and difference. This lives no longer than its process: blocks on disk have codecs of their own.
 
 use tricord_model::codec::{Reader, Writer};
 
@@ -29,6 +29,8 @@ pub(crate) struct Stream {
     waste: u8,
     /// Whether times do not ascend strictly.
     is_unsorted: bool,
+    /// Whether its row begins in a scratch file.
+    is_spilled: bool,
 }
 
 /// How values are written.
@@ -112,8 +114,8 @@ impl Layout {
 }
 
 impl Stream {
-    /// What [`Stream::pack`] writes beside the chunks at most: the count, and the bits that are pending.
-    pub(crate) const PACKED_EXTRA: usize = 9;
+    /// What [`Floats::pack`] writes beside the chunks at most: two counts, and the bits that are pending.
+    pub(crate) const PACKED_EXTRA: usize = 14;
 
     /// How many samples there are.
     #[inline]
@@ -124,13 +126,13 @@ impl Stream {
     /// Its samples, to be read.
     #[inline]
     pub(crate) fn floats<'a>(&self, chunks: &'a Chunks) -> Floats<'a> {
-        Floats { len: self.len, is_unsorted: self.is_unsorted, bits: Bits::Chunked(self.row, chunks) }
+        let Self { len, is_unsorted, is_spilled, row, .. } = *self;
+        Floats { len, is_unsorted, is_spilled, bits: Bits::Chunked(row, chunks) }
     }
 
-    /// Appends all that [`Floats::packed`] needs.
-    pub(crate) fn pack(&self, chunks: &Chunks, into: &mut Vec<u8>) {
-        Writer::new(into).u64(u64::from(self.len) << 1 | u64::from(self.is_unsorted));
-        chunks.copy(self.row, into);
+    /// Forgets its chunks, as [what is settled](Floats::settled) was spilled.
+    pub(crate) fn spilled(&mut self) {
+        (self.row, self.is_spilled) = (self.row.without_words(), true);
     }
 
     /// Empties it.
@@ -221,22 +223,55 @@ impl Stream {
 pub(crate) struct Floats<'a> {
     len: u32,
     is_unsorted: bool,
+    is_spilled: bool,
+    /// Those that are in memory.
     bits: Bits<'a>,
 }
 
 #[derive(Clone, Copy)]
 enum Bits<'a> {
     Chunked(Row, &'a Chunks),
-    /// Others may follow them.
-    Packed(&'a [u8]),
+    /// The first so many of some bytes.
+    Packed(usize, &'a [u8]),
 }
 
 impl<'a> Floats<'a> {
-    /// Those that [`Stream::pack`] has written at the beginning of some bytes.
+    /// Appends all that [`Floats::packed`] needs.
+    pub(crate) fn pack(&self, into: &mut Vec<u8>) {
+        let (out, mut bytes) = (&mut Writer::new(into), RowBytes::new());
+        match self.bits {
+            Bits::Chunked(row, chunks) => chunks.copy(row, &mut bytes),
+            Bits::Packed(..) => self.settled(&mut bytes),
+        }
+        out.u64(u64::from(self.len) << 2 | u64::from(self.is_spilled) << 1 | u64::from(self.is_unsorted));
+        out.bytes(&bytes);
+    }
+
+    /// Those that [`Floats::pack`] has written at the beginning of some bytes.
     pub(crate) fn packed(bytes: &'a [u8]) -> Self {
         let mut input = Reader::new(bytes);
-        let head = input.u64().unwrap_or(0);
-        Self { len: (head >> 1) as u32, is_unsorted: head & 1 == 1, bits: Bits::Packed(input.rest()) }
+        let (head, own) = (input.u64().unwrap_or(0), input.u64().unwrap_or(0));
+        let bits = Bits::Packed(own as usize, input.rest());
+        Self { len: (head >> 2) as u32, is_spilled: head & 2 != 0, is_unsorted: head & 1 != 0, bits }
+    }
+
+    /// Appends the bytes in memory that no later sample will change.
+    pub(crate) fn settled(&self, into: &mut RowBytes) {
+        match self.bits {
+            Bits::Chunked(row, chunks) => chunks.words(row, into),
+            Bits::Packed(own, bytes) => into.extend_from_slice(&bytes[..own]),
+        }
+    }
+
+    /// What is left of packed ones once they were spilled.
+    pub(crate) fn all_spilled(self) -> Self {
+        Self { is_spilled: true, bits: Bits::Packed(0, &[]), ..self }
+    }
+
+    /// Whether their bits begin in a scratch file.
+    #[inline]
+    pub(crate) fn is_spilled(&self) -> bool {
+        self.is_spilled
     }
 
     /// How many samples there are.
@@ -251,15 +286,20 @@ impl<'a> Floats<'a> {
         self.is_unsorted
     }
 
-    /// Hands the samples to `each` in the order of arrival, until it answers `false`.
+    /// Hands the samples to `each` in the order of arrival, until it answers `false`. `joined` has what was spilled of them.
     #[inline]
-    pub(crate) fn read(&self, mut each: impl FnMut(u32, f64) -> bool) {
-        let mut joined = RowBytes::new();
+    pub(crate) fn read(&self, joined: &mut RowBytes, mut each: impl FnMut(u32, f64) -> bool) {
         let bytes = match self.bits {
-            Bits::Packed(bytes) => bytes,
+            // What follows them does no harm, and their last bits are read as quickly as all others.
+            Bits::Packed(_, bytes) if joined.is_empty() => bytes,
+            Bits::Packed(..) => {
+                self.settled(joined);
+                joined.extend_from_slice(&[0; size_of::<u128>()]);
+                joined
+            }
             Bits::Chunked(row, chunks) => {
-                chunks.read(row, &mut joined);
-                &joined
+                chunks.read(row, joined);
+                joined
             }
         };
         let input = &mut BitReader::at(bytes, 0);
@@ -300,7 +340,7 @@ mod tests {
 
     fn all(floats: Floats<'_>) -> Vec<(u32, u64)> {
         let mut read = Vec::new();
-        floats.read(|offset, value| {
+        floats.read(&mut RowBytes::new(), |offset, value| {
             read.push((offset, value.to_bits()));
             true
         });
@@ -345,7 +385,7 @@ mod tests {
             }
             for (stream, expected) in &mut streams {
                 let mut packed = Vec::new();
-                stream.pack(&chunks, &mut packed);
+                stream.floats(&chunks).pack(&mut packed);
                 packed.extend([0xff; 16]);
                 for floats in [stream.floats(&chunks), Floats::packed(&packed)] {
                     prop_assert_eq!(all(floats), &expected[..]);
@@ -391,7 +431,7 @@ mod tests {
     fn reading_stops_when_told() {
         let (mut stream, mut chunks, mut seen) = (Stream::default(), Chunks::default(), 0);
         (0..1000).for_each(|n| stream.push(&mut chunks, n, 42.5));
-        stream.floats(&chunks).read(|_, _| {
+        stream.floats(&chunks).read(&mut RowBytes::new(), |_, _| {
             seen += 1;
             seen < 700
         });

@@ -4,6 +4,7 @@ use roaring::RoaringBitmap;
 use tricord_model::{Exemplar, Sample};
 
 use super::columns::Columns;
+use crate::Error;
 use crate::shard::payload::Single;
 
 /// What a memtable has of metrics.
@@ -25,11 +26,17 @@ impl Table {
     /// Appends samples of a series; answers whether the series is new to the table. `guess` is as in
     /// [`Columns::place`].
     #[inline]
-    pub(crate) fn push(&mut self, window_ms: i64, id: u32, samples: &[Sample], guess: &mut usize) -> bool {
-        let (place, is_new) = self.columns.entry(id, guess);
+    pub(crate) fn push(
+        &mut self,
+        window_ms: i64,
+        id: u32,
+        samples: &[Sample],
+        guess: &mut usize,
+    ) -> Result<bool, Error> {
+        let (place, is_new) = self.columns.entry(id, guess)?;
         samples.iter().for_each(|sample| self.columns.push(place, window_ms, sample));
         self.samples += samples.len() as u64;
-        is_new
+        Ok(is_new)
     }
 
     /// Appends a float without a start timestamp to a series that the table has already; answers whether it has.
@@ -42,23 +49,30 @@ impl Table {
     }
 
     /// Appends an exemplar; answers whether the series is new to the table.
-    pub(crate) fn push_exemplar(&mut self, id: u32, exemplar: Exemplar, guess: &mut usize) -> bool {
-        let (place, is_new) = self.columns.entry(id, guess);
+    pub(crate) fn push_exemplar(
+        &mut self,
+        id: u32,
+        exemplar: Exemplar,
+        guess: &mut usize,
+    ) -> Result<bool, Error> {
+        let (place, is_new) = self.columns.entry(id, guess)?;
         self.columns.push_exemplar(place, exemplar);
-        is_new
+        Ok(is_new)
     }
 
     /// Removes samples and exemplars of some series between two times, both included. Series of which nothing is left
-    /// go, and are added to `released`.
+    /// go, and are added to `released`. Answers how many samples went.
     pub(crate) fn delete(
         &mut self,
         window_ms: i64,
         ids: &RoaringBitmap,
         range: (i64, i64),
         released: &mut Vec<u32>,
-    ) {
-        let deleted: usize = ids.iter().map(|id| self.columns.delete(id, window_ms, range)).sum();
-        self.samples -= deleted as u64;
+    ) -> Result<u64, Error> {
+        let deleted = ids.iter().map(|id| self.columns.delete(id, window_ms, range));
+        let deleted = deleted.sum::<Result<usize, Error>>()? as u64;
+        self.samples -= deleted;
         self.columns.remove_empty(released);
+        Ok(deleted)
     }
 }

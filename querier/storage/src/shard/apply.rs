@@ -182,11 +182,10 @@ impl Shard {
     fn pack_former_window(&mut self) {
         let mut open = self.windows.values_mut().rev().map(|window| window.open.as_mut());
         let (Some(Some(newest)), Some(Some(former))) = (open.next(), open.next()) else { return };
-        let former = &mut former.tables.metrics;
-        if newest.tables.metrics.samples >= SAMPLES_BEFORE_PACKING * former.columns.len() as u64 {
-            let before = former.bytes();
-            former.columns.pack();
-            self.memtable_bytes = (self.memtable_bytes + former.bytes()).saturating_sub(before);
+        if newest.tables.metrics.samples
+            >= SAMPLES_BEFORE_PACKING * former.tables.metrics.columns.len() as u64
+        {
+            former.change(&mut self.memtable_bytes, |tables| tables.metrics.columns.pack());
         }
     }
 
@@ -256,7 +255,7 @@ impl Shard {
             let slot = slot.ok_or_else(|| unknown(id))?;
             let guess = &mut cursor.column;
             let is_new =
-                self.grow(window, entry.seq, |tables| tables.metrics.push(window.start_ms, id, run, guess));
+                self.grow(window, entry.seq, |tables| tables.metrics.push(window.start_ms, id, run, guess))?;
             self.count_part(slot, is_new);
             count += run.len() as u64;
         }
@@ -283,7 +282,7 @@ impl Shard {
         }
         let slot = slot.ok_or_else(|| unknown(id))?;
         let guess = &mut cursor.column;
-        let is_new = self.grow(window, seq, |tables| tables.metrics.push_exemplar(id, exemplar, guess));
+        let is_new = self.grow(window, seq, |tables| tables.metrics.push_exemplar(id, exemplar, guess))?;
         self.count_part(slot, is_new);
         Ok(())
     }
@@ -313,10 +312,7 @@ impl Shard {
     fn grow<R>(&mut self, window: OpenWindow, seq: Seq, work: impl FnOnce(&mut Tables) -> R) -> R {
         let open = &mut self.windows.entry(window.start_ms).or_default().open;
         let memtable = open.get_or_insert_with(|| MemTable { from: seq, ..MemTable::default() });
-        let before = memtable.tables.bytes();
-        let result = work(&mut memtable.tables);
-        self.memtable_bytes = (self.memtable_bytes + memtable.tables.bytes()).saturating_sub(before);
-        result
+        memtable.change(&mut self.memtable_bytes, work)
     }
 
     /// Takes over the totals that an entry says, and which increments are in them.

@@ -28,7 +28,7 @@ impl Shard {
             let selected = deletion.selectors.iter().map(|selector| self.registry.select(tenant, selector));
             let ids = selected.fold(RoaringBitmap::new(), |all, ids| all | ids);
             if !ids.is_empty() {
-                applied.deleted = self.delete(entry.seq, &ids, deletion);
+                applied.deleted = self.delete(entry.seq, &ids, deletion)?;
             }
         }
         self.rows.push(entry.seq, PendingRow::Tombstone(entry.seq));
@@ -66,10 +66,8 @@ impl Shard {
             let sealed = window.sealed.iter_mut().filter(|memtable| has_any(memtable)).map(Arc::make_mut);
             let open = window.open.iter_mut().filter(|memtable| has_any(memtable));
             for memtable in sealed.chain(open).collect::<Vec<_>>() {
-                let before = memtable.tables.logs.bytes;
-                memtable.tables.logs.delete(tenant, &mut deletes)?;
-                let freed = before.saturating_sub(memtable.tables.logs.bytes);
-                self.memtable_bytes = self.memtable_bytes.saturating_sub(freed);
+                memtable
+                    .change(&mut self.memtable_bytes, |tables| tables.logs.delete(tenant, &mut deletes))?;
                 memtable.deleted = tombstone.seq;
             }
         }
@@ -77,10 +75,10 @@ impl Shard {
     }
 
     /// Answers how many samples went.
-    fn delete(&mut self, seq: Seq, ids: &RoaringBitmap, deletion: &Deletion) -> u64 {
+    fn delete(&mut self, seq: Seq, ids: &RoaringBitmap, deletion: &Deletion) -> Result<u64, Error> {
         let Deletion { start_ms, end_ms, .. } = *deletion;
         if start_ms > end_ms {
-            return 0;
+            return Ok(0);
         }
         let (mut deleted, mut released, mut left) = (0, Vec::new(), Vec::new());
         let first_ms = start_ms.saturating_sub(self.window_len_ms - 1);
@@ -89,16 +87,14 @@ impl Shard {
                 |memtable: &MemTable| ids.iter().any(|id| memtable.tables.metrics.columns.contains_key(&id));
             let sealed = window.sealed.iter_mut().filter(|memtable| has_any(memtable)).map(Arc::make_mut);
             for memtable in sealed.chain(window.open.iter_mut().filter(|memtable| has_any(memtable))) {
-                let table = &mut memtable.tables.metrics;
-                let before = (table.bytes(), table.samples);
-                table.delete(*window_ms, ids, (start_ms, end_ms), &mut released);
-                self.memtable_bytes = (self.memtable_bytes + table.bytes()).saturating_sub(before.0);
+                deleted += memtable.change(&mut self.memtable_bytes, |tables| {
+                    tables.metrics.delete(*window_ms, ids, (start_ms, end_ms), &mut released)
+                })?;
                 memtable.deleted = seq;
-                deleted += before.1 - table.samples;
                 left.extend(released.drain(..).map(|id| (id, *window_ms)));
             }
         }
         left.into_iter().for_each(|(id, window_ms)| self.registry.release(id, window_ms));
-        deleted
+        Ok(deleted)
     }
 }

@@ -22,6 +22,15 @@ pub(crate) struct MemTable {
 }
 
 impl MemTable {
+    /// Changes its tables, and a sum of bytes by what they grow or shrink.
+    #[inline]
+    pub(crate) fn change<R>(&mut self, sum: &mut usize, work: impl FnOnce(&mut Tables) -> R) -> R {
+        let before = self.tables.bytes();
+        let result = work(&mut self.tables);
+        *sum = (*sum + self.tables.bytes()).saturating_sub(before);
+        result
+    }
+
     /// The last entry that has changed it, once it is sealed: before that one is committed, it must not be written out.
     pub(crate) fn changed(&self) -> Seq {
         self.through.max(self.deleted)

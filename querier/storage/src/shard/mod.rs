@@ -12,6 +12,7 @@ mod parts;
 pub(crate) mod payload;
 mod pending;
 mod primary;
+mod spill;
 pub(crate) mod state;
 mod validate;
 

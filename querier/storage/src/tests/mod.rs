@@ -19,6 +19,7 @@ mod replay;
 mod replicas;
 mod rows;
 mod sampling;
+mod spilling;
 mod waiting;
 mod writes;
 

@@ -361,7 +361,8 @@ fn samples_that_are_refused_need_no_labels() {
 
 #[test]
 fn memory_is_bounded_by_early_flushes_and_then_by_refusing() {
-    let node = Node::with(|config| config.memory_limit_bytes = 2 << 20);
+    // Too little to be spilled, which would make room too.
+    let node = Node::with(|config| config.memory_limit_bytes = 512 << 10);
     // Values without a pattern, since a constant would take next to no memory.
     let value = |round: i64, n: u32| (f64::from(n) + round as f64 * 0.7).sin();
     let wide =
@@ -389,7 +390,7 @@ fn memory_is_bounded_by_early_flushes_and_then_by_refusing() {
     let (round, error) = refused.expect("the bound is reached");
     assert!(matches!(error, Error::Overloaded { .. }) && tricord_wire::Error::from(error).retryable());
     assert!(node.store().maintain(NOW).unwrap().windows > 0, "the open window is written early");
-    assert!(node.store().memory() < 1 << 20, "{}", node.store().memory());
+    assert!(node.store().memory() < 256 << 10, "{}", node.store().memory());
     validate(node.store(), ShardId(0), &Tenant::default(), &wide(round), NOW).unwrap();
     assert_eq!(node.select(&[])[0].1.len(), round as usize);
 }

@@ -44,6 +44,15 @@ impl Patience {
         steps.is_multiple_of(8)
     }
 
+    /// Notes that a file is about to be read, or refuses that.
+    pub(crate) fn need_files(&self) -> Result<(), Error> {
+        if self.until.is_some() {
+            return Err(Error::Cancelled);
+        }
+        self.has_needed_files.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
     pub(crate) fn has_needed_files(&self) -> bool {
         self.has_needed_files.load(Ordering::Relaxed)
     }
@@ -129,11 +138,7 @@ impl<'a> Disk<'a> {
 
     /// The files, where the reader may wait for them.
     pub(crate) fn files(&self) -> Result<&'a Rocks, Error> {
-        match self.on.patience {
-            Some(Patience { until: Some(_), .. }) => return Err(Error::Cancelled),
-            Some(patience) => patience.has_needed_files.store(true, Ordering::Relaxed),
-            None => {}
-        }
+        self.on.patience.map_or(Ok(()), Patience::need_files)?;
         Ok(self.on.rocks)
     }
 
