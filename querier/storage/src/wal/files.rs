@@ -18,7 +18,7 @@ pub trait Files: Send + Sync {
     fn list(&self, dir: &Path) -> Result<Vec<PathBuf>, Error>;
     /// Makes an empty file.
     fn create(&self, path: &Path) -> Result<Box<dyn LogFile>, Error>;
-    /// Opens a file to append, cut to a length, durably.
+    /// Opens a file to append at offset `len`. Nothing is changed on disk.
     fn open_at(&self, path: &Path, len: u64) -> Result<Box<dyn LogFile>, Error>;
     /// All bytes of a file.
     fn read(&self, path: &Path) -> Result<Vec<u8>, Error>;
@@ -45,6 +45,8 @@ pub trait LogFile: Send {
     fn append(&mut self, bytes: &[u8]) -> Result<(), Error>;
     /// Makes everything appended durable.
     fn sync(&mut self) -> Result<(), Error>;
+    /// Removes everything after `len` bytes. The new length is durable after the next sync.
+    fn truncate(&mut self, len: u64) -> Result<(), Error>;
     /// Has the file end with what was appended and synced, durably. Until then zeros may follow.
     fn finish(&mut self) -> Result<(), Error> {
         Ok(())
@@ -88,12 +90,8 @@ impl Files for RealFiles {
     }
 
     fn open_at(&self, path: &Path, len: u64) -> Result<Box<dyn LogFile>, Error> {
-        let failed = |error: std::io::Error| Error::io("open", path, &error);
-        let file = OpenOptions::new().write(true).open(path).map_err(failed)?;
-        if file.metadata().map_err(failed)?.len() != len {
-            file.set_len(len).map_err(failed)?;
-            file.sync_all().map_err(failed)?;
-        }
+        let file = OpenOptions::new().write(true).open(path);
+        let file = file.map_err(|error| Error::io("open", path, &error))?;
         Ok(Box::new(RealFile { file, path: path.to_owned(), len, zeroed: len }))
     }
 
@@ -147,10 +145,15 @@ impl LogFile for RealFile {
         self.file.sync_data().map_err(|error| Error::io("sync", &self.path, &error))
     }
 
+    fn truncate(&mut self, len: u64) -> Result<(), Error> {
+        self.file.set_len(len).map_err(|error| Error::io("truncate", &self.path, &error))?;
+        (self.len, self.zeroed) = (len, len);
+        Ok(())
+    }
+
     fn finish(&mut self) -> Result<(), Error> {
         if self.zeroed > self.len {
-            self.file.set_len(self.len).map_err(|error| Error::io("cut", &self.path, &error))?;
-            self.zeroed = self.len;
+            self.truncate(self.len)?;
             self.sync()?;
         }
         Ok(())

@@ -83,6 +83,8 @@ pub struct Opened {
     files: Arc<dyn Files>,
     index: Index,
     segments: Vec<segment::Segment>,
+    /// Length of the part of the last segment that is known to be synced, because a later record says so.
+    synced_len: u64,
 }
 
 impl Opened {
@@ -101,6 +103,9 @@ impl Opened {
         let mut index = Index::default();
         let mut segments = segment::list(&*files, &config.dir)?;
         let scanned = segment::scan_all(&*files, &segments, checked)?;
+        let last_records = scanned.last().map_or(&[][..], |last| &last.records);
+        let synced_len =
+            last_records.iter().rfind(|record| record.after_sync).map_or(0, |record| record.offset);
         for (segment, scanned) in segments.iter_mut().zip(scanned) {
             segment.len = scanned.len;
             for record in &scanned.records {
@@ -109,7 +114,7 @@ impl Opened {
                     .map_err(|why| segment::damaged(&segment.path, record.offset, &why))?;
             }
         }
-        Ok(Self { config, files, index, segments })
+        Ok(Self { config, files, index, segments, synced_len })
     }
 
     /// Bytes of all segments.
@@ -185,7 +190,8 @@ impl Opened {
 
     /// Starts the threads: from now on the log takes writes.
     pub fn start(self, sink: Box<dyn Sink>) -> Result<Log, Error> {
-        let (shared, threads) = writer::start(self.config, self.files, self.index, self.segments, sink)?;
+        let Self { config, files, index, segments, synced_len } = self;
+        let (shared, threads) = writer::start(config, files, index, segments, synced_len, sink)?;
         Ok(Log { shared, threads: parking_lot::Mutex::new(threads) })
     }
 }

@@ -22,12 +22,23 @@ struct Disk {
     off: bool,
     /// How long a file can get.
     room: Option<usize>,
+    /// Every fsync fails as on Linux: the dirty bytes stay readable, but are never written.
+    fails_sync: bool,
+    fails_truncate: bool,
 }
 
 #[derive(Default)]
 struct Contents {
     bytes: Vec<u8>,
     synced: usize,
+    /// Offsets that a failed fsync left in the page cache only. They read as zeros after a power loss.
+    unwritten: BTreeSet<usize>,
+}
+
+impl Contents {
+    fn durable(bytes: Vec<u8>) -> Self {
+        Self { synced: bytes.len(), bytes, unwritten: BTreeSet::new() }
+    }
 }
 
 impl LossyFiles {
@@ -38,7 +49,9 @@ impl LossyFiles {
         let named = disk.named.clone();
         let left = |(path, contents): (&PathBuf, &Contents)| {
             let len = (contents.synced + keep).min(contents.bytes.len());
-            (path.clone(), Contents { bytes: contents.bytes[..len].to_vec(), synced: len })
+            let mut bytes = contents.bytes[..len].to_vec();
+            contents.unwritten.range(..len).for_each(|at| bytes[*at] = 0);
+            (path.clone(), Contents::durable(bytes))
         };
         let files = disk.files.iter().filter(|(path, _)| named.contains(*path)).map(left).collect();
         Self { disk: Arc::new(Mutex::new(Disk { files, named, ..Disk::default() })) }
@@ -56,7 +69,8 @@ fn gone(path: &Path) -> Error {
     Error::Io(format!("no file {}", path.display()))
 }
 
-struct LossyFile(LossyFiles, PathBuf);
+/// A file and the offset of the next append.
+struct LossyFile(LossyFiles, PathBuf, usize);
 
 impl LogFile for LossyFile {
     fn append(&mut self, bytes: &[u8]) -> Result<(), Error> {
@@ -65,9 +79,13 @@ impl LogFile for LossyFile {
             return Err(gone(&self.1));
         }
         let room = disk.room.unwrap_or(usize::MAX);
-        let file = &mut disk.files.get_mut(&self.1).ok_or_else(|| gone(&self.1))?.bytes;
-        let (fitting, rest) = bytes.split_at(bytes.len().min(room - file.len()));
-        file.extend_from_slice(fitting);
+        let file = disk.files.get_mut(&self.1).ok_or_else(|| gone(&self.1))?;
+        let (fitting, rest) = bytes.split_at(bytes.len().min(room - self.2));
+        let written = self.2..self.2 + fitting.len();
+        file.bytes.resize(file.bytes.len().max(written.end), 0);
+        file.bytes[written.clone()].copy_from_slice(fitting);
+        file.unwritten.retain(|at| !written.contains(at));
+        self.2 = written.end;
         if rest.is_empty() { Ok(()) } else { Err(Error::Io("the disk is full".to_owned())) }
     }
 
@@ -76,8 +94,26 @@ impl LogFile for LossyFile {
         if disk.off {
             return Err(gone(&self.1));
         }
+        let fails = disk.fails_sync;
         let contents = disk.files.get_mut(&self.1).ok_or_else(|| gone(&self.1))?;
-        contents.synced = contents.bytes.len();
+        let dirty = std::mem::replace(&mut contents.synced, contents.bytes.len())..contents.bytes.len();
+        if fails {
+            contents.unwritten.extend(dirty);
+            return Err(Error::Io("fsync failed".to_owned()));
+        }
+        Ok(())
+    }
+
+    fn truncate(&mut self, len: u64) -> Result<(), Error> {
+        let mut disk = self.0.disk.lock();
+        if disk.off || disk.fails_truncate {
+            return Err(gone(&self.1));
+        }
+        let contents = disk.files.get_mut(&self.1).ok_or_else(|| gone(&self.1))?;
+        self.2 = len as usize;
+        contents.bytes.truncate(self.2);
+        contents.synced = contents.synced.min(self.2);
+        contents.unwritten.retain(|at| *at < self.2);
         Ok(())
     }
 }
@@ -93,15 +129,11 @@ impl Files for LossyFiles {
 
     fn create(&self, path: &Path) -> Result<Box<dyn LogFile>, Error> {
         self.disk.lock().files.insert(path.to_owned(), Contents::default());
-        Ok(Box::new(LossyFile(self.clone(), path.to_owned())))
+        Ok(Box::new(LossyFile(self.clone(), path.to_owned(), 0)))
     }
 
     fn open_at(&self, path: &Path, len: u64) -> Result<Box<dyn LogFile>, Error> {
-        let mut disk = self.disk.lock();
-        let contents = disk.files.get_mut(path).ok_or_else(|| gone(path))?;
-        contents.bytes.truncate(len as usize);
-        contents.synced = contents.bytes.len();
-        Ok(Box::new(LossyFile(self.clone(), path.to_owned())))
+        Ok(Box::new(LossyFile(self.clone(), path.to_owned(), len as usize)))
     }
 
     fn read(&self, path: &Path) -> Result<Vec<u8>, Error> {
@@ -193,6 +225,30 @@ fn everything_acknowledged_survives_a_power_cut() {
 }
 
 #[test]
+fn a_failed_fsync_leaves_no_hole_after_a_restart_and_a_power_loss() {
+    for fails_truncate in [false, true] {
+        let files = LossyFiles::default();
+        let set_faults = |on: bool| {
+            let mut disk = files.disk.lock();
+            (disk.fails_sync, disk.fails_truncate) = (on, on && fails_truncate);
+        };
+        let (log, _) = open(&files, 1 << 20).unwrap();
+        log.append_and_wait(vec![entry(0, 1)]).unwrap();
+        set_faults(true);
+        log.append_and_wait(vec![entry(0, 2)]).unwrap_err();
+        drop(log);
+        set_faults(false);
+
+        // The rejected entry is replayed from the page cache only if it could not be truncated.
+        let (log, replayed) = open(&files, 1 << 20).unwrap();
+        assert_eq!(replayed.len(), 1 + usize::from(fails_truncate));
+        (replayed.len() as u64 + 1..=5).for_each(|seq| log.append_and_wait(vec![entry(0, seq)]).unwrap());
+        let (_, replayed) = open(&files.power_cut(0), 1 << 20).unwrap();
+        assert_eq!(replayed, (1..=5).map(|seq| entry(0, seq)).collect::<Vec<_>>());
+    }
+}
+
+#[test]
 fn writes_that_wait_share_a_sync() {
     let files = LossyFiles::default();
     let (log, _) = open(&files, 1 << 20).unwrap();
@@ -217,7 +273,7 @@ fn a_torn_tail_is_cut_at_any_byte() {
         segment::records(&full).map(|r| r.unwrap().0).map(|r| r.offset as usize + r.len as usize).collect();
     for len in 0..full.len() {
         let cut = LossyFiles::default();
-        cut.disk.lock().files.insert(path.clone(), Contents { bytes: full[..len].to_vec(), synced: len });
+        cut.disk.lock().files.insert(path.clone(), Contents::durable(full[..len].to_vec()));
         let (log, replayed) = open(&cut, 1 << 20).unwrap();
         let whole = ends.iter().filter(|end| **end <= len).count();
         assert_eq!(replayed.len(), whole, "cut at {len}");

@@ -207,12 +207,13 @@ pub(super) fn start(
     files: Arc<dyn Files>,
     index: Index,
     mut segments: Vec<Segment>,
+    synced_len: u64,
     sink: Box<dyn Sink>,
 ) -> Result<(Arc<Shared>, Vec<JoinHandle<()>>), Error> {
     summary::remove_others(&*files, &config.dir, segments.split_last().map_or(&[], |(_, closed)| closed))?;
     let (file, number, len) = match segments.last() {
         Some(last) if last.len >= MAGIC.len() as u64 => {
-            (files.open_at(&last.path, last.len)?, last.number, last.len)
+            (reopen(&*files, &config.dir, last, synced_len)?, last.number, last.len)
         }
         last => {
             // Nothing, or a segment that a crash left without its magic.
@@ -253,6 +254,21 @@ pub(super) fn start(
     Ok((shared, threads))
 }
 
+/// Opens the last segment for appending, drops its torn tail, and makes the rest durable.
+///
+/// The bytes after `synced_len` are written again. After a failed fsync, Linux keeps the unwritten pages in the
+/// page cache and marks them clean: they can be read, but no later fsync writes them. Appending to such a tail
+/// would leave a hole in the middle of the WAL at the next power loss.
+fn reopen(files: &dyn Files, dir: &Path, last: &Segment, synced_len: u64) -> Result<Box<dyn LogFile>, Error> {
+    let tail = files.read_at(&last.path, synced_len, (last.len - synced_len) as usize)?;
+    let mut file = files.open_at(&last.path, synced_len)?;
+    file.append(&tail)?;
+    file.truncate(last.len)?;
+    file.sync()?;
+    files.sync_dir(dir)?;
+    Ok(file)
+}
+
 /// Makes a segment, durably, its place in the directory included.
 fn begin(files: &dyn Files, dir: &Path, path: &Path) -> Result<Box<dyn LogFile>, Error> {
     let mut file = files.create(path)?;
@@ -291,6 +307,7 @@ impl Writer {
 
     /// Writes what follows its shard's last entry, and refuses the rest.
     fn write(&mut self, submissions: Vec<Submission>) -> Durable {
+        let len_before = self.len;
         let mut kept = Vec::with_capacity(submissions.len());
         let mut bytes = std::mem::take(&mut self.buffer);
         bytes.clear();
@@ -310,17 +327,12 @@ impl Writer {
         if bytes.capacity() <= MAX_KEPT_BYTES {
             self.buffer = bytes;
         }
-        if let Err(error) = put {
-            self.shared.fail(&error);
-            refuse(kept, &error);
-            return Durable { submissions: Vec::new() };
-        }
-        let must_sync = kept.iter().any(|submission| !matches!(submission.work, Work::Entries(_)));
+        let must_sync = self.shared.config.fsync == FsyncMode::Always
+            || kept.iter().any(|submission| !matches!(submission.work, Work::Entries(_)));
         let must_roll = kept.iter().any(|submission| matches!(submission.work, Work::Roll));
-        if (must_sync || self.shared.config.fsync == FsyncMode::Always)
-            && let Err(error) = self.sync()
-        {
+        if let Err(error) = put.and_then(|()| if must_sync { self.sync() } else { Ok(()) }) {
             self.shared.fail(&error);
+            self.discard_after(len_before);
             refuse(kept, &error);
             return Durable { submissions: Vec::new() };
         }
@@ -381,12 +393,25 @@ impl Writer {
             return Ok(());
         }
         self.file.append(bytes)?;
-        self.len += bytes.len() as u64;
+        self.set_len(self.len + bytes.len() as u64);
+        Ok(())
+    }
+
+    fn set_len(&mut self, len: u64) {
+        self.len = len;
         self.dirty = true;
         if let Some(segment) = self.shared.segments.lock().last_mut() {
-            segment.len = self.len;
+            segment.len = len;
         }
-        Ok(())
+    }
+
+    /// Removes the records of a failed write or fsync, so that a restart does not replay them.
+    fn discard_after(&mut self, len: u64) {
+        self.set_len(len);
+        if let Err(error) = self.file.truncate(len).and_then(|()| self.sync()) {
+            // The next start rewrites whatever remains; see `reopen`.
+            tracing::warn!(%error, "cannot truncate the WAL after a failed write");
+        }
     }
 
     fn sync(&mut self) -> Result<(), Error> {
