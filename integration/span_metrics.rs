@@ -13,7 +13,7 @@ use crate::trace_apis::now_ns;
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
 /// So that nobody waits for a period of the usual length.
-const FAST: &str = "--querier-span-metrics-interval=1s";
+pub(crate) const FAST: &str = "--querier-span-metrics-interval=1s";
 
 fn text(key: &str, value: &str) -> Value {
     json!({ "key": key, "value": { "stringValue": value } })
@@ -24,11 +24,11 @@ fn resource(service: &str, spans: &[Value]) -> Value {
 }
 
 /// Spans of what happens when somebody buys.
-const SPANS: u32 = 9;
+pub(crate) const SPANS: u32 = 9;
 
 /// A request of OTLP with some traces of a shop: who buys waits for a service, a database, a queue and a bank that sends no
 /// spans. Every seventh fails. Whoever keeps the books takes the message too, in a trace of its own.
-fn traces(from: u32, count: u32) -> String {
+pub(crate) fn traces(from: u32, count: u32) -> String {
     let now = now_ns();
     let mut resources = Vec::new();
     for trace in from..from + count {
@@ -63,13 +63,13 @@ fn traces(from: u32, count: u32) -> String {
     json!({ "resourceSpans": resources }).to_string()
 }
 
-async fn send(client: &Client, body: &str) -> Result<()> {
+pub(crate) async fn send(client: &Client, body: &str) -> Result<()> {
     client.post("/v1/traces", &[("Content-Type", "application/json")], body.to_owned()).await?.success()?;
     Ok(())
 }
 
 /// What TraceQL counts by service, name, kind and status.
-async fn counted_by_traceql(client: &Client) -> Result<BTreeMap<String, f64>> {
+pub(crate) async fn counted_by_traceql(client: &Client) -> Result<BTreeMap<String, f64>> {
     let query = "{} | count_over_time() by (resource.service.name, span:name, span:kind, span:status)";
     let now_s = now_ns() / 1_000_000_000;
     let (start, end) = ((now_s - 3600).to_string(), (now_s + 60).to_string());
@@ -86,7 +86,7 @@ async fn counted_by_traceql(client: &Client) -> Result<BTreeMap<String, f64>> {
 }
 
 /// What the metrics say, named as by TraceQL.
-async fn counted_by_metrics(client: &Client) -> Result<BTreeMap<String, f64>> {
+pub(crate) async fn counted_by_metrics(client: &Client) -> Result<BTreeMap<String, f64>> {
     let data = client.api("/api/v1/query", &[("query", "traces_spanmetrics_calls_total")]).await?;
     let mut counts = BTreeMap::new();
     for series in data["result"].as_array().context("no result")? {

@@ -45,7 +45,7 @@ impl OwnTelemetrySink for Sink {
 /// An ingester for a process that has none to offer. Its counts are not shown: they would look like users' data.
 pub(crate) fn own_ingester(process: &Process, cluster: Cluster) -> Arc<Ingester> {
     let deps = tricord_ingester::Deps { cluster, metrics: Metrics::new(), memory: process.memory.clone() };
-    Ingester::new(process.settings.ingester.clone(), deps)
+    Ingester::internal(process.settings.ingester.clone(), deps)
 }
 
 /// Starts writing own telemetry until shutdown, unless settings say otherwise.

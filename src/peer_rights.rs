@@ -1,7 +1,7 @@
 //! What processes of a cluster may ask of each other, by the role that their certificates name.
 
 /// Who may call a method; anybody with a certificate where a method is not here.
-const CALLERS: [(&str, &[&str]); 24] = [
+const CALLERS: [(&str, &[&str]); 25] = [
     ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Raft", &["metadata", "admin"]),
@@ -11,6 +11,7 @@ const CALLERS: [(&str, &[&str]); 24] = [
     ("/tricord.metadata.v1.Metadata/Gone", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetLimits", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetCredential", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/SetRestoring", &["admin"]),
     ("/tricord.metadata.v1.Metadata/RuleGroups", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/SetRuleGroup", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/LeaseRules", &["proxy"]),

@@ -97,6 +97,16 @@ impl Ingester {
     /// An ingester that writes to a cluster.
     #[must_use]
     pub fn new(config: Config, deps: Deps) -> Arc<Self> {
+        Self::build(config, deps, false)
+    }
+
+    /// Creates an ingester for data that the cluster generates itself, which a restore may replace.
+    #[must_use]
+    pub fn internal(config: Config, deps: Deps) -> Arc<Self> {
+        Self::build(config, deps, true)
+    }
+
+    fn build(config: Config, deps: Deps, is_internal: bool) -> Arc<Self> {
         let metrics = metrics::Metrics::new(&deps.metrics);
         let memory =
             Arc::new(label_cache::LabelCache::new(deps.memory.limit(), metrics.cached_label_sets.clone()));
@@ -106,7 +116,7 @@ impl Ingester {
             metrics.in_flight_bytes.clone(),
         );
         let node_bytes = config.max_in_flight_bytes_per_node.as_usize();
-        let forwarder = forward::Forwarder::new(deps.cluster, node_bytes, metrics.clone());
+        let forwarder = forward::Forwarder::new(deps.cluster, node_bytes, metrics.clone(), is_internal);
         Arc::new(Self {
             limiter: limits::Limiter::new(config.limits.clone()),
             forwarder,

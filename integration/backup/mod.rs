@@ -1,5 +1,6 @@
 //! Backups of clusters and of single processes: what comes back is what was there, and only whole backups come back.
 
+mod live;
 mod older;
 mod repeated;
 mod storage;

@@ -7,6 +7,7 @@ mod credentials;
 mod limits;
 mod nodes;
 mod recover;
+mod restore;
 mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +15,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tricord_model::{Credentials, Epoch, LimitOverrides, NodeId, ShardId, TenantOverrides};
-use tricord_routing::{NodeInfo, NodeRole, ShardConfig, ShardMap};
+use tricord_routing::{NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap};
 use tricord_wire::ErrorKind;
 
 pub use credentials::CredentialChange;
@@ -83,6 +84,9 @@ pub struct State {
     /// Groups of rules, and who evaluates them. Shared by all copies of the state until it changes.
     #[serde(default)]
     pub rules: Arc<Rules>,
+    /// The current or last restore from a backup.
+    #[serde(default)]
+    pub restore: RestoreState,
 }
 
 impl Default for State {
@@ -102,6 +106,7 @@ impl Default for State {
             format_level: 0,
             credentials: Credentials::new(),
             rules: Arc::default(),
+            restore: RestoreState::default(),
         }
     }
 }
@@ -170,7 +175,7 @@ pub enum Command {
         #[serde(rename = "wish")]
         proposed: ShardConfig,
     },
-    /// A primary's proposal to be alone in sync, however many must be: its shard never had an entry, and it is about to be
+    /// A primary's proposal to be alone in sync, however many must be: its shard has no client data, and it is about to be
     /// filled from a backup. All others join.
     Restore {
         /// Who proposes it.
@@ -205,6 +210,13 @@ pub enum Command {
     Rules(RuleChange),
     /// Who evaluates which rules.
     Rulers(Assignment),
+    /// Enters or leaves the restoring state.
+    SetRestoring {
+        /// Name of the backup.
+        backup: String,
+        /// Whether to enter the state.
+        restoring: bool,
+    },
 }
 
 /// What a command came to.
@@ -256,6 +268,7 @@ impl State {
             limits: self.limits.clone(),
             format_level: self.format_level,
             credentials: self.credentials.clone(),
+            restore: self.restore.clone(),
         }
     }
 
@@ -293,7 +306,7 @@ impl State {
             Command::Liveness(changes) => self.liveness(&changes),
             Command::Drain { node, undo } => self.drain(node, undo),
             Command::Propose { from, expected, proposed } => self.propose(from, expected, proposed),
-            Command::Restore { from, expected, shard } => self.restore(from, expected, shard),
+            Command::Restore { from, expected, shard } => self.restore_shard(from, expected, shard),
             Command::Plan(changes) => {
                 Reply::Taken(changes.into_iter().filter(|change| self.change(change)).count())
             }
@@ -314,6 +327,7 @@ impl State {
             Command::Credential(change) => self.change_credential(change),
             Command::Rules(change) => self.change_rules(change),
             Command::Rulers(to) => self.assign_rules(to),
+            Command::SetRestoring { backup, restoring } => self.set_restoring(backup, restoring),
         }
     }
 
@@ -359,32 +373,6 @@ impl State {
             }
             Err(message) => Reply::Proposal { accepted: false, config: current.clone(), message },
         }
-    }
-
-    /// Nothing is written while fewer than `min_insync` are in sync, so the promise of so many copies is kept.
-    fn restore(&mut self, from: NodeId, expected: Epoch, shard: ShardId) -> Reply {
-        let Some(current) = self.shards.get(shard.0 as usize) else {
-            return refused(ErrorKind::NotFound, format!("there is no shard {shard}"));
-        };
-        // A repeated proposal whose first answer was lost.
-        if current.epoch == Epoch(expected.0 + 1)
-            && current.primary == Some(from)
-            && current.in_sync == [from]
-        {
-            return Reply::Proposal { accepted: true, config: current.clone(), message: String::new() };
-        }
-        let message = if current.primary != Some(from) {
-            format!("node {from} is not the primary of shard {shard}")
-        } else if current.epoch != expected {
-            format!("the epoch of shard {shard} is {}, not {expected}", current.epoch)
-        } else {
-            let others = current.in_sync.iter().chain(&current.joining).filter(|node| **node != from);
-            let proposed =
-                ShardConfig { in_sync: vec![from], joining: others.copied().collect(), ..current.clone() };
-            let config = self.configure(proposed);
-            return Reply::Proposal { accepted: true, config, message: String::new() };
-        };
-        Reply::Proposal { accepted: false, config: current.clone(), message }
     }
 
     fn change(&mut self, change: &Change) -> bool {

@@ -106,7 +106,15 @@ impl DataNode for Service {
 
     async fn status(&self, request: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error> {
         let replicas = self.replicas.clone();
-        let mut status = blocking(move || status(&replicas)).await;
+        let for_restore = request.restore;
+        let mut status = blocking(move || {
+            let mut status = status(&replicas);
+            if for_restore {
+                replicas.add_restore_status(&mut status);
+            }
+            status
+        })
+        .await;
         self.replicas.bear_witness(&request, &mut status)?;
         Ok(status)
     }
@@ -155,6 +163,7 @@ fn status(replicas: &Replicas) -> pb::NodeStatusResponse {
             durable_seq: status.durable.0,
             committed_seq: status.committed.0,
             series: replicas.store.series_in(handle.id),
+            span_period_seq: replicas.store.last_span_period_end(handle.id).0,
             ..Default::default()
         }
     };

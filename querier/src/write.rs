@@ -106,7 +106,7 @@ impl Writer {
         let _write = fair::Write::begin();
         let validate = move || {
             fair::writing_for(&job.tenant, || {
-                request.shards.into_iter().map(|part| job.start(part)).collect()
+                request.shards.into_iter().map(|part| job.start(part, request.internal)).collect()
             })
         };
         let is_short = bytes <= SMALL_BYTES && self.replicas.store.is_replayed();
@@ -228,12 +228,12 @@ impl Drop for WakeLog<'_> {
 
 impl Request {
     /// Validates one shard's part and appends it.
-    fn start(&self, part: pb::ShardWrite) -> Started {
+    fn start(&self, part: pb::ShardWrite, is_internal: bool) -> Started {
         fair::offer_processor();
-        self.try_start(part).unwrap_or_else(Started::Failed)
+        self.try_start(part, is_internal).unwrap_or_else(Started::Failed)
     }
 
-    fn try_start(&self, part: pb::ShardWrite) -> Result<Started, Error> {
+    fn try_start(&self, part: pb::ShardWrite, is_internal: bool) -> Result<Started, Error> {
         let (shard, epoch) = (ShardId(part.shard), Epoch(part.epoch));
         let handle = self.writable(shard, epoch)?;
         let batch = BatchView::read(&part.batch)
@@ -244,7 +244,7 @@ impl Request {
         let store = &self.replicas.store;
         let series = part.series.map(|room| SeriesRoom { allowed: room.allowed, left: room.left });
         // Late and future samples are validated by the wall clock.
-        let validate = || store.validate_within(shard, &self.tenant, batch, series, now_ms());
+        let validate = || store.validate_within(shard, &self.tenant, batch, series, is_internal, now_ms());
         self.append(&handle, epoch, validate)
     }
 
@@ -282,6 +282,7 @@ impl Request {
     }
 
     fn check_writable(&self, handle: &ReplicaHandle, epoch: Epoch) -> Result<(), Error> {
+        self.replicas.check_not_restoring()?;
         let now_ms = self.replicas.now_ms();
         handle.peek(|machine: &Shard| machine.writable(now_ms, epoch).map_err(|why| refused(handle.id, why)))
     }

@@ -10,7 +10,7 @@ use clap::Args;
 use futures::{StreamExt, TryStreamExt};
 use tricord_metadata_client::{Cluster, RuleKey, convert};
 use tricord_model::{NodeId, ShardId, Tenant};
-use tricord_routing::ShardMap;
+use tricord_routing::{RestoreState, ShardMap};
 use tricord_runtime::Throttle;
 use tricord_wire::proto::{datanode as pb, metadata};
 
@@ -21,10 +21,14 @@ use super::{AGAIN_AFTER, AT_ONCE, ATTEMPTS, Pace, folders, parts};
 use crate::cluster::Patience;
 use crate::{banner, cli, table};
 
+/// Poll interval while data nodes enter or leave the restoring state.
+const STATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 const HELP: &str = "\
-The cluster must run, be empty, and have as many shards as that of the backup; it may have other nodes and other numbers \
-of copies. Nothing is changed before all files are read and found to be as they were written. Keep writers away, and start \
-the processes with --own-telemetry=false, until it is done.
+The cluster must be running, hold no data from clients, and have the same number of shards as the backup; nodes and \
+replicas may differ. Its own telemetry and rule results are replaced. Nothing is changed until all files are verified. \
+The cluster then rejects writes and queries until the restore has finished. Run the command again to resume an \
+interrupted restore.
 
 Examples:
   tricord cluster restore --from /backup --metadata 10.0.0.1:7301
@@ -56,6 +60,8 @@ struct Job<'a> {
     place: Place,
     manifest: Manifest,
     throttle: Arc<Throttle>,
+    /// Timeout of each metadata request and state change.
+    timeout: Duration,
 }
 
 /// Runs the command.
@@ -85,8 +91,15 @@ async fn restore_held(cluster: &Cluster, arguments: &RestoreArguments) -> Result
             manifest.shards
         );
     }
-    let mut job = Job { cluster, place, manifest, throttle: Arc::new(arguments.pace.throttle()) };
-    job.check_nodes(&map).await?;
+    let (throttle, timeout) = (Arc::new(arguments.pace.throttle()), arguments.patience.timeout);
+    let mut job = Job { cluster, place, manifest, throttle, timeout };
+    match &map.restore.backup {
+        None => job.check_nodes(&job.node_statuses().await?)?,
+        Some(other) => ensure!(
+            *other == job.manifest.name,
+            "the restore of backup {other} has not finished: resume it, or start with empty data directories"
+        ),
+    }
     let damaged = job.verify().await?;
     if let Some((shard, error)) = damaged.first().filter(|_| !arguments.partial) {
         bail!("shard {shard} cannot be restored: {error:#}; --partial restores the other shards");
@@ -95,10 +108,14 @@ async fn restore_held(cluster: &Cluster, arguments: &RestoreArguments) -> Result
         banner::say(&format!("tricord: shard {shard} is left out: {error:#}\n"));
         job.manifest.copies.retain(|copy| copy.shard != *shard);
     }
-    job.fill().await.context("the restore is not complete: empty the cluster and begin again")?;
+    job.begin().await?;
+    let filled = async {
+        job.fill().await?;
+        job.fill_tenants(timeout).await.context("cannot restore the limits, tokens and rules of tenants")?;
+        job.set_restoring(false).await
+    };
+    filled.await.context("the restore has not finished; run the command again to resume it")?;
     job.wait_copied(arguments.wait).await?;
-    let limits = job.fill_tenants(arguments.patience.timeout).await;
-    limits.context("all data is restored, but not the limits, tokens and rules of tenants")?;
     table::print(&format!(
         "cluster {} has the {} shards of the backup of cluster {} from {}\n",
         map.cluster_id,
@@ -114,19 +131,62 @@ impl Job<'_> {
         self.manifest.copies.iter().filter(|copy| copy.seq > 0)
     }
 
-    /// Refuses a cluster that has data, or that cannot take the backup's.
-    async fn check_nodes(&self, map: &ShardMap) -> Result<()> {
+    /// Enters the restoring state, then checks that no client write arrived since the first check.
+    async fn begin(&self) -> Result<()> {
+        let is_supported = |map: &ShardMap| map.format_level >= RestoreState::FORMAT_LEVEL;
+        // A new cluster raises its format level within seconds. Otherwise metadata names the outdated processes.
+        let _ = self.cluster.wait_for(self.timeout, is_supported).await;
+        let checked = self.set_restoring(true).await.and_then(|statuses| self.check_nodes(&statuses));
+        let map = self.cluster.map();
+        if checked.is_err() && map.restore.backup.is_some() && map.restore.epochs.is_empty() {
+            // No shard was replaced, so the cluster can return to service.
+            self.cluster.set_restoring(&self.manifest.name, false, self.timeout).await?;
+        }
+        checked
+    }
+
+    /// Changes the restoring state and waits until every data node has applied it. Returns their statuses.
+    async fn set_restoring(&self, restoring: bool) -> Result<Vec<pb::NodeStatusResponse>> {
+        self.cluster.set_restoring(&self.manifest.name, restoring, self.timeout).await?;
+        let deadline = Instant::now() + self.timeout;
+        loop {
+            let statuses = self.node_statuses().await?;
+            let Some(behind) = statuses.iter().find(|status| status.is_restoring != restoring) else {
+                return Ok(statuses);
+            };
+            ensure!(
+                Instant::now() < deadline,
+                "timeout: data node {} has an outdated shard map",
+                behind.node
+            );
+            tokio::time::sleep(STATE_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the status of every data node that holds a replica.
+    async fn node_statuses(&self) -> Result<Vec<pb::NodeStatusResponse>> {
+        let map = self.cluster.map();
         let configs = map.shards.iter();
         let nodes: BTreeSet<NodeId> =
             configs.flat_map(|config| config.in_sync.iter().chain(&config.joining)).copied().collect();
+        let mut statuses = Vec::new();
         for node in nodes {
             let silent = || format!("data node {node} does not answer; all must be up for a restore");
-            let status = self.cluster.data_node(node).with_context(silent)?;
-            let status = status.status(pb::NodeStatusRequest::default()).await.with_context(silent)?;
-            if let Some(found) = status.replicas.iter().find(|replica| replica.durable_seq > 0) {
+            let service = self.cluster.data_node(node).with_context(silent)?;
+            let request = pb::NodeStatusRequest { restore: true, ..Default::default() };
+            statuses.push(service.status(request).await.with_context(silent)?);
+        }
+        Ok(statuses)
+    }
+
+    /// Rejects a cluster that has client data or cannot store the backup's data.
+    fn check_nodes(&self, statuses: &[pb::NodeStatusResponse]) -> Result<()> {
+        for status in statuses {
+            let node = status.node;
+            if let Some(found) = status.replicas.iter().find(|replica| replica.has_client_data) {
                 bail!(
-                    "shard {} has data on node {node}, and a restore needs an empty cluster: begin with empty data \
-                     directories, without writers, and with --own-telemetry=false until the restore is done",
+                    "shard {} has data on node {node}, and a restore needs an empty cluster: start with empty data \
+                     directories, and keep clients from writing until the restore has begun",
                     found.shard
                 );
             }
@@ -237,6 +297,7 @@ impl Job<'_> {
                 format: copy.store_format,
                 window_ms: copy.window_ms,
                 classes: copy.retention_classes.clone(),
+                is_tail: false,
             };
             let node = self.cluster.data_node(primary)?;
             let (chunks, reading) = parts::read(

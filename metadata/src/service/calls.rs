@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use tricord_metadata_client::convert;
 use tricord_model::{Epoch, NodeId, Right, ShardId, Tenant};
-use tricord_routing::{FORMAT_LEVEL, NodeInfo, NodeRole};
+use tricord_routing::{FORMAT_LEVEL, NodeInfo, NodeRole, RestoreState};
 use tricord_runtime::now_ms;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::proto::metadata::raft_request::Kind;
@@ -228,6 +228,21 @@ impl Metadata for Member {
 
     async fn lease_rules(&self, request: pb::LeaseRulesRequest) -> Result<pb::LeaseRulesResponse, Error> {
         self.lend_rules(&request).await
+    }
+
+    async fn set_restoring(
+        &self,
+        request: pb::SetRestoringRequest,
+    ) -> Result<pb::SetRestoringResponse, Error> {
+        let group = self.leading()?;
+        self.require_level(&group, RestoreState::FORMAT_LEVEL)?;
+        let pb::SetRestoringRequest { backup, restoring } = request;
+        if backup.len() > MAX_TEXT {
+            return Err(Error::new(ErrorKind::Invalid, format!("the backup name exceeds {MAX_TEXT} bytes")));
+        }
+        group.write(Command::SetRestoring { backup: backup.clone(), restoring }).await?;
+        tracing::info!(backup, restoring, "restoring state changed");
+        Ok(pb::SetRestoringResponse {})
     }
 
     async fn raft(&self, request: pb::RaftRequest) -> Result<pb::RaftResponse, Error> {

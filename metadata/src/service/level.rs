@@ -47,8 +47,13 @@ impl Member {
 
     /// Refuses what builds of the first level could not read.
     pub(super) fn check_level(&self, group: &Group) -> Result<(), Error> {
+        self.require_level(group, 2)
+    }
+
+    /// Fails until all metadata members and data nodes support format level `level`.
+    pub(super) fn require_level(&self, group: &Group, level: u32) -> Result<(), Error> {
         let state = self.state();
-        if state.format_level >= 2 {
+        if state.format_level >= level {
             return Ok(());
         }
         match self.behind(group, &state).as_slice() {

@@ -93,6 +93,7 @@ pass_on! {
     rule_groups(RuleGroupsRequest) -> RuleGroupsResponse;
     set_rule_group(SetRuleGroupRequest) -> SetRuleGroupResponse;
     lease_rules(LeaseRulesRequest) -> LeaseRulesResponse;
+    set_restoring(SetRestoringRequest) -> SetRestoringResponse;
     raft(RaftRequest) -> RaftResponse;
 }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tricord_model::{Credentials, Epoch, NodeId, TenantOverrides};
-use tricord_routing::{EPOCHS_EACH, NodeInfo, ShardConfig, ShardMap, VERSIONS_EACH, generation};
+use tricord_routing::{
+    EPOCHS_EACH, NodeInfo, RestoreState, ShardConfig, ShardMap, VERSIONS_EACH, generation,
+};
 use tricord_wire::{Error, ErrorKind};
 
 use super::{Node, Reply, Rules, State, refused};
@@ -35,6 +37,9 @@ pub struct Recovery {
     /// Tokens.
     #[serde(default)]
     pub credentials: Credentials,
+    /// The current or last restore from a backup.
+    #[serde(default)]
+    pub restore: RestoreState,
     /// How many members the group begins with.
     pub members: u64,
 }
@@ -61,6 +66,7 @@ impl Recovery {
             min_insync: map.min_insync,
             limits: map.limits,
             credentials: map.credentials,
+            restore: map.restore,
             members: members as u64,
         })
     }
@@ -98,6 +104,7 @@ impl State {
         self.min_insync = from.min_insync;
         self.limits = from.limits;
         self.credentials = from.credentials;
+        self.restore = from.restore;
         // Data nodes know nothing of them.
         self.rules = Arc::new(Rules::after_loss(from.version));
         Reply::Done

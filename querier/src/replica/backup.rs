@@ -20,7 +20,8 @@ const COMMIT_LIMIT: Duration = Duration::from_secs(10);
 const COMMIT_POLL: Duration = Duration::from_millis(10);
 
 impl Replicas {
-    /// A shard's committed state, with everything that was acknowledged before this call.
+    /// A shard's committed state, with everything that was acknowledged before this call; or only the WAL entries
+    /// that `request.tail` names.
     ///
     /// # Errors
     /// `StaleEpoch` and `NotServing` where another replica or another map is to be asked, `Unavailable` where entries are
@@ -35,12 +36,17 @@ impl Replicas {
         // While its lease runs, this replica has all that was acknowledged; what of that is committed it may not know yet.
         self.readable(shard, Epoch(request.epoch), false)?;
         let handle = self.shard(shard).ok_or_else(|| not_here(shard))?;
-        let wanted = handle.peek(Shard::durable_seq);
+        let tail = request.tail.map(|tail| (Seq(tail.after_seq), Seq(tail.through_seq)));
+        let wanted = tail.map_or_else(|| handle.peek(Shard::durable_seq), |(_, through)| through);
         self.wait_committed(shard, wanted).await?;
         let store = self.store.clone();
         // It may wait for a snapshot that goes in, as long as the network takes.
         let taking = tokio::task::spawn_blocking(move || {
-            let (end, chunks) = store.snapshot(shard)?;
+            let trimmed = || Error::new(ErrorKind::NotFound, format!("the WAL of shard {shard} was trimmed"));
+            let (end, chunks) = match tail {
+                Some((after, through)) => store.snapshot_tail(shard, after, through)?.ok_or_else(trimmed)?,
+                None => store.snapshot(shard)?,
+            };
             Ok::<_, Error>((end, chunks, store.classes_of(shard)?))
         });
         let (end, chunks, classes) = taking.await.map_err(Error::internal)??;
@@ -61,12 +67,14 @@ impl Replicas {
             format,
             window_ms,
             classes,
+            is_tail: tail.is_some(),
         };
         let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
         let replicas = self.clone();
         tokio::task::spawn_blocking(move || {
             let _turn = turn;
             match replicas.send_chunks(header, chunks, &replicas.metrics.backup_bytes, &sender) {
+                Ok(()) if tail.is_some() => {}
                 Ok(()) => {
                     replicas.metrics.backups.inc();
                     tracing::info!(shard = shard.0, last = end.seq.0, "gave a copy for a backup");

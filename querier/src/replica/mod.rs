@@ -72,6 +72,8 @@ pub(crate) struct Replicas {
     told_unsent: Seldom,
     /// Whether the machines know that the log has failed.
     log_failed: AtomicBool,
+    /// Whether the shard map is in the restoring state. A copy, because every write and query reads it.
+    restoring: AtomicBool,
     /// Releases that are on their way.
     releasing: AtomicUsize,
     /// Whether the node stops, and leaves all its shards.
@@ -128,6 +130,7 @@ impl Replicas {
             told_unanswered: Seldom::every(Duration::from_secs(10)),
             told_unsent: Seldom::every(Duration::from_secs(10)),
             log_failed: AtomicBool::new(false),
+            restoring: AtomicBool::new(false),
             releasing: AtomicUsize::new(0),
             stopping: AtomicBool::new(false),
             shutdown: parts.shutdown,
@@ -254,6 +257,7 @@ impl Replicas {
 
     /// The same for all shards of a fragment.
     pub(crate) fn all_readable(&self, all: &[(ShardId, Epoch)], may_be_behind: bool) -> Result<(), Error> {
+        self.check_not_restoring()?;
         // One time for all: each lease has to reach beyond the beginning of this call.
         let now_ms = self.now_ms();
         let shards = Arc::clone(&self.shards.read());

@@ -50,7 +50,7 @@ impl Replicas {
             Ok(message) => message,
             Err(error) => return failed(pb::shard_ack::Result::Failed, error.message),
         };
-        match self.store_entries(&handle, from, message, part.entries).await {
+        match self.store_entries(&handle, from, message, Epoch(part.restored_epoch), part.entries).await {
             Ok(ack) => ack_to_proto(shard, ack),
             Err(error) => {
                 tracing::error!(shard, %error, "cannot store entries");
@@ -64,6 +64,7 @@ impl Replicas {
         handle: &Arc<ReplicaHandle>,
         from: NodeId,
         message: Entries,
+        restored_epoch: Epoch,
         entries: Vec<pb::LogEntry>,
     ) -> Result<Ack, storage::Error> {
         let turn = handle.turn.lock().await;
@@ -72,7 +73,7 @@ impl Replicas {
             let (epoch, durable, committed) = (Epoch(0), Position::default(), Seq(0));
             return Ok(Ack { epoch, result: AckResult::NotReplica, durable, committed });
         }
-        self.withhold(handle, message.epoch)?;
+        self.withhold(handle, message.epoch, restored_epoch)?;
         loop {
             match self.machine(handle, |machine, _| machine.receive(from, &message)) {
                 Verdict::StoreEpoch => self.store_epoch(handle, message.epoch, None).await?,

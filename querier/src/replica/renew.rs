@@ -95,27 +95,29 @@ impl Replicas {
         });
         if renewal == Renewal::Resync {
             self.metrics.renewed.inc();
-            tracing::info!(shard = handle.id.0, "a damaged copy is resynced");
+            tracing::info!(shard = handle.id.0, "resyncing a damaged or obsolete replica");
         } else if asks {
             tracing::info!(shard = handle.id.0, "a damaged copy is counted on, and asks for another epoch");
         }
     }
 
-    /// Before a message of a primary is looked at: a damaged copy takes none as long as it may be counted on for what it
-    /// holds. The caller has the shard's turn.
+    /// Starts the resync of a replica that is damaged or predates a restore, and rejects the primary's message until
+    /// the resync is allowed. The caller holds the shard's `turn` lock.
     pub(super) fn withhold(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
         epoch: Epoch,
+        restored_epoch: Epoch,
     ) -> Result<(), storage::Error> {
-        if self.store.damage(handle.id).is_none() {
+        if self.store.damage(handle.id).is_none() && !handle.predates_restore(restored_epoch) {
             return Ok(());
         }
         if handle.peek(|machine| machine.view().epoch >= epoch) {
             self.begin_anew(handle);
         }
         if handle.peek(|machine| machine.withholds(epoch)) {
-            let text = "this copy is damaged, and cannot be resynced in the newest configuration yet";
+            let text =
+                "this replica is damaged or obsolete, and cannot be resynced in the newest configuration yet";
             return Err(storage::Error::Corrupt(text.to_owned()));
         }
         Ok(())

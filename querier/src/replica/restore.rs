@@ -1,15 +1,19 @@
-//! Filling an empty shard from a backup, at its primary.
+//! Restoring a shard from a backup, at its primary.
+//!
+//! In the cluster's restoring state, the node rejects all writes and queries, and a shard may be replaced if it holds
+//! only own telemetry and rule results. Outside that state, only a shard without entries may be replaced.
 //!
 //! The primary first has metadata leave it alone in sync, so that nobody without the data can ever be primary. Then it
 //! gives up its role, puts the snapshot in place, and goes on like a replica whose process has just started. The others
-//! join, and are copied from it as joiners are.
+//! join, discard any entries from before the restore, and are copied from it as joiners are.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tricord_model::{Epoch, Seq, ShardId};
-use tricord_replication::{Shard, View};
-use tricord_routing::ShardConfig;
+use tricord_replication::{Position, Shard, View};
+use tricord_routing::{ShardConfig, ShardMap};
 use tricord_runtime::blocking;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
@@ -23,11 +27,45 @@ use tricord_storage as storage;
 const PROPOSE_LIMIT: Duration = Duration::from_secs(5);
 
 impl Replicas {
+    fn is_restoring(&self) -> bool {
+        self.restoring.load(Ordering::Acquire)
+    }
+
+    /// Rejects a write or a query while the cluster is being restored.
+    pub(crate) fn check_not_restoring(&self) -> Result<(), Error> {
+        if self.is_restoring() {
+            return Err(Error::new(ErrorKind::Unavailable, "the cluster is being restored from a backup"));
+        }
+        Ok(())
+    }
+
+    /// Adds the fields that `tricord cluster restore` checks. Blocks during the WAL replay.
+    pub(crate) fn add_restore_status(&self, status: &mut pb::NodeStatusResponse) {
+        // A writer that passed the check before the state was entered holds `order` until it has appended.
+        let is_idle = |handle: &Arc<ReplicaHandle>| {
+            let _order = handle.order.lock();
+            !handle.peek(|machine| machine.view().primary == Some(self.node) && machine.has_pending())
+        };
+        status.is_restoring = self.is_restoring() && self.all().iter().all(is_idle);
+        for replica in &mut status.replicas {
+            let Some(handle) = self.shard(ShardId(replica.shard)) else { continue };
+            let is_resumed = self.is_restoring() && handle.peek(Shard::last).epoch == Epoch(0);
+            replica.has_client_data = !is_resumed && self.store.has_client_data(handle.id);
+        }
+    }
+
+    /// Returns the epoch in which the shard was restored, for a message to another replica. Returns 0 if it never
+    /// was, or if the restore was interrupted before this replica was replaced.
+    pub(super) fn restored_epoch(&self, handle: &ReplicaHandle) -> Epoch {
+        let epoch = self.cluster.map().restore.epochs.get(&handle.id).copied();
+        epoch.filter(|epoch| !handle.predates_restore(*epoch)).unwrap_or_default()
+    }
+
     /// Fills a shard. The work ends in an orderly way when the caller is gone.
     ///
     /// # Errors
-    /// `StaleEpoch` and `NotServing` where another map or another node is to be asked; `Invalid` where the shard has had
-    /// entries or the backup does not fit this node, before anything is changed; `Corrupt` where the stream is damaged or
+    /// `StaleEpoch` and `NotServing` where another map or another node is to be asked; `Invalid` where the shard has client
+    /// data or the backup does not fit this node, before anything is changed; `Corrupt` where the stream is damaged or
     /// interrupted, and the shard is empty again then.
     pub(crate) async fn restore(
         self: &Arc<Self>,
@@ -48,7 +86,17 @@ impl Replicas {
         let (shard, last) = (ShardId(header.shard), Seq(header.last_seq));
         let handle = self.shard(shard).ok_or_else(|| not_here(shard))?;
         let _fill = self.fills.acquire().await.map_err(Error::internal)?;
+        let restored = pb::SnapshotResponse { shard: shard.0, durable_seq: last.0 };
+        // The restoring state admits one backup only, so an interrupted restore has already filled this shard.
+        if self.is_restoring() && handle.peek(Shard::last) == (Position { seq: last, epoch: Epoch(0) }) {
+            return Ok(restored);
+        }
         let config = self.stand_alone(&handle, Epoch(header.epoch)).await?;
+        if self.is_restoring() {
+            // The other replicas learn this epoch from the first message that they receive afterwards.
+            let has_epoch = |map: &ShardMap| map.restore.epochs.get(&shard) >= Some(&config.epoch);
+            self.cluster.wait_for(PROPOSE_LIMIT, has_epoch).await?;
+        }
         let filled = {
             let _turn = handle.turn.lock().await;
             self.step_aside(&handle, config.epoch).await?;
@@ -62,7 +110,18 @@ impl Replicas {
         filled?;
         self.metrics.restored.inc();
         tracing::info!(shard = shard.0, last = last.0, "restored from a backup");
-        Ok(pb::SnapshotResponse { shard: shard.0, durable_seq: last.0 })
+        Ok(restored)
+    }
+
+    fn check_replaceable(&self, handle: &ReplicaHandle) -> Result<(), Error> {
+        let shard = handle.id;
+        let (last, has_pending) = handle.peek(|machine| (machine.last().seq, machine.has_pending()));
+        if last > Seq(0) && (!self.is_restoring() || has_pending || self.store.has_client_data(shard)) {
+            return Err(invalid(&format!(
+                "shard {shard} has data: a backup is restored into an empty cluster"
+            )));
+        }
+        Ok(())
     }
 
     fn check_fits(&self, header: &pb::SnapshotHeader) -> Result<(), Error> {
@@ -94,14 +153,13 @@ impl Replicas {
         }
     }
 
-    /// Has the other replicas leave the in-sync set of an empty shard, and answers what holds then.
+    /// Has the other replicas leave the in-sync set of a replaceable shard, and answers what holds then.
     async fn stand_alone(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
         epoch: Epoch,
     ) -> Result<ShardConfig, Error> {
-        let (view, stored, last) =
-            handle.peek(|machine| (machine.view().clone(), machine.stored_epoch(), machine.last().seq));
+        let (view, stored) = handle.peek(|machine| (machine.view().clone(), machine.stored_epoch()));
         let shard = handle.id;
         if view.primary != Some(self.node) {
             let text = format!("node {} is not the primary of shard {shard}", self.node);
@@ -111,12 +169,10 @@ impl Replicas {
             let text = format!("shard {shard} is under epoch {stored} here, not {epoch}");
             return Err(Error::new(ErrorKind::StaleEpoch, text));
         }
-        if last > Seq(0) {
-            return Err(has_data(shard));
-        }
+        self.check_replaceable(handle)?;
         // Nobody else is there to be added. Otherwise an earlier proposal may add an empty joiner yet: a new epoch
-        // voids it.
-        if view.in_sync == [self.node] && view.joining.is_empty() {
+        // voids it. In the restoring state the proposal also records the epoch of the restore.
+        if !self.is_restoring() && view.in_sync == [self.node] && view.joining.is_empty() {
             let View { epoch, primary, in_sync, joining } = view;
             return Ok(ShardConfig { shard, epoch, primary, in_sync, joining });
         }
@@ -134,6 +190,7 @@ impl Replicas {
         let (replicas, handle) = (self.clone(), handle.clone());
         blocking(move || {
             let _order = handle.order.lock();
+            replicas.check_replaceable(&handle)?;
             let (id, node) = (handle.id, replicas.node);
             replicas.with(&handle, |state, now_ms| {
                 let view = state.machine.view();
@@ -141,9 +198,6 @@ impl Replicas {
                 if !alone || state.machine.stored_epoch() != epoch {
                     let text = format!("shard {id} got another configuration meanwhile");
                     return Err(Error::new(ErrorKind::StaleEpoch, text));
-                }
-                if state.machine.last().seq > Seq(0) {
-                    return Err(has_data(id));
                 }
                 if state.machine.may_grow() {
                     let text =
@@ -193,6 +247,10 @@ impl State {
     }
 }
 
-fn has_data(shard: ShardId) -> Error {
-    invalid(&format!("shard {shard} has data: a backup is restored into an empty cluster"))
+impl ReplicaHandle {
+    /// Returns whether the last entry was written before the shard was replaced in `restored_epoch`. Restored
+    /// entries have epoch 0.
+    pub(super) fn predates_restore(&self, restored_epoch: Epoch) -> bool {
+        restored_epoch > Epoch(0) && (Epoch(1)..restored_epoch).contains(&self.peek(Shard::last).epoch)
+    }
 }

@@ -159,7 +159,7 @@ impl Replicas {
             cluster_id: self.cluster_id.clone(),
             from_node: self.node.0,
             to_node: to.0,
-            shards: parts.iter().map(message_of).collect(),
+            shards: parts.iter().map(|part| message_of(part, self.restored_epoch(&part.handle))).collect(),
         };
         let started = self.now_ms();
         let limit = match urgent {
@@ -190,7 +190,7 @@ impl Replicas {
     }
 }
 
-fn message_of(part: &Part) -> pb::ShardEntries {
+fn message_of(part: &Part, restored_epoch: Epoch) -> pb::ShardEntries {
     let entry_of = |entry: &Entry| pb::LogEntry {
         seq: entry.seq.0,
         epoch: entry.epoch.0,
@@ -204,6 +204,7 @@ fn message_of(part: &Part) -> pb::ShardEntries {
         entries: part.entries.iter().map(entry_of).collect(),
         committed_seq: part.plan.committed.0,
         epoch_start: part.plan.epoch_start.0,
+        restored_epoch: restored_epoch.0,
     }
 }
 

@@ -191,6 +191,7 @@ async fn send_batch(
         tenant: Tenant::DEFAULT.to_owned(),
         shards: vec![pb::ShardWrite { shard, epoch: config.epoch.0, batch: batch.into(), series: None }],
         timeout_ms,
+        internal: false,
     };
     let answer = cluster.data_node(config.primary.unwrap())?.write(request).await?;
     match answer.shards.into_iter().next().unwrap() {
@@ -441,7 +442,7 @@ async fn requests_meant_for_others_are_refused() {
         cluster_id: "test".to_owned(),
         tenant: "default".to_owned(),
         shards: vec![pb::ShardWrite { shard: 0, epoch: 7, batch: batch.into(), series: None }],
-        timeout_ms: 0,
+        ..pb::WriteRequest::default()
     };
     let answer = service.write(stale).await.unwrap();
     assert_eq!(answer.shards[0].failure.as_ref().unwrap().kind, "stale_epoch");

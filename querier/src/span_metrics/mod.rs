@@ -282,6 +282,7 @@ impl PrimaryRequest for Write<'_> {
             tenant: self.0.as_str().to_owned(),
             shards: shards.collect(),
             timeout_ms: message.timeout_ms(),
+            internal: true,
         };
         message.answer(message.service.write(request)).await
     }

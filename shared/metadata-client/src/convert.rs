@@ -1,7 +1,7 @@
 //! The shard map as messages and back.
 
 use tricord_model::{Credential, Epoch, LimitOverrides, NodeId, Right, ShardId};
-use tricord_routing::{NodeInfo, NodeRole, ShardConfig, ShardMap};
+use tricord_routing::{NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
@@ -44,6 +44,8 @@ pub fn map_to_proto(map: &ShardMap) -> pb::ShardMap {
         credentials: map.credentials.iter().map(|(name, of)| credential_to_proto(name, of)).collect(),
         // What is watched tells it.
         rules_revision: 0,
+        restoring: map.restore.backup.clone(),
+        restored_epochs: map.restore.epochs.iter().map(|(shard, epoch)| (shard.0, epoch.0)).collect(),
     }
 }
 
@@ -69,6 +71,14 @@ pub fn map_from_proto(map: pb::ShardMap) -> Result<ShardMap, Error> {
         limits: map.limits.into_iter().map(tenant_from_proto).collect(),
         format_level: map.format_level,
         credentials: map.credentials.into_iter().map(credential_from_proto).collect(),
+        restore: RestoreState {
+            backup: map.restoring,
+            epochs: map
+                .restored_epochs
+                .into_iter()
+                .map(|(shard, epoch)| (ShardId(shard), Epoch(epoch)))
+                .collect(),
+        },
     })
 }
 
@@ -207,6 +217,7 @@ mod tests {
                 .into(),
             format_level: 2,
             credentials: [("ci".to_owned(), credential)].into(),
+            restore: RestoreState { backup: Some("b".into()), epochs: [(ShardId(1), Epoch(4))].into() },
         };
         assert_eq!(map_from_proto(map_to_proto(&map)).unwrap(), map);
     }

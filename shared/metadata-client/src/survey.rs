@@ -141,7 +141,7 @@ async fn ask_all(
 
 async fn ask(dial: &dyn Dial, address: &str, claim: &str) -> Result<Witness, Error> {
     let wrong = |text: &str| Error::new(ErrorKind::Invalid, text);
-    let request = pb::NodeStatusRequest { cluster: true, claim: claim.to_owned() };
+    let request = pb::NodeStatusRequest { cluster: true, claim: claim.to_owned(), restore: false };
     let node = dial.data_node(address)?;
     let late = |_| Error::new(ErrorKind::Timeout, "no answer in time");
     let status = timeout(NODE_LIMIT, node.status(request)).await.map_err(late)??;

@@ -5,5 +5,6 @@ mod map;
 
 pub use hash::{RULE_VERSION, Sharder, series_shard, target_shard, trace_shard};
 pub use map::{
-    EPOCHS_EACH, FORMAT_LEVEL, NodeInfo, NodeRole, ShardConfig, ShardMap, VERSIONS_EACH, generation,
+    EPOCHS_EACH, FORMAT_LEVEL, NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap, VERSIONS_EACH,
+    generation,
 };

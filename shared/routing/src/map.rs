@@ -1,5 +1,7 @@
 //! The shard map: which nodes hold a shard, under which epoch.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use tricord_model::{Credentials, Epoch, NodeId, ShardId, TenantOverrides};
 
@@ -61,7 +63,23 @@ impl NodeRole {
 /// |---|---|
 /// | 2 | tokens, limits beside rate and labels, and groups of rules |
 /// | 3 | dense columns in merged windows |
-pub const FORMAT_LEVEL: u32 = 3;
+/// | 4 | [`RestoreState`] |
+pub const FORMAT_LEVEL: u32 = 4;
+
+/// Progress of a restore from a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreState {
+    /// Name of the backup that is being restored. While it is set, data nodes reject all writes and queries.
+    pub backup: Option<String>,
+    /// The epoch in which each shard was replaced. Kept after the restore, so that a replica that still holds
+    /// entries of an earlier epoch is recognized as obsolete whenever it rejoins.
+    pub epochs: BTreeMap<ShardId, Epoch>,
+}
+
+impl RestoreState {
+    /// The format level from which all metadata members and data nodes support this state.
+    pub const FORMAT_LEVEL: u32 = 4;
+}
 
 /// A registered process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,6 +148,9 @@ pub struct ShardMap {
     /// Tokens that are kept for all processes.
     #[serde(default)]
     pub credentials: Credentials,
+    /// The current or last restore.
+    #[serde(default)]
+    pub restore: RestoreState,
 }
 
 impl ShardMap {

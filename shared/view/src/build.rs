@@ -53,7 +53,7 @@ impl ClusterView {
             tenants: status.tenants.iter().map(tenant).collect(),
             format_level: facts.map.format_level.max(1),
         };
-        sentences::add(&mut view, &status.behind);
+        sentences::add(&mut view, &status.behind, facts.map.restoring.as_deref());
         view
     }
 

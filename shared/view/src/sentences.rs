@@ -7,8 +7,9 @@ use crate::words::{are, bytes, grouped, many};
 use crate::{ClusterView, Level, NodeView, ShardState, ShardView};
 
 /// Writes the headline and the notes into a view of which everything else is there.
-pub(super) fn add(view: &mut ClusterView, behind: &[String]) {
-    let mut said = shards(view);
+pub(super) fn add(view: &mut ClusterView, behind: &[String], restoring: Option<&str>) {
+    let mut said = Vec::from_iter(restoring.map(restore));
+    said.extend(shards(view));
     said.extend(disks(view));
     said.extend(dead_nodes(view));
     said.extend(countdown(view));
@@ -32,6 +33,14 @@ pub(super) fn add(view: &mut ClusterView, behind: &[String]) {
     view.level = level;
     view.headline = texts.next().unwrap_or_default();
     view.notes = texts.collect();
+}
+
+fn restore(backup: &str) -> (Level, String) {
+    let text = format!(
+        "backup {backup} is being restored, so writes and queries are rejected; if `tricord cluster restore` was \
+         interrupted, run it again"
+    );
+    (Level::Trouble, text)
 }
 
 fn shards(view: &ClusterView) -> Vec<(Level, String)> {

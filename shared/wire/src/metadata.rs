@@ -82,6 +82,8 @@ metadata_service! {
     set_rule_group(SetRuleGroupRequest) -> SetRuleGroupResponse;
     /// Lends buckets of rule groups to a process that evaluates them.
     lease_rules(LeaseRulesRequest) -> LeaseRulesResponse;
+    /// Enters or leaves the restoring state.
+    set_restoring(SetRestoringRequest) -> SetRestoringResponse;
     /// Raft between members.
     raft(RaftRequest) -> RaftResponse;
 }

@@ -6,7 +6,7 @@ type Chunks = Vec<pb::SnapshotChunk>;
 
 async fn try_copy(cluster: &Cluster, node: u64, shard: u32, epoch: u64) -> Result<Chunks, Error> {
     let cluster_id = cluster.map().cluster_id.clone();
-    let request = pb::BackupRequest { cluster_id, to_node: node, shard, epoch };
+    let request = pb::BackupRequest { cluster_id, to_node: node, shard, epoch, tail: None };
     let mut stream = cluster.data_node(NodeId(node))?.backup(request).await?;
     let mut chunks = Vec::new();
     while let Some(chunk) = stream.next().await {

@@ -1,15 +1,16 @@
 //! Applying entries: what the log says becomes series and records in memory, the same on every replica.
 
 use bytes::Bytes;
-use tricord_model::{Exemplar, Sample, Seq, Tenant};
+use tricord_model::{Epoch, Exemplar, Sample, Seq, Tenant, span_note};
 
 use super::memtable::MemTable;
-use super::payload::{AppliedSeries, PayloadReader, Single};
+use super::payload::{AppliedSeries, Others, PayloadReader, Single};
 use super::{Applied, PendingRow, Shard};
 use crate::metrics;
 use crate::metrics::deletes::is_delete;
 use crate::metrics::registry::Flag;
 use crate::signal::{EVENTS, Signal, Tables};
+use crate::traces::Note;
 use crate::{Entry, Error, Position};
 
 /// A window is packed when the next one has so many samples for each of its series: then hardly any more will come for it.
@@ -160,6 +161,7 @@ impl Shard {
                 self.apply_series(tenant, series, samples, &mut cursor, entry)?;
         }
         let others = payload.finish()?;
+        self.has_client_data = self.has_client_data || is_client_data(entry, &name, &others);
         for (family, metadata) in others.metadata {
             self.rows.push(entry.seq, PendingRow::Metadata(name.clone(), family.clone(), metadata.clone()));
             self.metadata.insert((name.clone(), family), metadata);
@@ -323,6 +325,13 @@ impl Shard {
             self.rows.push(seq, PendingRow::Delta(id, state.clone()));
         }
     }
+}
+
+/// Returns whether an entry came from a client or, with epoch 0, from a backup.
+fn is_client_data(entry: &Entry, tenant: &Tenant, others: &Others<'_>) -> bool {
+    let [spans, ..] = &others.events;
+    let is_internal = span_note(spans.whole()).is_some_and(|note| Note::read(note) == Ok(Note::Internal));
+    entry.epoch == Epoch(0) || !(is_internal || tenant.as_str() == Tenant::OWN)
 }
 
 /// What is on disk already needs no series, which may have been forgotten since; anything else does.

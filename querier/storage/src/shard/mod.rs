@@ -106,6 +106,9 @@ pub(crate) struct Shard {
     pub(crate) repeats: Repeats,
     /// Spans of which metrics are still to be made.
     pub(crate) to_count: ToCount,
+    /// Whether any entry came from a client or a backup. Own telemetry and rule results do not count, so that a
+    /// backup can be restored into a cluster that has only been running.
+    pub(crate) has_client_data: bool,
     /// Why the shard cannot be used: an entry could not be applied. Its other replicas have what it lacks.
     pub(crate) damage: Option<Error>,
     /// When idle series were last looked for.

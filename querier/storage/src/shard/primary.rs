@@ -23,10 +23,10 @@ impl Store {
         batch: BatchView<'_>,
         now_ms: i64,
     ) -> Result<Validated, Error> {
-        self.validate_within(shard, tenant, batch, None, now_ms)
+        self.validate_within(shard, tenant, batch, None, false, now_ms)
     }
 
-    /// The same for a tenant whose series may be limited.
+    /// The same for a tenant whose series may be limited. `is_internal` marks data that the cluster generated.
     ///
     /// # Errors
     /// As [`Store::validate`].
@@ -36,6 +36,7 @@ impl Store {
         tenant: &Tenant,
         batch: BatchView<'_>,
         series: Option<SeriesRoom>,
+        is_internal: bool,
         now_ms: i64,
     ) -> Result<Validated, Error> {
         let limit = self.inner.config.memory_limit_bytes;
@@ -53,7 +54,11 @@ impl Store {
         let handle = self.inner.handle(shard)?;
         let mut state = handle.state.write();
         state.check()?;
-        state.validate(tenant, batch, Rules { retention_ms, future_ms, now_ms, counts_spans, series })
+        state.validate(
+            tenant,
+            batch,
+            Rules { retention_ms, future_ms, now_ms, counts_spans, series, is_internal },
+        )
     }
 
     /// Validates a delete on the primary, as [`Store::validate`] does a batch.

@@ -34,6 +34,8 @@ pub(crate) struct Meta {
     pub(crate) base: Position,
     /// Ids below this one are used up.
     pub(crate) next_id: u32,
+    /// No entry up to `base` came from a client. Rows of older builds lack this flag, which reads as `false`.
+    pub(crate) is_internal_only: bool,
 }
 
 /// A shard as it is found when the store is opened.
@@ -47,7 +49,8 @@ pub(crate) struct StoredShard {
 
 impl Meta {
     pub(crate) fn of(shard: &Shard) -> Self {
-        Self { epoch: shard.epoch, base: shard.base, next_id: shard.registry.next_id() }
+        let (next_id, is_internal_only) = (shard.registry.next_id(), !shard.has_client_data);
+        Self { epoch: shard.epoch, base: shard.base, next_id, is_internal_only }
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -57,6 +60,7 @@ impl Meta {
         out.u64(self.base.seq.0);
         out.u64(self.base.epoch.0);
         out.u64(u64::from(self.next_id));
+        out.u8(u8::from(self.is_internal_only));
         bytes
     }
 
@@ -64,7 +68,7 @@ impl Meta {
         let input = &mut checked(bytes)?;
         let epoch = Epoch(input.u64()?);
         let base = Position { seq: Seq(input.u64()?), epoch: Epoch(input.u64()?) };
-        Ok(Self { epoch, base, next_id: input.u32()? })
+        Ok(Self { epoch, base, next_id: input.u32()?, is_internal_only: input.rest().first() == Some(&1) })
     }
 }
 
@@ -157,6 +161,7 @@ impl Inner {
     pub(crate) fn without_rows(&self, id: ShardId, meta: Meta) -> Shard {
         let mut shard = Shard::new(id, meta.base, meta.epoch, self.config.window_ms);
         shard.registry.raise_next_id(meta.next_id);
+        shard.has_client_data = meta.base.seq > Seq(0) && !meta.is_internal_only;
         shard
     }
 

@@ -11,6 +11,7 @@ use super::Shard;
 use super::payload::{Others, PayloadSeries, PayloadWriter};
 use crate::metrics::delta::{self, Added};
 use crate::signal::EVENTS;
+use crate::traces::Note;
 use crate::{Counts, Error, SeriesRoom, Validated};
 
 /// What is accepted.
@@ -26,6 +27,8 @@ pub(crate) struct Rules {
     pub(crate) counts_spans: bool,
     /// How many series the tenant may have, where that is limited.
     pub(crate) series: Option<SeriesRoom>,
+    /// Whether the cluster itself generated the batch.
+    pub(crate) is_internal: bool,
 }
 
 /// Reasons kept for people; more would repeat them.
@@ -148,6 +151,10 @@ impl Shard {
             && others.events.iter().all(|section| section.is_empty());
         if !is_empty {
             others.evicted = self.take_evictable(rules.now_ms);
+            let [spans, ..] = &mut others.events;
+            if rules.is_internal && !self.has_client_data && spans.is_empty() {
+                *spans = Note::Internal.section().into();
+            }
         }
         Ok(Validated { payload: payload.finish(tenant, &others), is_empty, counts })
     }
@@ -454,7 +461,7 @@ mod tests {
             now_ms in prop_oneof![any::<i64>(), 0i64..1 << 42],
             near in -3i64..4,
         ) {
-            let rules = Rules { retention_ms, future_ms, now_ms, counts_spans: false, series: None };
+            let rules = Rules { retention_ms, future_ms, now_ms, counts_spans: false, series: None, is_internal: false };
             let horizon = now_ms.saturating_sub(retention_ms.unwrap_or(0));
             let edges = [0, MAX_TIME_MS, -MAX_TIME_MS, now_ms.saturating_add(future_ms), horizon, i64::MIN, i64::MAX];
             for edge in edges {

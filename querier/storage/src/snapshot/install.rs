@@ -12,6 +12,7 @@ use super::send::Item;
 use crate::shard::handle::ShardHandle;
 use crate::shard::state::{Meta, meta_row};
 use crate::store::Inner;
+use crate::traces::restored_payload;
 use crate::wal::Kind;
 use crate::window::keys::{self, Generation, Row};
 use crate::{Entry, Error, Position, Store};
@@ -50,6 +51,16 @@ impl Store {
         chunks: &mut dyn Iterator<Item = Result<Vec<u8>, Error>>,
     ) -> Result<(), Error> {
         self.put_in_place(shard, Position { seq: last, epoch: Epoch(0) }, chunks, Origin::Backup)
+    }
+
+    /// Returns whether a shard holds anything but own telemetry and rule results. Waits for its WAL replay. A
+    /// damaged shard counts as having client data.
+    #[must_use]
+    pub fn has_client_data(&self, shard: ShardId) -> bool {
+        self.inner.find(shard).is_some_and(|handle| {
+            let state = handle.state.read();
+            state.has_client_data || state.damage.is_some()
+        })
     }
 
     fn put_in_place(
@@ -172,7 +183,9 @@ impl<'a> Installing<'a> {
             Item::State if *key == keys::row(self.shard, Row::Meta) => {
                 let meta = Meta::decode(value)?;
                 let base = Position { epoch: self.origin.epoch(meta.base.epoch), ..meta.base };
-                self.meta = Some(Meta { epoch: self.origin.epoch(meta.epoch), base, ..meta });
+                let is_internal_only = meta.is_internal_only && self.origin == Origin::Replica;
+                self.meta =
+                    Some(Meta { epoch: self.origin.epoch(meta.epoch), base, is_internal_only, ..meta });
             }
             Item::State if *key == keys::row(self.shard, Row::Installing) => {
                 return Err(Error::corrupt("a snapshot is of a shard that is not complete"));
@@ -221,8 +234,12 @@ impl<'a> Installing<'a> {
 
     fn take_entry(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         let input = &mut In::new(key);
-        let (seq, epoch) = (Seq(input.u64()?), self.origin.epoch(Epoch(input.u64()?)));
-        self.entries.push(Entry { shard: self.shard, seq, epoch, payload: Bytes::copy_from_slice(value) });
+        let (seq, epoch) = (Seq(input.u64()?), Epoch(input.u64()?));
+        let payload = match self.origin {
+            Origin::Replica => Bytes::copy_from_slice(value),
+            Origin::Backup => restored_payload(Bytes::copy_from_slice(value), epoch),
+        };
+        self.entries.push(Entry { shard: self.shard, seq, epoch: self.origin.epoch(epoch), payload });
         self.bytes += value.len();
         if self.bytes >= FILE_BYTES { self.append() } else { Ok(()) }
     }
@@ -295,7 +312,7 @@ impl<'a> Installing<'a> {
             let mut state = handle.state.write();
             state.epoch = state.epoch.max(epoch.unwrap_or_default());
             state.committed = state.committed.max(position.seq);
-            Meta { epoch: state.epoch, base: state.base, next_id: state.registry.next_id() }
+            Meta::of(&state)
         };
         let mut batch = self.inner.rocks.batch();
         let (key, value) = meta_row(self.shard, meta);

@@ -129,6 +129,26 @@ impl Store {
         Ok((position, Box::new(sending)))
     }
 
+    /// Returns the committed entries in `(after, through]`. Appended to a snapshot that ends at `after`, they
+    /// form a snapshot that ends at the returned position. Returns `None` if the WAL no longer has them.
+    ///
+    /// # Errors
+    /// As [`Store::snapshot`].
+    pub fn snapshot_tail(
+        &self,
+        shard: ShardId,
+        after: Seq,
+        through: Seq,
+    ) -> Result<Option<(Position, SnapshotChunks)>, Error> {
+        let (inner, handle) = (Arc::clone(&self.inner), self.inner.handle(shard)?);
+        let _pin = inner.phases.pin();
+        let is_readable = through <= self.committed(shard) && self.entries(shard, after, 1)?.is_some();
+        let Some(epoch) = inner.log_epoch_at(shard, through).filter(|_| is_readable) else { return Ok(None) };
+        let (buffer, ranges) = Default::default();
+        let sending = Sending { inner, _pin, handle, buffer, ranges, after, last: through };
+        Ok(Some((Position { seq: through, epoch }, Box::new(sending))))
+    }
+
     /// The format that somebody must know to read the windows of a shard's snapshot; 0 where any released build does.
     ///
     /// # Errors

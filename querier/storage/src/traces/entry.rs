@@ -66,9 +66,9 @@ impl Events for Traces {
                     to.note_parts([part].into_iter());
                     to.count_spans();
                 }
-                Some(Note::End { sent }) => to.end_span_period(sent),
+                Some(Note::End { sent, .. }) => to.end_span_period(sent),
                 Some(Note::Parts(parts)) => to.note_parts(parts.into_iter()),
-                Some(Note::Other) | None => {}
+                Some(Note::Internal | Note::Other) | None => {}
             }
             let spans = decode_shared_spans(&to.keep(section))?;
             let window = |span: &SpanRecord| span.start_ms().div_euclid(to.window_len_ms());

@@ -41,7 +41,7 @@ pub(crate) use sampled::Sampling;
 pub use sampled::{Sampled, is_chosen, stands_for};
 pub(crate) use table::Table;
 pub use to_count::SpanEntry;
-pub(crate) use to_count::ToCount;
+pub(crate) use to_count::{ToCount, restored_payload};
 pub use to_sample::{NothingDue, SampledTime, TRACE_REACH_NS};
 
 /// Traces as a signal.

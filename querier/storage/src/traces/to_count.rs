@@ -31,6 +31,8 @@ pub(crate) struct ToCount {
     ends: VecDeque<Seq>,
     /// What was counted up to this end has arrived.
     sent: Seq,
+    /// The last entry that ended a period.
+    last_end: Seq,
     fresh: Fresh,
 }
 
@@ -83,7 +85,7 @@ impl ToCount {
         self.bytes += payload.len() as u64;
         if self.bytes > MAX_BYTES {
             let fresh = std::mem::take(&mut self.fresh);
-            *self = Self { sent: self.sent, fresh, ..Self::default() };
+            *self = Self { sent: self.sent, last_end: self.last_end, fresh, ..Self::default() };
         }
     }
 
@@ -91,6 +93,7 @@ impl ToCount {
     pub(crate) fn end(&mut self, seq: Seq, sent: Seq) {
         self.fresh.end_period();
         self.sent = self.sent.max(sent);
+        self.last_end = seq;
         self.ends.push_back(seq);
         let arrived = self.ends.partition_point(|end| *end <= self.sent);
         // The end before the first period that is needed is where that begins.
@@ -139,6 +142,12 @@ impl Store {
         self.inner.find(shard).map_or(Seq(0), |handle| handle.state.read().to_count.sent)
     }
 
+    /// Returns the last applied entry that ended a period of the shard, or 0. Does not wait for the WAL replay.
+    #[must_use]
+    pub fn last_span_period_end(&self, shard: ShardId) -> Seq {
+        self.inner.shards.find(shard).map_or(Seq(0), |handle| handle.state.read().to_count.last_end)
+    }
+
     /// Committed entries after one that matter for counting spans, up to about `max_bytes` but at least one.
     ///
     /// # Errors
@@ -183,11 +192,24 @@ impl Store {
     /// The entry that ends a period of a shard. What was counted up to the end `sent` has arrived.
     #[must_use]
     pub fn span_period_end(&self, sent: Seq) -> Validated {
-        let mut others = Others::default();
-        let [spans, ..] = &mut others.events;
-        *spans = Note::End { sent }.section().into();
-        let payload = PayloadWriter::default().finish(&Tenant::own(), &others);
-        Validated { payload, ..Validated::default() }
+        Validated { payload: period_end_payload(sent, None), ..Validated::default() }
+    }
+}
+
+fn period_end_payload(sent: Seq, epoch: Option<Epoch>) -> Bytes {
+    let mut others = Others::default();
+    let [spans, ..] = &mut others.events;
+    *spans = Note::End { sent, epoch }.section().into();
+    PayloadWriter::default().finish(&Tenant::own(), &others)
+}
+
+/// Returns the payload of a backup's entry as it is restored: the end of a period keeps its original `epoch`.
+pub(crate) fn restored_payload(payload: Bytes, epoch: Epoch) -> Bytes {
+    /// An entry that ends a period is much smaller than this, so larger entries need no decoding.
+    const MAX_PERIOD_END_BYTES: usize = 256;
+    match (payload.len() <= MAX_PERIOD_END_BYTES).then(|| read_note(&payload)) {
+        Some(Ok((_, _, Some(Note::End { sent, epoch: None })))) => period_end_payload(sent, Some(epoch)),
+        _ => payload,
     }
 }
 
@@ -200,17 +222,23 @@ impl Note {
 
 /// What the payload of an entry means for counting. Only ends need the epoch.
 fn read(bytes: &Bytes, epoch: Epoch) -> Result<Option<SpanEntry>, Error> {
+    Ok(match read_note(bytes)? {
+        (tenant, spans, Some(Note::Count(_))) => Some(SpanEntry::Spans(tenant, spans)),
+        (_, _, Some(Note::End { epoch: original, .. })) => Some(SpanEntry::End(original.unwrap_or(epoch))),
+        _ => None,
+    })
+}
+
+/// Decodes a payload's tenant, its span section, and the note in that section.
+fn read_note(bytes: &Bytes) -> Result<(Tenant, Bytes, Option<Note>), Error> {
     let mut payload = PayloadReader::new(bytes)?;
     let tenant = payload.tenant.clone();
     let mut samples = Vec::new();
     while payload.single()?.is_some() || payload.next(&mut samples)?.is_some() {}
     let others = payload.finish()?;
     let [spans, ..] = &others.events;
-    Ok(match span_note(spans.whole()).map(Note::read).transpose()? {
-        Some(Note::Count(_)) => Some(SpanEntry::Spans(tenant, bytes.slice_ref(spans.whole()))),
-        Some(Note::End { .. }) => Some(SpanEntry::End(epoch)),
-        _ => None,
-    })
+    let note = span_note(spans.whole()).map(Note::read).transpose()?;
+    Ok((tenant, bytes.slice_ref(spans.whole()), note))
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ impl Cluster {
         self.send_proposal(request, limit).await
     }
 
-    /// Proposes to be the only in-sync replica of a shard that never had an entry, with all others joining, before it is
+    /// Proposes to be the only in-sync replica of a shard without client data, with all others joining, before it is
     /// filled from a backup; `min_insync` does not hold for that. As [`Cluster::propose`] otherwise.
     ///
     /// # Errors
@@ -80,6 +80,18 @@ impl Cluster {
             restore: true,
         };
         self.send_proposal(request, limit).await
+    }
+
+    /// Enters or leaves the restoring state for the named backup. Repeating the call is harmless.
+    ///
+    /// # Errors
+    /// `Conflict` while another backup is being restored or builds are mixed; otherwise as [`Cluster::propose`].
+    pub async fn set_restoring(&self, backup: &str, restoring: bool, limit: Duration) -> Result<(), Error> {
+        let call = |member: Arc<dyn Metadata>| {
+            let request = pb::SetRestoringRequest { backup: backup.to_owned(), restoring };
+            async move { member.set_restoring(request).await }
+        };
+        self.ask(limit, call).await.map(drop)
     }
 
     async fn send_proposal(&self, request: pb::ProposeRequest, limit: Duration) -> Result<Proposal, Error> {

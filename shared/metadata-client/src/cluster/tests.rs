@@ -133,6 +133,9 @@ impl Metadata for Fake {
     async fn lease_rules(&self, _: pb::LeaseRulesRequest) -> Result<pb::LeaseRulesResponse, Error> {
         unused()
     }
+    async fn set_restoring(&self, _: pb::SetRestoringRequest) -> Result<pb::SetRestoringResponse, Error> {
+        unused()
+    }
     async fn raft(&self, _: pb::RaftRequest) -> Result<pb::RaftResponse, Error> {
         unused()
     }

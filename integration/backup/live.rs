@@ -1,0 +1,203 @@
+//! Backup under live load, and restore into a cluster whose rules and own telemetry are running.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+use tricord_testkit::{Client, LocalCluster, RemoteSeries, Shape, Single, eventually};
+
+use super::{BINARY, LIMIT, backup, command, refused, restore, run, text};
+use crate::faults::oracle::now_ms;
+use crate::span_metrics::{FAST, SPANS, counted_by_metrics, counted_by_traceql, send, traces};
+
+const TENANTS: [&str; 2] = ["default", "shop"];
+const TRACES_PER_BATCH: u32 = 20;
+const RULES: &str = "
+groups:
+  - name: live
+    interval: 1s
+    rules:
+      - record: constant:one
+        expr: vector(1)
+      - record: batches:count
+        expr: count(batch)
+";
+
+fn flags(dir: &Path) -> Result<Vec<String>> {
+    let rules = dir.join("rules.yaml");
+    std::fs::write(&rules, RULES)?;
+    let flags = [FAST, "--own-telemetry=true", "--own-telemetry-interval=1s"].map(str::to_owned);
+    Ok([&flags[..], &[format!("--rule-files={}", rules.display())]].concat())
+}
+
+/// Writes one series, one log line and some traces.
+async fn write_batch(client: &Client, batch: u32) -> Result<()> {
+    let series = RemoteSeries::new("batch", &[("n", &batch.to_string())]).at(now_ms(), 1.0);
+    client.remote_write(&[series]).await?;
+    let line = [(now_ms() * 1_000_000).to_string(), format!("batch {batch}")];
+    let push =
+        json!({ "streams": [{ "stream": { "app": format!("app-{}", batch % 8) }, "values": [line] }] });
+    let headers = [("Content-Type", "application/json")];
+    client.post("/loki/api/v1/push", &headers, push.to_string()).await?.success()?;
+    send(client, &traces(batch * TRACES_PER_BATCH, TRACES_PER_BATCH)).await
+}
+
+/// Takes a backup while all tenants write. Returns the number of batches acknowledged before it began.
+async fn backup_under_load(place: &Path, flags: Vec<String>) -> Result<u32> {
+    let source = Single::builder(BINARY).flags(flags).flags(["--shards=8"]).start().await?;
+    let (client, acknowledged) = (source.client(), Arc::new(AtomicU32::new(0)));
+    let counter = Arc::clone(&acknowledged);
+    let load = async {
+        for batch in 0..2_000 {
+            for tenant in TENANTS {
+                write_batch(&client.clone().tenant(tenant), batch).await?;
+            }
+            counter.store(batch + 1, Ordering::Release);
+            // Paces the load, so that the size of the backup does not depend on the machine.
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+        anyhow::bail!("the backup did not finish")
+    };
+    let take = async {
+        eventually(LIMIT, || client.value("sum(traces_spanmetrics_calls_total)", None)).await?;
+        eventually(LIMIT, || client.value("batches:count", None)).await?;
+        let before = acknowledged.load(Ordering::Acquire);
+        // At this rate, span metrics periods end between the copies of the first and the last shard.
+        backup(source.rpc(), place, &["--max-bytes-per-s=1MiB"]).await?;
+        Ok(before)
+    };
+    tokio::select! {
+        failed = load => failed,
+        before = take => before,
+    }
+}
+
+/// Checks that acknowledged data is restored and that span metrics count every stored span once.
+async fn check_restored(client: &Client, batches: u32) -> Result<()> {
+    for tenant in TENANTS {
+        let client = client.clone().tenant(tenant);
+        let series = client.value("count(last_over_time(batch[1h]))", None).await?;
+        let query = [("query", r#"sum(count_over_time({app=~".+"}[1h]))"#)];
+        let lines = client.api("/loki/api/v1/query", &query).await?;
+        let lines: f64 = lines["result"][0]["value"][1].as_str().context("no lines")?.parse()?;
+        let (stored, counted) = (counted_by_traceql(&client).await?, counted_by_metrics(&client).await?);
+        let span_batches = stored.values().sum::<f64>() / f64::from(TRACES_PER_BATCH * SPANS);
+        let found = [series, lines, span_batches];
+        ensure!(found.iter().all(|count| *count >= f64::from(batches)), "{tenant}: {found:?} of {batches}");
+        ensure!(stored == counted, "{tenant}: stored spans are {stored:?}, span metrics are {counted:?}");
+    }
+    Ok(())
+}
+
+/// Waits until rules and own telemetry have written data.
+async fn wait_for_internal_writes(client: &Client) -> Result<()> {
+    eventually(LIMIT, || client.value("constant:one", None)).await?;
+    let own = client.clone().tenant("tricord");
+    eventually(LIMIT, || own.value(r#"count({__name__=~"tricord_.+"})"#, None)).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_live_backup_is_restored_without_special_flags() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let (place, flags) = (dir.path().join("backup"), flags(dir.path())?);
+    let batches = backup_under_load(&place, flags.clone()).await?;
+
+    // After a restart, the internal data is no longer in the WAL.
+    let mut single = Single::builder(BINARY).flags(flags.clone()).flags(["--shards=8"]).start().await?;
+    let client = single.client();
+    wait_for_internal_writes(&client).await?;
+    single.terminate().await?;
+    single.restart().await?;
+    restore(single.rpc(), &place).await?;
+    eventually(LIMIT, || check_restored(&client, batches)).await.context("in one process")?;
+    let error = refused(single.rpc(), &place).await?;
+    ensure!(error.contains("needs an empty cluster"), "{error}");
+    single.kill().await?;
+
+    let shape = Shape { metadata: 1, shards: 8, flags, ..Shape::default() };
+    let mut cluster = LocalCluster::start(BINARY, &shape).await?;
+    let (ingester, proxy, metadata) = (cluster.ingester()?, cluster.proxy()?, cluster.metadata_addresses());
+    wait_for_internal_writes(&proxy).await?;
+    interrupt_restore(&cluster, &place).await?;
+    restore(&metadata, &place).await?;
+    eventually(LIMIT, || check_restored(&proxy, batches)).await.context("in a cluster")?;
+
+    // Clients and rules write again, and every replica has discarded its data from before the restore.
+    let restored = proxy.value("count(last_over_time(batch[1h]))", None).await?;
+    eventually(LIMIT, || async { write_batch(&ingester, 5_000).await }).await?;
+    let restored_at_s = now_ms() / 1000;
+    let rule_result = format!("timestamp(batches:count) > {restored_at_s}");
+    eventually(LIMIT, || proxy.value(&rule_result, None)).await?;
+    ensure!(proxy.value("count(last_over_time(batch[1h]))", None).await? == restored + 1.0);
+    for node in ["querier-1", "querier-2", "querier-3"] {
+        eventually(LIMIT, || crate::faults::healthy(&metadata)).await?;
+        cluster.kill(node).await?;
+        eventually(LIMIT, || check_restored(&proxy, batches))
+            .await
+            .with_context(|| format!("without {node}"))?;
+        cluster.restart(node).await?;
+    }
+    Ok(())
+}
+
+/// Kills a restore after its first shard, and checks that the cluster serves nothing from the partial data.
+async fn interrupt_restore(cluster: &LocalCluster, place: &Path) -> Result<()> {
+    let metadata = cluster.metadata_addresses();
+    let mut slow = command("restore", &metadata, "--from", place, &["--max-bytes-per-s=512KiB"]);
+    let mut slow = slow.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    let nodes = cluster.members().filter(|member| member.role == "querier");
+    let nodes: Vec<Client> = nodes.map(|member| Client::new(&member.http)).collect();
+    let first_shard = eventually(LIMIT, || async {
+        let mut restored = 0.0;
+        for node in &nodes {
+            restored += crate::prometheus_api::metric(node, "tricord_restored_shards_total").await?;
+        }
+        ensure!(restored > 0.0, "no shard is restored yet");
+        Ok(())
+    });
+    let first_shard = first_shard.await;
+    slow.kill()?;
+    slow.wait()?;
+    first_shard?;
+
+    let mut status = std::process::Command::new(BINARY);
+    status.args(["cluster", "status", "--metadata", &metadata]);
+    let status = text(&run(status).await?);
+    ensure!(status.contains("is being restored"), "{status}");
+    let query = [("query", "count(batch)"), ("partial_response", "deny")];
+    let response = cluster.proxy()?.get("/api/v1/query", &query).await?;
+    ensure!(response.status == 503 && response.text().contains("being restored"), "{}", response.text());
+    let write = cluster.ingester()?.post("/api/v1/import/prometheus", &[], "early 1\n").await?;
+    ensure!(write.status == 503 && write.text().contains("being restored"), "{}", write.text());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_never_replaces_client_data() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let place = dir.path().join("backup");
+    let builder = Single::builder(BINARY).flags(flags(dir.path())?).flags(["--shards=2"]);
+    let mut single = builder.start().await?;
+    let client = single.client();
+    wait_for_internal_writes(&client).await?;
+    backup(single.rpc(), &place, &[]).await?;
+    client.import("kept 1").await?;
+    // The write is first in memory, then in the WAL only, then in SST files only.
+    for restart in ["none", "kill", "terminate"] {
+        match restart {
+            "kill" => single.kill().await?,
+            "terminate" => drop(single.terminate().await?),
+            _ => {}
+        }
+        if restart != "none" {
+            single.restart().await?;
+        }
+        let error = refused(single.rpc(), &place).await?;
+        ensure!(error.contains("needs an empty cluster"), "after {restart}: {error}");
+        ensure!(client.value("kept", None).await? == 1.0);
+    }
+    Ok(())
+}

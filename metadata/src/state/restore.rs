@@ -1,0 +1,48 @@
+//! State changes during a restore from a backup.
+
+use tricord_model::{Epoch, NodeId, ShardId};
+use tricord_routing::ShardConfig;
+use tricord_wire::ErrorKind;
+
+use super::{Reply, State, refused};
+
+impl State {
+    pub(super) fn set_restoring(&mut self, backup: String, restoring: bool) -> Reply {
+        if let Some(other) = self.restore.backup.as_ref().filter(|current| **current != backup) {
+            return refused(ErrorKind::Conflict, format!("the restore of backup {other} has not finished"));
+        }
+        if self.restore.backup.is_some() != restoring {
+            self.restore.backup = restoring.then_some(backup);
+            self.version += 1;
+        }
+        Reply::Done
+    }
+
+    /// Makes the primary the only in-sync replica of a shard that is about to be replaced. This keeps the
+    /// durability guarantee, because nothing is written while fewer than `min_insync` replicas are in sync.
+    pub(super) fn restore_shard(&mut self, from: NodeId, expected: Epoch, shard: ShardId) -> Reply {
+        let Some(mut config) = self.shards.get(shard.0 as usize).cloned() else {
+            return refused(ErrorKind::NotFound, format!("there is no shard {shard}"));
+        };
+        if config.primary != Some(from) {
+            let message = format!("node {from} is not the primary of shard {shard}");
+            return Reply::Proposal { accepted: false, config, message };
+        }
+        let is_retry = config.epoch == Epoch(expected.0 + 1) && config.in_sync == [from];
+        if config.epoch == expected {
+            let others = config.in_sync.iter().chain(&config.joining).filter(|node| **node != from);
+            let joining = others.copied().collect();
+            config = self.configure(ShardConfig { in_sync: vec![from], joining, ..config });
+        } else if !is_retry {
+            let message = format!("the epoch of shard {shard} is {}, not {expected}", config.epoch);
+            return Reply::Proposal { accepted: false, config, message };
+        }
+        // Only in the restoring state, which older members cannot enter: all members must apply the same change.
+        if self.restore.backup.is_some()
+            && self.restore.epochs.insert(shard, config.epoch) != Some(config.epoch)
+        {
+            self.version += 1;
+        }
+        Reply::Proposal { accepted: true, config, message: String::new() }
+    }
+}

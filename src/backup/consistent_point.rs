@@ -1,0 +1,93 @@
+//! Chooses one WAL position per shard at which a backup ends.
+//!
+//! Shards are copied one after another, so their copies end at different times. Span metrics need more than that:
+//! a shard counts its spans and writes the counts to other shards. A backup that holds the counts but not the end
+//! of their period counts those spans twice after a restore, and the reverse loses counts. The backup therefore
+//! extends every copy with WAL entries up to the positions that all shards had at one moment.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tricord_metadata_client::Cluster;
+use tricord_wire::proto::datanode as pb;
+
+/// A data node that takes longer to report its status is left out.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Attempts to find a moment at which no period ends, and the pause between them.
+const MAX_ATTEMPTS: usize = 20;
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// The highest positions that any replica of a shard reports.
+#[derive(Clone, Copy, Default)]
+struct ShardProgress {
+    committed_seq: u64,
+    span_period_seq: u64,
+}
+
+type ClusterProgress = BTreeMap<u32, ShardProgress>;
+
+/// Returns the committed position of every shard that a data node reports.
+///
+/// Reading the positions is not atomic. They are consistent if no span metrics period ended while they were read,
+/// which the reads before and after establish. If periods end too often for that, the last positions are used.
+pub(super) async fn find(cluster: &Cluster) -> BTreeMap<u32, u64> {
+    let mut point = ClusterProgress::new();
+    for _ in 0..MAX_ATTEMPTS {
+        let before = read_progress(cluster).await;
+        point = read_progress(cluster).await;
+        if is_consistent(&before, &point, &read_progress(cluster).await) {
+            break;
+        }
+        tokio::time::sleep(RETRY_BACKOFF).await;
+    }
+    point.into_iter().map(|(shard, progress)| (shard, progress.committed_seq)).collect()
+}
+
+fn is_consistent(before: &ClusterProgress, point: &ClusterProgress, after: &ClusterProgress) -> bool {
+    // A period end that is committed in `before` is older than every position in `point`.
+    after.iter().all(|(shard, after)| {
+        let has_period_end = |progress: &ClusterProgress| {
+            progress.get(shard).is_some_and(|progress| progress.committed_seq >= after.span_period_seq)
+        };
+        has_period_end(before) && has_period_end(point)
+    })
+}
+
+async fn read_progress(cluster: &Cluster) -> ClusterProgress {
+    let map = cluster.map();
+    let nodes = map.nodes.iter().filter(|node| node.alive && map.shards.iter().any(|shard| shard.holds(node.id)));
+    let statuses = join_all(nodes.map(|node| async {
+        let service = cluster.data_node(node.id).ok()?;
+        tokio::time::timeout(STATUS_TIMEOUT, service.status(pb::NodeStatusRequest::default())).await.ok()?.ok()
+    }));
+    let mut progress = ClusterProgress::new();
+    for status in statuses.await.into_iter().flatten() {
+        let is_in_sync = |replica: &&pb::ReplicaStatus| {
+            let config = map.shards.get(replica.shard as usize);
+            config.is_some_and(|config| config.in_sync.iter().any(|node| node.0 == status.node))
+        };
+        for replica in status.replicas.iter().filter(is_in_sync) {
+            let shard = progress.entry(replica.shard).or_default();
+            shard.committed_seq = shard.committed_seq.max(replica.committed_seq);
+            shard.span_period_seq = shard.span_period_seq.max(replica.span_period_seq);
+        }
+    }
+    progress
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_point_is_inconsistent_if_a_period_ends_while_it_is_read() {
+        let at = |committed_seq, span_period_seq| {
+            ClusterProgress::from([(0, ShardProgress { committed_seq, span_period_seq })])
+        };
+        assert!(is_consistent(&at(5, 3), &at(7, 3), &at(9, 3)));
+        assert!(!is_consistent(&at(5, 3), &at(7, 6), &at(9, 6)));
+        assert!(!is_consistent(&at(5, 3), &at(7, 3), &at(9, 8)));
+        assert!(!is_consistent(&at(5, 6), &at(7, 6), &at(9, 6)), "the period end was not committed yet");
+    }
+}
