@@ -38,7 +38,7 @@ use tricord_wire::{Error as WireError, ErrorKind};
 use forward::Forwarded;
 use receive::run_syslog;
 use route::spread::Spread;
-use route::{Rounds, Routed, Router};
+use route::{RecordIdentity, Rounds, Routed, Router};
 
 pub use config::{Config, Limits, TenantLimits};
 pub use decode::{Decoded, Rejected};
@@ -299,7 +299,8 @@ impl Ingester {
         let deadline = self.deadline();
         let mut router = self.router(tenant, request.len(), deadline).await?;
         let limit = self.config.max_decoded_bytes.as_usize();
-        router.records(limit, |out| decode::logs::otlp::decode(&request, out))?;
+        let identity = RecordIdentity::from_body(&request);
+        router.records(identity, limit, |out| decode::logs::otlp::decode(&request, out))?;
         let sent = self.send(tenant, router.finish(), deadline).await?;
         self.finish(sent, "internal")
     }

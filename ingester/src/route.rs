@@ -3,6 +3,7 @@
 //! A decoder hands its series over one by one, and each is written into its shard's piece at once: nothing of a request
 //! is kept in between.
 
+mod identity;
 mod logs;
 mod receipts;
 pub(crate) mod spread;
@@ -21,6 +22,8 @@ use crate::decode::{Decoded, Rejected, Sink};
 use crate::limits::misshapen;
 use crate::log_rules::LogRules;
 use spread::Spreading;
+
+pub(crate) use identity::RecordIdentity;
 
 /// About how many bytes a piece has when encoded. A message between roles holds many times that.
 const PIECE_BYTES: usize = 4 << 20;

@@ -8,10 +8,12 @@ use super::failed;
 use crate::decode::Rejected;
 use crate::decode::logs::Recorder;
 use crate::in_flight::Held;
+use crate::route::RecordIdentity;
 use crate::{Error, Outcome};
 
 /// Hands a decoder of a body of so many bytes what takes its records, and reserves what those take.
 pub(super) fn record<R>(
+    identity: RecordIdentity,
     size: usize,
     decoded_limit: usize,
     held: &mut Held,
@@ -20,7 +22,7 @@ pub(super) fn record<R>(
 ) -> Result<R, Error> {
     // Chunks are mostly smaller than the request; what is beyond is reserved once known.
     held.grow(size)?;
-    let result = routing.router.records(decoded_limit, decode)?;
+    let result = routing.router.records(identity, decoded_limit, decode)?;
     held.grow(routing.router.bytes().saturating_sub(size))?;
     Ok(result)
 }

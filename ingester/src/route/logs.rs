@@ -2,10 +2,10 @@
 
 use tricord_model::codec::Writer;
 use tricord_model::{LogRow, LogsWriter, ShardId};
-use tricord_runtime::now_ms;
+use tricord_runtime::since_epoch;
 
-use super::Router;
 use super::spread::slice_of;
+use super::{RecordIdentity, Router};
 use crate::Error;
 use crate::config::TenantLimits;
 use crate::decode::labels::short;
@@ -23,6 +23,7 @@ const MAX_RECORD_BYTES: usize = 8 << 20;
 #[derive(Debug, Default)]
 pub(super) struct Chunks {
     open: Vec<Open>,
+    identity: RecordIdentity,
     /// The labels of the last record's stream, each text behind its length: the next one is mostly of the same.
     last: Vec<u8>,
     /// That stream's own shard; none where its labels pass a limit.
@@ -36,6 +37,8 @@ pub(super) struct Chunks {
 struct Open {
     shard: ShardId,
     chunk: LogsWriter,
+    /// Number of earlier chunks of this request for the same shard.
+    index: u64,
     /// How many records it took, repeated ones among them.
     records: u64,
 }
@@ -99,7 +102,9 @@ fn record<R>(
     decode: impl FnOnce(&mut Recorder<'_>) -> Result<R, Error>,
 ) -> Result<(R, Rejected), Error> {
     let mut allowance = Allowance::new(limit);
-    let mut recorder = Recorder::new(sink, &mut allowance, now_ms().saturating_mul(1_000_000));
+    // Full precision: for equal requests without timestamps, only the arrival time shows that they are not retries.
+    let now_ns = i64::try_from(since_epoch().as_nanos()).unwrap_or(i64::MAX);
+    let mut recorder = Recorder::new(sink, &mut allowance, now_ns);
     let result = decode(&mut recorder)?;
     Ok((result, recorder.rejected))
 }
@@ -108,9 +113,11 @@ impl Router {
     /// Hands a decoder what takes its records, each at once. What they take once decoded has a limit in bytes.
     pub(crate) fn records<R>(
         &mut self,
+        identity: RecordIdentity,
         limit: usize,
         decode: impl FnOnce(&mut Recorder<'_>) -> Result<R, Error>,
     ) -> Result<R, Error> {
+        self.chunks.identity = identity;
         let (result, rejected) = match self.log_rules.clone() {
             None => record(self, limit, decode)?,
             Some((rules, tenant)) => {
@@ -148,7 +155,7 @@ impl Router {
             let shard = self.spreading.as_ref().map_or(own, |spreading| spreading.shard(own, slice));
             let open = &mut self.chunks.open;
             open.iter().position(|known| known.shard == shard).unwrap_or_else(|| {
-                open.push(Open { shard, chunk: LogsWriter::new(), records: 0 });
+                open.push(Open { shard, chunk: LogsWriter::new(), index: 0, records: 0 });
                 open.len() - 1
             })
         });
@@ -156,8 +163,11 @@ impl Router {
     }
 
     /// Closes a shard's chunk.
-    fn close_chunk(&mut self, Open { shard, chunk, records }: Open) {
+    fn close_chunk(&mut self, Open { shard, mut chunk, index, records }: Open) {
         if records > 0 {
+            if let Some(salt) = self.chunks.identity.salt(index) {
+                chunk.salt_hashes(salt);
+            }
             let chunk = chunk.finish();
             self.part(shard, chunk.len()).logs(&chunk);
             self.parts[self.last].records += records;
@@ -196,12 +206,16 @@ impl Records for Router {
             spreading.add(bytes, self.chunks.own != Some(open.shard));
         }
         if open.records > 0 && open.chunk.bytes() + bytes > CHUNK_BYTES {
-            let next = Open { shard: open.shard, chunk: LogsWriter::new(), records: 0 };
+            let next =
+                Open { shard: open.shard, chunk: LogsWriter::new(), index: open.index + 1, records: 0 };
             let full = std::mem::replace(open, next);
             self.close_chunk(full);
         }
         let open = &mut self.chunks.open[place];
-        open.chunk.push(stream, row);
+        match self.chunks.identity {
+            RecordIdentity::Content => open.chunk.push_distinct(stream, row),
+            RecordIdentity::Request(_) => open.chunk.push(stream, row),
+        }
         open.records += 1;
         true
     }
@@ -209,7 +223,7 @@ impl Records for Router {
 
 #[cfg(test)]
 mod tests {
-    use tricord_model::{BatchView, Tenant};
+    use tricord_model::{BatchView, LogsChunk, Tenant};
     use tricord_routing::Sharder;
 
     use super::super::Routed;
@@ -259,6 +273,44 @@ mod tests {
         let chunks = |piece: &super::super::Piece| BatchView::read(&piece.batch).unwrap().logs.len();
         assert_eq!(routed.rounds.iter().flatten().map(chunks).sum::<usize>(), 5);
         assert_eq!((routed.items, routed.misshapen.records), (10, 1));
+    }
+
+    /// Routes `count` equal records and returns the row count and stream hash of each chunk.
+    fn route_equal(identity: RecordIdentity, line: &str, count: usize) -> Vec<(u64, u64)> {
+        let routed = route(TenantLimits::default(), |router| {
+            router.chunks.identity = identity;
+            for _ in 0..count {
+                router.record(&[("a", "b")], &row(line, 1));
+            }
+        });
+        let mut chunks = Vec::new();
+        for piece in routed.rounds.iter().flatten() {
+            for chunk in BatchView::read(&piece.batch).unwrap().logs {
+                let chunk = LogsChunk::read(chunk.to_vec().into()).unwrap();
+                chunks.extend(chunk.streams().iter().map(|stream| (stream.rows, stream.hash)));
+            }
+        }
+        chunks
+    }
+
+    #[test]
+    fn equal_records_are_merged_only_if_identified_by_content() {
+        assert_eq!(route_equal(RecordIdentity::Content, "x", 40)[0].0, 1);
+        assert_eq!(route_equal(RecordIdentity::from_body(b"one"), "x", 40)[0].0, 40);
+    }
+
+    #[test]
+    fn only_the_same_request_has_the_same_hashes() {
+        let chunks = |identity| route_equal(identity, "x", 1);
+        assert_eq!(chunks(RecordIdentity::from_body(b"one")), chunks(RecordIdentity::from_body(b"one")));
+        assert_ne!(chunks(RecordIdentity::from_body(b"one")), chunks(RecordIdentity::from_body(b"two")));
+        assert_ne!(chunks(RecordIdentity::unique()), chunks(RecordIdentity::unique()));
+    }
+
+    #[test]
+    fn equal_chunks_of_one_request_have_different_hashes() {
+        let chunks = route_equal(RecordIdentity::from_body(b"one"), &"y".repeat(CHUNK_BYTES / 3), 4);
+        assert!(matches!(chunks[..], [(2, first), (2, second)] if first != second), "{chunks:?}");
     }
 
     #[test]

@@ -124,9 +124,8 @@ fn records_stay_where_they_are_asked_for_from_arrival_to_merge() {
         let records =
             vec![record("b", 7), record("a", 9), record("a", 8), record("a", 9), record("b", WINDOW + 1)];
         let counts = node.log((window % 2) as u32, &records);
-        assert_eq!((counts.logs, counts.rejected_logs), (4, 0), "equal ones within a request count once");
+        assert_eq!((counts.logs, counts.rejected_logs), (5, 0), "equal records are all stored");
         all.extend(records);
-        all.remove(all.len() - 2);
         if window % 3 == 0 {
             node.store().flush().unwrap();
         }
@@ -317,6 +316,20 @@ fn deletion(app: &str, query: &str, start_ms: i64, end_ms: i64) -> Deletion {
         logs: Some(query.to_owned()),
         ..Deletion::default()
     }
+}
+
+#[test]
+fn equal_records_survive_rewritten_chunks_and_a_flush() {
+    let node = Node::new();
+    let equal: Vec<Record> = vec![("a", DAY, "x".to_owned()); 3];
+    // Rejecting the first record rewrites the chunk, and so does deleting the second.
+    let others: Vec<Record> = vec![("a", LATER + DAY_MS, "future".to_owned()), ("a", DAY, "card".to_owned())];
+    let counts = node.log(0, &[others, equal.clone()].concat());
+    assert_eq!((counts.logs, counts.rejected_logs), (4, 1));
+    node.delete(0, &deletion("a", r#"{app="a"} |= "card""#, DAY, DAY + 1));
+    assert_eq!(node.logged(&everything()), equal);
+    node.store().flush().unwrap();
+    assert_eq!(node.logged(&everything()), equal);
 }
 
 #[test]

@@ -22,7 +22,7 @@ pub struct ChunkStream {
     /// The latest time.
     pub max_ns: i64,
     /// A hash of the stream's whole part as it was sent: labels, times, texts and metadata, in any order. A repeated
-    /// request has it again, also where rows were taken out since.
+    /// request has it again, also where rows were taken out since. See also [`LogsWriter::salt_hashes`].
     pub hash: u64,
 }
 

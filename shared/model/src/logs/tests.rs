@@ -48,14 +48,10 @@ fn records() -> impl Strategy<Value = Vec<Record>> {
 
 proptest! {
     #[test]
-    fn any_records_come_back_once(records in records()) {
-        let mut expected: Vec<(Labels, Record)> = Vec::new();
-        for record in &records {
-            let labels = Labels::from_pairs(STREAMS[record.0].iter().copied());
-            if !expected.iter().any(|(_, known)| known == record) {
-                expected.push((labels, record.clone()));
-            }
-        }
+    fn all_records_come_back_including_equal_ones(records in records()) {
+        let records = [records.clone(), records].concat();
+        let labeled = |record: &Record| (Labels::from_pairs(STREAMS[record.0].iter().copied()), record.clone());
+        let expected: Vec<(Labels, Record)> = records.iter().map(labeled).collect();
         let mut back = read(&write(&records)).unwrap();
         for ((_, back), (_, expected)) in back.iter_mut().zip(&expected) {
             // Streams are numbered by first use.
@@ -113,7 +109,6 @@ proptest! {
         let both = |at: usize| [&records, &other].map(|of| {
             let mut of: Vec<_> = of.iter().filter(|row| row.0 == at).cloned().collect();
             of.sort();
-            of.dedup();
             of
         });
         for at in 0..STREAMS.len() {

@@ -12,7 +12,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128, xxh3_128_with_seed};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128, xxh3_128_with_seed};
 
 use super::{LogRow, frame};
 use crate::Labels;
@@ -24,8 +24,7 @@ const LEVEL: i32 = 1;
 
 /// Puts a batch of records together, those of one tenant for one shard.
 ///
-/// Records that are equal in stream, time, text and metadata are kept once: senders repeat themselves. A chunk is meant to
-/// hold some MiB at most; one with more than [`frame::MAX_BYTES`] of text cannot be read.
+/// A chunk is meant to hold some MiB at most; one with more than [`frame::MAX_BYTES`] of text cannot be read.
 #[derive(Default)]
 pub struct LogsWriter {
     streams: Vec<Stream>,
@@ -33,6 +32,7 @@ pub struct LogsWriter {
     label_bytes: usize,
     /// Streams by their encoded labels.
     numbers: HashMap<Vec<u8>, u32, foldhash::fast::RandomState>,
+    /// Hashes of the records added with [`Self::push_distinct`].
     seen: HashSet<u128, foldhash::fast::RandomState>,
     /// Streams of neighbouring rows, and how many they are.
     runs: Vec<(u32, u64)>,
@@ -66,12 +66,27 @@ impl LogsWriter {
 
     /// Takes a record of the stream with these labels, which are sorted by name and have no empty value.
     pub fn push(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) {
-        let number = self.stream(stream);
-        let of = &mut self.streams[number as usize];
-        let hash = row_hash(of.labels_hash, row, &mut self.scratch);
-        if !self.seen.insert(hash) {
-            return;
+        let (number, hash) = self.hash_record(stream, row);
+        self.append(number, hash, row);
+    }
+
+    /// Like [`Self::push`], but skips the record if this method already added one with the same stream, time, text and
+    /// metadata.
+    pub fn push_distinct(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) {
+        let (number, hash) = self.hash_record(stream, row);
+        if self.seen.insert(hash) {
+            self.append(number, hash, row);
         }
+    }
+
+    /// Returns the number of the record's stream and the record's hash.
+    fn hash_record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> (u32, u128) {
+        let number = self.stream(stream);
+        (number, row_hash(self.streams[number as usize].labels_hash, row, &mut self.scratch))
+    }
+
+    fn append(&mut self, number: u32, hash: u128, row: &LogRow<'_>) {
+        let of = &mut self.streams[number as usize];
         of.rows += 1;
         of.bytes += row.bytes();
         (of.min_ns, of.max_ns) = (of.min_ns.min(row.time_ns), of.max_ns.max(row.time_ns));
@@ -134,6 +149,14 @@ impl LogsWriter {
     pub(super) fn set_hash(&mut self, stream: &[(&str, &str)], hash: u64) {
         let number = self.stream(stream);
         self.streams[number as usize].hash = hash;
+    }
+
+    /// Mixes `salt` into the hash of every stream, so that a shard treats equal records as a retry only if they also
+    /// have the same salt. Call it after the last record.
+    pub fn salt_hashes(&mut self, salt: u64) {
+        for stream in &mut self.streams {
+            stream.hash = xxh3_64_with_seed(&stream.hash.to_le_bytes(), salt);
+        }
     }
 
     /// Bytes taken so far, before compression.
