@@ -5,6 +5,7 @@
 
 use std::io::{self, Write};
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -13,16 +14,18 @@ use bytes::Bytes;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
 use http::{HeaderValue, StatusCode};
 use http_body_util::BodyExt;
+use tokio::time::Instant;
 use tricord_model::Tenant;
 
 use super::arrived::{self, Routing};
 use super::{Observed, header, logs, tenant};
-use crate::decode::logs::journald::{Reader, decode};
+use crate::decode::logs::journald::{MAX_BATCH_BYTES, Reader, decode};
 use crate::in_flight::Held;
+use crate::route::RecordIdentity;
 use crate::{Error, Ingester, Outcome};
 
-/// What is gathered before it is written.
-const PIECE_BYTES: usize = 4 << 20;
+/// How long one batch may wait for the tenant's rate limit before the upload fails.
+const RATE_LIMIT_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How much of a body is taken apart at a time, and to how much that may be unpacked.
 const STEP_BYTES: usize = 16 << 10;
 const STEP_LIMIT: usize = 16 << 20;
@@ -55,7 +58,7 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, 
     };
     let tenant = tenant(&parts.headers)?;
     let mut held = observed.ingester.in_flight.begin();
-    held.grow(PIECE_BYTES)?;
+    held.grow(MAX_BATCH_BYTES)?;
     let (mut reader, mut all) = (Reader::default(), Outcome::default());
     while let Some(data) = next(observed, &mut body).await? {
         for step in data.chunks(STEP_BYTES) {
@@ -63,8 +66,8 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, 
                 Some(unpacker) => reader.feed(unpacker.unpack(step)?)?,
                 None => reader.feed(step)?,
             }
-            if reader.len() >= PIECE_BYTES {
-                write(observed, &tenant, reader.take(), &mut all).await?;
+            while let Some(batch) = reader.take_batch() {
+                write(observed, &tenant, batch, &mut all).await?;
             }
         }
     }
@@ -125,6 +128,10 @@ async fn next(observed: &Observed<'_>, body: &mut Body) -> Result<Option<Bytes>,
     }
 }
 
+/// Writes a batch and adds its outcome to `all`.
+///
+/// If the tenant is over its rate limit, waits without reading more of the body, which applies backpressure to the sender.
+/// Failing would restart the upload, and every attempt would spend the rate on the same first batches.
 async fn write(
     observed: &Observed<'_>,
     tenant: &Tenant,
@@ -134,15 +141,28 @@ async fn write(
     if entries.is_empty() {
         return Ok(());
     }
+    let (entries, deadline) = (Bytes::from(entries), Instant::now() + RATE_LIMIT_TIMEOUT);
+    let Outcome { written, rejected } = loop {
+        match try_write(observed, tenant, entries.clone()).await {
+            Err(Error::RateLimited { retry_after, .. }) if Instant::now() < deadline => {
+                tokio::time::sleep(retry_after).await;
+            }
+            result => break result?,
+        }
+    };
+    all.written.records += written.records;
+    all.rejected.add(rejected);
+    Ok(())
+}
+
+async fn try_write(observed: &Observed<'_>, tenant: &Tenant, entries: Bytes) -> Result<Outcome, Error> {
     let (size, decoded_limit) = (entries.len(), observed.ingester.config().max_decoded_bytes.as_usize());
     let mut held = observed.ingester.in_flight.begin();
     held.grow(size)?;
     let decode = move |held: &mut Held, routing: Routing<'_>| {
-        logs::record(size, decoded_limit, held, routing, |out| decode(&entries, out))?;
+        let identity = RecordIdentity::from_body(&entries);
+        logs::record(identity, size, decoded_limit, held, routing, |out| decode(&entries, out))?;
         Ok(size)
     };
-    let Outcome { written, rejected } = arrived::write(observed, tenant, size, held, decode).await?;
-    all.written.records += written.records;
-    all.rejected.add(rejected);
-    Ok(())
+    arrived::write(observed, tenant, size, held, decode).await
 }

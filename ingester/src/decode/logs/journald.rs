@@ -2,6 +2,13 @@
 //! bytes.
 //!
 //! An upload may hold a whole journal. A [`Reader`] takes it as it comes and keeps whole entries until they are taken away.
+//!
+//! The reader groups entries into batches with content-defined boundaries. A shard detects a retry only if it receives the
+//! same batch again, so the boundaries must not depend on how the bytes arrive or on where in the journal an upload starts.
+
+use std::collections::VecDeque;
+
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Fields, Recorder, Stream, Text, syslog};
 use crate::Error;
@@ -11,11 +18,17 @@ const MAX_VALUE_BYTES: usize = 256 << 10;
 /// What of all fields of an entry is kept.
 const MAX_ENTRY_BYTES: usize = 1 << 20;
 const MAX_NAME_BYTES: usize = 256;
+/// Average size of a batch.
+const TARGET_BATCH_BYTES: u64 = 512 << 10;
+/// A batch ends at the latest with the entry that makes it reach this size.
+pub(crate) const MAX_BATCH_BYTES: usize = 2 << 20;
+/// The field that identifies an entry within its journal.
+const CURSOR: &str = "__CURSOR";
 /// Fields that are no metadata: labels, what is kept in other ways, and where the entry lies in its journal.
 const LEFT_OUT: [&str; 7] = [
     "_HOSTNAME",
     "_SYSTEMD_UNIT",
-    "__CURSOR",
+    CURSOR,
     "__MONOTONIC_TIMESTAMP",
     "__REALTIME_TIMESTAMP",
     "__SEQNUM",
@@ -30,7 +43,14 @@ pub struct Reader {
     value: Vec<u8>,
     /// The entry that is not complete yet.
     entry: Vec<u8>,
+    /// True if `entry` has a cursor field.
+    has_cursor: bool,
+    /// Number of entries completed so far.
+    position: u64,
+    /// Complete entries of the batch that is still open.
     complete: Vec<u8>,
+    /// Closed batches, oldest first.
+    batches: VecDeque<Vec<u8>>,
 }
 
 /// What the next byte belongs to.
@@ -114,37 +134,40 @@ impl Reader {
     fn end_field(&mut self) {
         self.state = State::Name;
         if !self.name.is_empty() && self.entry.len() + self.name.len() + self.value.len() <= MAX_ENTRY_BYTES {
-            for part in [&self.name, &self.value] {
-                self.entry.extend_from_slice(&(part.len() as u32).to_le_bytes());
-                self.entry.extend_from_slice(part);
-            }
+            self.has_cursor |= self.name == CURSOR.as_bytes();
+            push_field(&mut self.entry, &self.name, &self.value);
         }
         self.name.clear();
         self.value.clear();
     }
 
     fn end_entry(&mut self) {
-        if !self.entry.is_empty() {
-            self.complete.append(&mut self.entry);
-            self.complete.extend_from_slice(&[0; 4]);
+        if self.entry.is_empty() {
+            return;
+        }
+        if !std::mem::take(&mut self.has_cursor) {
+            // Without a cursor, two batches of equal entries would look like a retry.
+            push_field(&mut self.entry, CURSOR.as_bytes(), &self.position.to_le_bytes());
+        }
+        self.position += 1;
+        // The probability that an entry ends its batch is proportional to its size.
+        let is_boundary = xxh3_64(&self.entry) % TARGET_BATCH_BYTES < self.entry.len() as u64;
+        self.complete.append(&mut self.entry);
+        self.complete.extend_from_slice(&[0; 4]);
+        if is_boundary || self.complete.len() >= MAX_BATCH_BYTES {
+            self.batches.push_back(std::mem::take(&mut self.complete));
         }
     }
 
-    /// Bytes of complete entries.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.complete.len()
+    /// Removes and returns the oldest closed batch, for [`decode`].
+    pub fn take_batch(&mut self) -> Option<Vec<u8>> {
+        self.batches.pop_front()
     }
 
-    /// Whether there is no complete entry.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.complete.is_empty()
-    }
-
-    /// The complete entries, for [`decode`].
+    /// Removes and returns all complete entries regardless of batch boundaries, for [`decode`].
     pub fn take(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.complete)
+        self.batches.push_back(std::mem::take(&mut self.complete));
+        self.batches.drain(..).flatten().collect()
     }
 
     /// Ends the upload: the last entry needs no empty line behind it.
@@ -157,6 +180,14 @@ impl Reader {
         }
         self.end_entry();
         Ok(())
+    }
+}
+
+/// Appends a field to an entry: the name and the value, each prefixed with its length.
+fn push_field(entry: &mut Vec<u8>, name: &[u8], value: &[u8]) {
+    for part in [name, value] {
+        entry.extend_from_slice(&(part.len() as u32).to_le_bytes());
+        entry.extend_from_slice(part);
     }
 }
 
@@ -244,5 +275,48 @@ impl<'a> Entry<'a> {
         let level = self.priority.map(|priority| (super::LEVEL, syslog::level(priority)));
         out.record(&stream, time_ns, line, level.as_slice(), fields)?;
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+    use std::ops::Range;
+
+    use super::*;
+
+    fn journal(cursors: Range<usize>) -> String {
+        cursors.map(|cursor| format!("__CURSOR=i={cursor}\nMESSAGE={}\n\n", "x".repeat(1000))).collect()
+    }
+
+    /// Returns the hashes of the closed batches of an upload that arrives `step` bytes at a time.
+    fn batch_hashes(upload: &str, step: usize) -> Vec<u64> {
+        let (mut reader, mut hashes) = (Reader::default(), Vec::new());
+        for bytes in upload.as_bytes().chunks(step) {
+            reader.feed(bytes).unwrap();
+            hashes.extend(std::iter::from_fn(|| reader.take_batch()).map(|batch| xxh3_64(&batch)));
+        }
+        hashes
+    }
+
+    #[test]
+    fn batch_boundaries_depend_only_on_content() {
+        let upload = journal(0..8000);
+        let expected = batch_hashes(&upload, usize::MAX);
+        assert!(expected.len() > 4, "{expected:?}");
+        for step in [999, 16 << 10] {
+            assert_eq!(batch_hashes(&upload, step), expected, "{step}");
+        }
+        let grown = batch_hashes(&journal(0..9000), usize::MAX);
+        assert!(grown.starts_with(&expected));
+        let vacuumed = batch_hashes(&journal(3..8000), usize::MAX);
+        assert!(vacuumed.ends_with(&expected[2..]));
+    }
+
+    #[test]
+    fn equal_entries_without_cursors_form_distinct_batches() {
+        let hashes = batch_hashes(&format!("MESSAGE={}\n\n", "x".repeat(1000)).repeat(8000), usize::MAX);
+        assert!(hashes.len() > 2, "{hashes:?}");
+        assert_eq!(hashes.iter().collect::<HashSet<_>>().len(), hashes.len());
     }
 }
