@@ -128,6 +128,12 @@ impl Tail {
         let last_ns = lines.lines.last().map(|line| line.time_ns);
         let is_full = lines.lines.len() >= self.page as usize;
         let from_ns = match last_ns {
+            // Even the largest page holds only one timestamp. Skip its remaining lines, or the tail would never advance.
+            Some(last_ns)
+                if is_full && last_ns == self.from_ns && u64::from(self.page) == params::MAX_LINES =>
+            {
+                last_ns + 1
+            }
             Some(last_ns) if is_full => last_ns,
             _ => self.from_ns.max(until_ns - LATE_NS),
         };

@@ -60,6 +60,28 @@ async fn new_lines_are_sent_as_they_come_and_each_once() {
 }
 
 #[tokio::test]
+async fn tail_advances_past_a_timestamp_with_more_lines_than_the_largest_page() {
+    let now = tricord_runtime::now_ms() / 1000;
+    let mut streams = vec![stream(&[("app", "x")], [(now - 5, "first".to_owned())])];
+    let cluster = cluster_of(&streams, (1, 1, 1), Config::default());
+    let mut socket = follow(&cluster, &format!("query={}", escaped("{app=\"x\"}"))).await;
+    assert_eq!(lines(&next(&mut socket).await), ["first"]);
+    let line = |seconds: i64, text: &str| Line {
+        time_ns: seconds * SECOND,
+        text: text.to_owned(),
+        metadata: vec![],
+    };
+    streams[0].lines.extend((0..50_001).map(|_| line(now - 2, "equal")));
+    streams[0].lines.push(line(now - 1, "last"));
+    cluster.nodes[0].logs.lock().streams = streams;
+    let mut received: Vec<String> = Vec::new();
+    while received.last().is_none_or(|text| text != "last") {
+        received.extend(lines(&next(&mut socket).await));
+    }
+    assert_eq!(received.iter().filter(|text| *text == "equal").count(), 50_000);
+}
+
+#[tokio::test]
 async fn a_question_that_cannot_be_followed_is_told_so() {
     let config = Config { max_partial_bytes: tricord_model::ByteSize::new(10), ..Config::default() };
     let now = tricord_runtime::now_ms() / 1000;
