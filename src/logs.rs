@@ -165,9 +165,9 @@ async fn ask(
 async fn show_around(arguments: &Arguments, server: &Server, lines: &[Line], count: usize) -> Result<()> {
     let mut seen = Seen::default();
     for (at, line) in lines.iter().enumerate() {
-        let around = context::around(server, line, count, arguments.allow_partial).await?;
-        let all = around.len();
-        let fresh = seen.fresh(around);
+        let window = context::around(server, line, &lines[at + 1..], count, arguments.allow_partial).await?;
+        let all = window.lines.len();
+        let fresh = seen.fresh_after(&window.skipped, window.lines);
         if at > 0 && fresh.len() == all && !arguments.json && !table::write("--\n")? {
             return Ok(());
         }

@@ -16,7 +16,16 @@ pub(super) struct Seen(HashMap<Key, u32>);
 impl Seen {
     /// Leaves those of an answer that were not there before. An answer has all lines from its start on, but for its end.
     pub(super) fn fresh(&mut self, lines: Vec<Line>) -> Vec<Line> {
+        self.fresh_after(&[], lines)
+    }
+
+    /// Like [`Self::fresh`], for lines that start in the middle of a timestamp. `skipped` are the earlier lines of that
+    /// timestamp, which are counted to distinguish equal lines.
+    pub(super) fn fresh_after(&mut self, skipped: &[Line], lines: Vec<Line>) -> Vec<Line> {
         let mut now: HashMap<Key, u32> = HashMap::new();
+        for line in skipped {
+            *now.entry(key(line)).or_default() += 1;
+        }
         let is_fresh = |line: &Line| {
             let key = key(line);
             let count = now.entry(key).or_default();
