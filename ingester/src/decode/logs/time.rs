@@ -1,6 +1,9 @@
 //! Times as senders write them.
 
-/// Nanoseconds since 1970 for a time by RFC 3339; a space may stand for the `T`, and without a zone it is UTC.
+/// Parses an RFC 3339 timestamp into nanoseconds since 1970.
+///
+/// As in Elasticsearch's default date format, the seconds, the minutes or the whole time of day may be omitted, and the
+/// default zone is UTC. A space may replace the `T` or precede the zone.
 pub(super) fn rfc3339(text: &str) -> Option<i64> {
     let bytes = text.trim().as_bytes();
     let number = |from: usize, digits: usize| -> Option<i64> {
@@ -9,26 +12,38 @@ pub(super) fn rfc3339(text: &str) -> Option<i64> {
             .iter()
             .try_fold(0, |value, byte| byte.is_ascii_digit().then(|| value * 10 + i64::from(byte - b'0')))
     };
-    let is_separated = bytes.get(4) == Some(&b'-')
-        && bytes.get(7) == Some(&b'-')
-        && matches!(bytes.get(10), Some(b'T' | b't' | b' '))
-        && bytes.get(13) == Some(&b':')
-        && bytes.get(16) == Some(&b':');
-    let days = days(number(0, 4)?, number(5, 2)?, number(8, 2)?)?;
-    let (hour, minute, second) = (number(11, 2)?, number(14, 2)?, number(17, 2)?);
-    if !is_separated || hour > 23 || minute > 59 || second > 60 {
+    if bytes.get(4) != Some(&b'-') || bytes.get(7) != Some(&b'-') {
         return None;
     }
-    let mut rest = &bytes[19..];
-    let mut nanos = 0;
-    if let Some(fraction) = rest.strip_prefix(b".").or_else(|| rest.strip_prefix(b",")) {
-        let digits = fraction.iter().take_while(|byte| byte.is_ascii_digit()).count();
-        let shown = fraction[..digits].iter().chain(std::iter::repeat(&b'0')).take(9);
-        nanos = shown.fold(0, |value, byte| value * 10 + i64::from(byte - b'0'));
-        rest = &fraction[digits..];
+    let mut seconds = days(number(0, 4)?, number(5, 2)?, number(8, 2)?)? * 86_400;
+    let mut end: usize = 10;
+    for (separator, max, unit_seconds) in [(b'T', 23, 3600), (b':', 59, 60), (b':', 60, 1)] {
+        match bytes.get(end) {
+            Some(byte) if *byte == separator => {}
+            Some(b't' | b' ') if separator == b'T' => {}
+            _ => break,
+        }
+        seconds += number(end + 1, 2).filter(|value| *value <= max)? * unit_seconds;
+        end += 3;
     }
-    let seconds = days * 86_400 + hour * 3600 + minute * 60 + second - offset(rest)?;
+    let mut rest = &bytes[end..];
+    let mut nanos = 0;
+    let has_seconds = end == 19;
+    if has_seconds && let Some(fraction) = rest.strip_prefix(b".").or_else(|| rest.strip_prefix(b",")) {
+        (nanos, rest) = split_fraction(fraction);
+    }
+    let zone = rest.trim_ascii_start();
+    if zone != b"UTC" {
+        seconds -= offset(zone)?;
+    }
     seconds.checked_mul(1_000_000_000)?.checked_add(nanos)
+}
+
+/// Parses the digits after a decimal point. Returns their value in billionths and the remaining bytes.
+fn split_fraction(bytes: &[u8]) -> (i64, &[u8]) {
+    let (digits, rest) = bytes.split_at(bytes.iter().take_while(|byte| byte.is_ascii_digit()).count());
+    let padded = digits.iter().chain(std::iter::repeat(&b'0')).take(9);
+    (padded.fold(0, |value, byte| value * 10 + i64::from(byte - b'0')), rest)
 }
 
 /// Seconds east of UTC, for `Z`, `+01:00`, `+0100` and `+01`.
@@ -85,17 +100,23 @@ pub(super) fn year_of(days_since_1970: i64) -> i64 {
 
 /// Nanoseconds for a number since 1970 in seconds, milliseconds, microseconds or nanoseconds: its size tells which.
 pub(super) fn since_1970(number: &str) -> Option<i64> {
-    if let Ok(whole) = number.parse::<i64>() {
-        let factor = match whole.unsigned_abs() {
-            0..100_000_000_000 => 1_000_000_000,
-            100_000_000_000..100_000_000_000_000 => 1_000_000,
-            100_000_000_000_000..100_000_000_000_000_000 => 1000,
-            _ => 1,
-        };
-        return whole.checked_mul(factor);
-    }
-    let seconds = number.parse::<f64>().ok().filter(|seconds| seconds.abs() < 9e9)?;
-    Some((seconds * 1e9) as i64)
+    // Formatting a float removes its exponent.
+    decimal_since_1970(number).or_else(|| decimal_since_1970(&number.parse::<f64>().ok()?.to_string()))
+}
+
+/// [`since_1970`] for a number without an exponent. Uses integers, because a float cannot hold nanoseconds.
+fn decimal_since_1970(number: &str) -> Option<i64> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let whole = whole.parse::<i64>().ok()?;
+    let (billionths, []) = split_fraction(fraction.as_bytes()) else { return None };
+    let factor = match whole.unsigned_abs() {
+        0..100_000_000_000 => 1_000_000_000,
+        100_000_000_000..100_000_000_000_000 => 1_000_000,
+        100_000_000_000_000..100_000_000_000_000_000 => 1000,
+        _ => 1,
+    };
+    let nanos = billionths * factor / 1_000_000_000;
+    whole.checked_mul(factor)?.checked_add(if number.starts_with('-') { -nanos } else { nanos })
 }
 
 #[cfg(test)]
@@ -128,19 +149,26 @@ mod tests {
             "2024-12-18T01:30:00+01:30",
             "2024-12-17T19:00:00.000-0500",
             "2024-12-18T00:00:00,0z",
+            "2024-12-18T00:00",
+            "2024-12-18T05:30+05:30",
+            "2024-12-18T00Z",
+            "2024-12-18",
+            "2024-12-18 01:00:00 +0100",
+            "2024-12-18 00:00:00.000 UTC",
         ] {
             assert_eq!(rfc3339(text), Some(T), "{text}");
         }
         assert_eq!(rfc3339("2024-12-18T00:00:00.1234567891Z"), Some(T + 123_456_789));
         for text in [
             "",
-            "2024-12-18",
+            "2024-12-18T",
+            "2024-12-18T00:0",
             "2024-12-18T00:00:00X",
             "2024-12-18T00:00:00+1:0",
             "x024-12-18T00:00:00Z",
             "2024-12-18T24:00:00Z",
             "9999-12-18T00:00:00Z",
-            "2024-12-18T00:00",
+            "2024-12-18T00:00.5",
         ] {
             assert_eq!(rfc3339(text), None, "{text}");
         }
@@ -150,5 +178,22 @@ mod tests {
             assert_eq!(since_1970(number), Some(T), "{number}");
         }
         assert_eq!(since_1970("x"), None);
+    }
+
+    #[test]
+    fn fractional_epoch_timestamps_are_exact_in_every_unit() {
+        const T: i64 = 1_734_480_000_000_000_000;
+        for (number, expected) in [
+            ("1734480000.123456789", Some(T + 123_456_789)),
+            ("1734480000000.25", Some(T + 250_000)),
+            ("1734480000000000.5", Some(T + 500)),
+            ("1.73448E12", Some(T)),
+            ("-0.5", Some(-500_000_000)),
+            ("1.5s", None),
+            ("1e300", None),
+            ("NaN", None),
+        ] {
+            assert_eq!(since_1970(number), expected, "{number}");
+        }
     }
 }
