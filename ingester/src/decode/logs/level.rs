@@ -31,6 +31,32 @@ fn known(text: &str) -> Option<&'static str> {
     NAMES.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, level)| *level)
 }
 
+/// [`known`] for the value of a level field, which some loggers color even in JSON output.
+fn known_in_field(value: &str) -> Option<&'static str> {
+    const JSON_ESCAPE: &str = "\\u001b";
+    if value.starts_with('\x1b') || value.starts_with(JSON_ESCAPE) {
+        return known(&strip_ansi_codes(&value.replace(JSON_ESCAPE, "\x1b")));
+    }
+    known(value)
+}
+
+/// Removes ANSI control sequences, such as color codes. The result contains no escape character.
+fn strip_ansi_codes(text: &str) -> String {
+    let mut pieces = text.split('\x1b');
+    let mut plain = String::with_capacity(text.len());
+    plain.extend(pieces.next());
+    for piece in pieces {
+        plain.push_str(match piece.strip_prefix(['[', '(']) {
+            // The sequence ends with its first character in this range.
+            Some(sequence) => {
+                sequence.split_once(|c: char| matches!(c, '@'..='~')).map_or("", |(_, rest)| rest)
+            }
+            None => piece,
+        });
+    }
+    plain
+}
+
 /// Which of the names for a level this is.
 #[inline]
 fn rank(name: &str) -> Option<usize> {
@@ -44,7 +70,7 @@ fn rank(name: &str) -> Option<usize> {
 pub(crate) fn said<'a>(pairs: &[(&'a str, &'a str)]) -> Option<&'a str> {
     let named = pairs.iter().filter_map(|(name, value)| Some((rank(name)?, *value)));
     let (_, value) = named.min_by_key(|(rank, _)| *rank)?;
-    Some(known(value).unwrap_or(value))
+    Some(known_in_field(value).unwrap_or(value))
 }
 
 /// The level of a record, whose stream says nothing of it.
@@ -96,7 +122,7 @@ fn in_json(line: &str) -> Option<&'static str> {
                 if lists > 0 || objects > MAX_DEPTH || !is_key {
                     continue;
                 }
-                let Some(level) = text_behind_colon(line, at).and_then(known) else { continue };
+                let Some(level) = text_behind_colon(line, at).and_then(known_in_field) else { continue };
                 if objects <= 1 {
                     return Some(level);
                 }
@@ -151,6 +177,7 @@ fn in_text(line: &str, with_keys: bool) -> Option<&'static str> {
             b'"' if with_keys && last == b'=' && at >= free_from => {
                 free_from = behind_quote(bytes, at + 1).unwrap_or(at);
             }
+            b'\x1b' => return in_text(&strip_ansi_codes(line), with_keys),
             _ => {}
         }
     }
@@ -229,6 +256,16 @@ mod tests {
         check(r#"{"error":null,"msg":"fine"}"#, "unknown");
         check(r#"{"error":null,"msg":"a warning"}"#, "warn");
         check("", "unknown");
+    }
+
+    #[test]
+    fn color_codes_are_ignored() {
+        check("12:00:01 \x1b[1;31mERROR\x1b[0m disk full", "error");
+        check("\x1b[2m12:00:01\x1b[0m \x1b(B\x1b[32minfo\x1b[39m: recovered from an error", "info");
+        check("error count reset \x1b[36mlevel\x1b[0m=debug", "debug");
+        check("t\x1b[1merror\x1b[0m \x1b\x1b[3", "unknown");
+        check(r#"{"level":"\u001b[33mwarn\u001b[39m","message":"an error"}"#, "warn");
+        assert_eq!(said(&[("level", "\x1b[33mwarn\x1b[39m")]), Some("warn"));
     }
 
     #[test]
