@@ -42,6 +42,7 @@ fn asked(path: &str, request: &Request) -> Response {
         ["_index_template", "_template", "_component_template", "_ilm", "_ingest", "_data_stream", "_alias"];
     let first = path.split('/').next().unwrap_or_default();
     let license = json!({"uid": "tricord", "type": "basic", "mode": "basic", "status": "active"});
+    let is_index = !path.is_empty() && !path.starts_with('_') && !path.contains('/');
     let answer = match (request.method(), first) {
         (&Method::GET | &Method::HEAD, "") => info(request.headers()),
         (&Method::GET | &Method::HEAD, "_license") => json!({ "license": license }),
@@ -54,6 +55,8 @@ fn asked(path: &str, request: &Request) -> Response {
         (&Method::GET | &Method::HEAD, "_nodes") => json!({"cluster_name": "tricord", "nodes": {}}),
         (&Method::GET | &Method::HEAD, first) if set_up.contains(&first) => json!({}),
         (_, first) if set_up.contains(&first) => json!({"acknowledged": true}),
+        // With ILM, Logstash checks for its rollover alias and creates the first index. It stops its pipeline if that fails.
+        (&Method::HEAD | &Method::PUT, _) if is_index => json!({"acknowledged": true}),
         (method, _) => {
             let text = format!("there is no {method} {PREFIX}/{path} here: logs go to POST {PREFIX}/_bulk");
             return refused(StatusCode::NOT_FOUND, &text);

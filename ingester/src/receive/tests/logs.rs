@@ -166,6 +166,30 @@ async fn shippers_for_elasticsearch_are_let_in() {
 }
 
 #[tokio::test]
+async fn logstash_can_set_up_templates_and_ilm() {
+    let setup = setup(Config::default());
+    for (method, path, expected) in [
+        ("HEAD", "/", 200),
+        ("GET", "/", 200),
+        ("GET", "/_license", 200),
+        ("HEAD", "/_index_template/ecs-logstash", 200),
+        ("PUT", "/_template/logstash", 200),
+        ("HEAD", "/logstash", 200),
+        ("PUT", "/%3Clogstash-%7Bnow%2Fd%7D-000001%3E", 200),
+        ("GET", "/_ilm/policy/logstash-policy", 200),
+        // A document outside a bulk request is not stored, so it must not be acknowledged.
+        ("PUT", "/logstash/_doc/1", 404),
+        ("POST", "/logstash", 404),
+    ] {
+        assert_eq!(
+            elasticsearch(&setup, method, path, "Logstash/8.17.0").await.0,
+            expected,
+            "{method} {path}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn documents_come_in_bulk() {
     let setup = setup(Config::default());
     let body =
