@@ -210,6 +210,18 @@ async fn syslog_comes_as_daemons_write_it() -> Result<()> {
     eventually(limit, || finds(&shop, query, &["of a tenant"])).await?;
     finds(&client, query, &[]).await?;
 
+    // Timestamps outside the accepted range, in NUL-terminated frames on a connection that stays open.
+    for (app, time) in [("future", "2200-01-01T00:00:00Z"), ("expired", "1970-01-01T00:00:09Z")] {
+        tcp.write_all(format!("<14>1 {time} web {app} - - - link down\0").as_bytes()).await?;
+        let query = format!("{{app_name=\"{app}\"}} | original_timestamp=\"{time}\"");
+        eventually(limit, || finds(&client, &query, &["link down"])).await?;
+    }
+    // The connection closes before the announced length.
+    tcp.write_all(b"99 <14>1 - web partial - - - first half").await?;
+    tcp.shutdown().await?;
+    let query = "{app_name=\"partial\"} | truncated=\"true\"";
+    eventually(limit, || finds(&client, query, &["first half"])).await?;
+
     // util-linux' own client, where there is one.
     let port = port.to_string();
     let mut logger = Command::new("logger");

@@ -329,8 +329,8 @@ fn export(input: &[u8]) {
 fn messages(input: &[u8]) {
     let all = split_messages(input, usize::MAX);
     assert!(split_messages(input, 5) == all, "it is read differently in parts");
-    let (mut decoder, origin) =
-        (syslog::Decoder::default(), syslog::Origin { address: "10.0.0.1", offset_seconds: 3600 });
+    let mut decoder = syslog::Decoder::default();
+    let origin = syslog::Origin { address: "10.0.0.1", offset_seconds: 3600, is_truncated: false };
     records(|out| {
         all.iter().try_for_each(|message| decoder.decode(&String::from_utf8_lossy(message), origin, out))
     });

@@ -7,6 +7,7 @@ mod frames;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,8 +16,9 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tricord_model::Tenant;
-use tricord_runtime::{Seldom, Shutdown};
+use tricord_runtime::{Seldom, Shutdown, now_ms};
 
+use self::frames::Frame;
 use super::arrived::{self, Routing};
 use super::{Observed, logs, writable};
 use crate::decode::Rejected;
@@ -103,9 +105,21 @@ impl SyslogListener {
 
 /// A message that waits, and its place in the queue.
 struct Waiting {
-    text: Vec<u8>,
+    frame: Frame,
     from: IpAddr,
     _place: OwnedSemaphorePermit,
+}
+
+/// Messages that are written together.
+#[derive(Clone)]
+struct MessageBatch {
+    messages: Arc<Vec<Waiting>>,
+    /// Total length of the messages in bytes.
+    size: usize,
+    /// Timestamp for messages without a usable one. It is fixed so that a retry writes the same records.
+    arrival_ns: i64,
+    /// Set for the second write, which stores only the messages with a timestamp outside this range.
+    accepted_ms: Option<RangeInclusive<i64>>,
 }
 
 /// The end of the queue where messages come in.
@@ -127,17 +141,20 @@ impl Queue {
     }
 
     /// Waits for room.
-    async fn push(&self, text: Vec<u8>, from: IpAddr) {
-        if let Ok(place) = Arc::clone(&self.room).acquire_many_owned(Self::size(&text)).await {
+    async fn push(&self, frame: Frame, from: IpAddr) {
+        if let Ok(place) = Arc::clone(&self.room).acquire_many_owned(Self::size(&frame.bytes)).await {
             // Nobody takes messages any more at the end of the process.
-            let _ = self.to.send(Waiting { text, from, _place: place });
+            let _ = self.to.send(Waiting { frame, from, _place: place });
         }
     }
 
     /// Answers whether there was room.
     fn try_push(&self, text: &[u8], from: IpAddr) -> bool {
         let place = Arc::clone(&self.room).try_acquire_many_owned(Self::size(text));
-        place.is_ok_and(|place| self.to.send(Waiting { text: text.to_vec(), from, _place: place }).is_ok())
+        place.is_ok_and(|place| {
+            let frame = Frame { bytes: text.to_vec(), is_truncated: false };
+            self.to.send(Waiting { frame, from, _place: place }).is_ok()
+        })
     }
 }
 
@@ -212,7 +229,7 @@ pub fn split_messages(stream: &[u8], part: usize) -> Vec<Vec<u8>> {
         all.extend(std::iter::from_fn(|| frames.next()));
     }
     all.extend(frames.rest());
-    all
+    all.into_iter().map(|frame| frame.bytes).collect()
 }
 
 async fn datagrams(ingester: &Ingester, socket: &UdpSocket, queue: &Queue) {
@@ -240,37 +257,60 @@ async fn write_all(
 ) {
     let failed = Seldom::every(TELL_EVERY);
     while let Some(first) = waiting.recv().await {
-        let (mut size, mut batch) = (first.text.len(), vec![first]);
+        let arrival_ns = now_ms().saturating_mul(1_000_000);
+        let (mut size, mut batch) = (first.frame.bytes.len(), vec![first]);
         let until = tokio::time::Instant::now() + GATHER;
         while size < BATCH_BYTES {
             let Ok(Some(next)) = tokio::time::timeout_at(until, waiting.recv()).await else { break };
-            size += next.text.len();
+            size += next.frame.bytes.len();
             batch.push(next);
         }
-        let batch = Arc::new(batch);
-        while let Err(error) = write(&ingester, &tenant, Arc::clone(&batch), size).await {
-            if let Some(others) = failed.happened() {
-                tracing::warn!(%error, others, "syslog is not written");
+        let mut batch = MessageBatch { messages: Arc::new(batch), size, arrival_ns, accepted_ms: None };
+        match write_with_retries(&ingester, &tenant, &batch, &failed, &shutdown).await {
+            // Only data nodes know the tenant's retention. Messages that they reject as too old, typically from a device
+            // whose clock was never set, are written again with the arrival time.
+            Ok(Outcome { rejected, .. }) if rejected.records > 0 && rejected.accepted_logs.is_some() => {
+                batch.accepted_ms = rejected.accepted_logs;
+                // A failure is logged, and the first write has already counted these messages as rejected.
+                let _ = write_with_retries(&ingester, &tenant, &batch, &failed, &shutdown).await;
             }
-            // At the end of the process there is one try for each batch.
-            if !error.retryable() || shutdown.is_triggered() {
-                let records = batch.len() as u64;
+            Ok(_) => {}
+            Err(error) => {
+                let records = batch.messages.len() as u64;
                 ingester.metrics.rejected(error.reason(), &Rejected { records, ..Rejected::default() });
-                break;
             }
-            // Others wait meanwhile, and the queue's bound holds.
-            let wait = error.retry_after().unwrap_or(Duration::from_secs(1));
-            let _ = tokio::time::timeout(wait, shutdown.cancelled()).await;
         }
     }
 }
 
-async fn write(
+/// Writes a batch, and retries transient failures until shutdown.
+async fn write_with_retries(
     ingester: &Ingester,
     tenant: &Tenant,
-    batch: Arc<Vec<Waiting>>,
-    size: usize,
+    batch: &MessageBatch,
+    failed: &Seldom,
+    shutdown: &Shutdown,
 ) -> Result<Outcome, Error> {
+    loop {
+        let error = match write(ingester, tenant, batch.clone()).await {
+            Ok(outcome) => return Ok(outcome),
+            Err(error) => error,
+        };
+        if let Some(others) = failed.happened() {
+            tracing::warn!(%error, others, "syslog is not written");
+        }
+        // During shutdown, each batch gets one attempt.
+        if !error.retryable() || shutdown.is_triggered() {
+            return Err(error);
+        }
+        // New messages wait in the bounded queue during the backoff.
+        let wait = error.retry_after().unwrap_or(Duration::from_secs(1));
+        let _ = tokio::time::timeout(wait, shutdown.cancelled()).await;
+    }
+}
+
+async fn write(ingester: &Ingester, tenant: &Tenant, batch: MessageBatch) -> Result<Outcome, Error> {
+    let MessageBatch { messages, size, arrival_ns, accepted_ms } = batch;
     let observed = Observed::new(ingester, "syslog");
     let config = ingester.config();
     let (decoded_limit, offset_seconds) =
@@ -279,14 +319,12 @@ async fn write(
     held.grow(size)?;
     let decode = move |held: &mut Held, routing: Routing<'_>| {
         logs::record(size, decoded_limit, held, routing, |out| {
-            let mut decoder = Decoder::default();
-            batch.iter().try_for_each(|Waiting { text, from, .. }| {
+            out.now_ns = arrival_ns;
+            let mut decoder = accepted_ms.clone().map_or_else(Decoder::default, Decoder::for_rejected);
+            messages.iter().try_for_each(|Waiting { frame, from, .. }| {
                 let address = from.to_string();
-                decoder.decode(
-                    &String::from_utf8_lossy(text),
-                    Origin { address: &address, offset_seconds },
-                    out,
-                )
+                let origin = Origin { address: &address, offset_seconds, is_truncated: frame.is_truncated };
+                decoder.decode(&String::from_utf8_lossy(&frame.bytes), origin, out)
             })
         })?;
         Ok(size)

@@ -1,6 +1,9 @@
 //! Syslog messages: RFC 5424, and RFC 3164 as programs really write it. Every message is kept: what cannot be read is part of
 //! the text.
 
+use std::net::Ipv6Addr;
+use std::ops::RangeInclusive;
+
 use super::time::{days, rfc3339, year_of};
 use super::{Fields, Recorder, Stream, Text};
 use crate::Error;
@@ -15,6 +18,11 @@ const FACILITIES: [&str; 24] = [
 const DEFAULT_PRIORITY: u8 = 13;
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+/// How far a timestamp may be ahead of the arrival time. Data nodes reject later timestamps.
+const MAX_FUTURE_NS: i64 = 10 * 60 * 1_000_000_000;
+const MAX_TAG_BYTES: usize = 64;
+/// Limit for a tag that is followed by a process ID. Docker can put a full image reference there.
+const MAX_TAG_WITH_PROCESS_BYTES: usize = 255;
 
 /// The level of a severity by number.
 pub(super) fn level(severity: u8) -> &'static str {
@@ -34,12 +42,16 @@ pub struct Origin<'a> {
     pub address: &'a str,
     /// Seconds east of UTC of times without a zone.
     pub offset_seconds: i64,
+    /// Whether the end of the message is missing.
+    pub is_truncated: bool,
 }
 
 /// The parts of a message.
 #[derive(Debug, Default, PartialEq)]
 struct Parts<'a> {
     time_ns: Option<i64>,
+    /// The timestamp as the sender wrote it.
+    timestamp: &'a str,
     host: &'a str,
     app: &'a str,
     process: &'a str,
@@ -52,10 +64,19 @@ struct Parts<'a> {
 #[derive(Default)]
 pub struct Decoder {
     made: Fields<'static>,
+    /// Set when a batch is decoded again: the timestamps that the data nodes accepted the first time.
+    accepted_ms: Option<RangeInclusive<i64>>,
 }
 
 impl Decoder {
-    /// Decodes a message.
+    /// Returns a decoder for the second write of a batch. It skips messages with a timestamp in `accepted_ms`, which are
+    /// already stored, and gives all others the arrival time.
+    pub(crate) fn for_rejected(accepted_ms: RangeInclusive<i64>) -> Self {
+        Self { accepted_ms: Some(accepted_ms), ..Self::default() }
+    }
+
+    /// Decodes a message. Syslog cannot report an error to the sender, so a timestamp too far in the future is replaced
+    /// with the arrival time and kept in the `original_timestamp` field.
     ///
     /// # Errors
     /// [`Error::TooLarge`] when the allowance is spent.
@@ -63,6 +84,16 @@ impl Decoder {
         let message = message.trim_end_matches(['\n', '\r', '\0']);
         let (priority, rest) = priority(message);
         let parts = rfc5424(rest).unwrap_or_else(|| rfc3164(rest, origin.offset_seconds, out.now_ns));
+        let mut time_ns = parts.time_ns.unwrap_or(out.now_ns);
+        if time_ns > out.now_ns.saturating_add(MAX_FUTURE_NS) {
+            time_ns = out.now_ns;
+        }
+        if let Some(accepted_ms) = &self.accepted_ms {
+            if accepted_ms.contains(&time_ns.div_euclid(1_000_000)) {
+                return Ok(());
+            }
+            time_ns = out.now_ns;
+        }
         let host = if parts.host.is_empty() { origin.address } else { parts.host };
         let stream =
             Stream::new(vec![("app_name", parts.app), ("hostname", host)]).map_err(Error::Invalid)?;
@@ -73,7 +104,13 @@ impl Decoder {
         fields.push_sent("facility", FACILITIES.get(usize::from(priority >> 3)).copied().unwrap_or_default());
         fields.push_sent("severity", SEVERITIES[usize::from(priority & 7)]);
         fields.push_sent(super::LEVEL, level(priority & 7));
-        out.record(&stream, parts.time_ns.unwrap_or(out.now_ns), parts.text, &[], &fields)?;
+        if parts.time_ns.is_some_and(|sent_ns| sent_ns != time_ns) {
+            fields.push_sent("original_timestamp", parts.timestamp);
+        }
+        if origin.is_truncated {
+            fields.push_sent("truncated", "true");
+        }
+        out.record(&stream, time_ns, parts.text, &[], &fields)?;
         self.made = fields.recycled();
         Ok(())
     }
@@ -94,11 +131,16 @@ fn word(text: &str) -> (&str, &str) {
     text.split_once(' ').unwrap_or((text, ""))
 }
 
+/// Parses an RFC 3339 timestamp. Rejects a bare date, because the time of day may follow as the next word.
+fn date_and_time(word: &str) -> Option<i64> {
+    rfc3339(word).filter(|_| word.contains(':'))
+}
+
 /// `1 TIME HOST APP PROCESS ID DATA TEXT`, where `-` stands for nothing.
 fn rfc5424(message: &str) -> Option<Parts<'_>> {
     let rest = message.strip_prefix("1 ")?;
     let (time, rest) = word(rest);
-    let time_ns = if time == "-" { None } else { Some(rfc3339(time)?) };
+    let time_ns = if time == "-" { None } else { Some(date_and_time(time)?) };
     let said = |text| if text == "-" { "" } else { text };
     let (host, rest) = word(rest);
     let (app, rest) = word(rest);
@@ -107,6 +149,7 @@ fn rfc5424(message: &str) -> Option<Parts<'_>> {
     let (data, text) = split_data(rest);
     Some(Parts {
         time_ns,
+        timestamp: time,
         host: said(host),
         app: said(app),
         process: said(process),
@@ -189,19 +232,20 @@ fn rfc3164(message: &str, offset_seconds: i64, now_ns: i64) -> Parts<'_> {
         Some((time_ns, rest)) => (Some(time_ns), rest),
         None => {
             let (first, rest) = word(message);
-            match rfc3339(first) {
+            match date_and_time(first) {
                 Some(time_ns) => (Some(time_ns), rest),
                 None => (None, message),
             }
         }
     };
-    let mut parts = Parts { time_ns, text: rest, ..Parts::default() };
+    let timestamp = message[..message.len() - rest.len()].trim_end();
+    let mut parts = Parts { time_ns, timestamp, text: rest, ..Parts::default() };
     // Without a time it is not known whether a host comes first.
-    if time_ns.is_some() {
-        let (host, rest) = word(rest);
-        if tag(host).is_none() && !host.is_empty() {
-            (parts.host, parts.text) = (host, rest);
-        }
+    if time_ns.is_some()
+        && let Some((host, rest)) = rest.split_once(' ')
+        && is_hostname(host)
+    {
+        (parts.host, parts.text) = (host, rest);
     }
     if let Some((app, process, text)) = tag(parts.text) {
         (parts.app, parts.process, parts.text) = (app, process, text);
@@ -209,17 +253,36 @@ fn rfc3164(message: &str, offset_seconds: i64, now_ns: i64) -> Parts<'_> {
     parts
 }
 
-/// `APP[PROCESS]: TEXT`.
+/// Returns whether a word can be a hostname or a tag, as opposed to the start of JSON, XML, CEF or `key=value` text.
+fn is_identifier(word: &str) -> bool {
+    !word.is_empty() && !word.bytes().any(|byte| matches!(byte, b'{' | b'[' | b'"' | b'<' | b'|' | b'='))
+}
+
+fn is_hostname(word: &str) -> bool {
+    is_identifier(word) && (!word.contains(':') || word.parse::<Ipv6Addr>().is_ok())
+}
+
+/// Splits `APP[PROCESS]: TEXT` or `APP: TEXT` into its parts.
+///
+/// A process ID identifies a tag reliably, so any name may precede it, such as Docker's `IMAGE:VERSION`. Without a process
+/// ID, the only colon must end the word, and the name must contain a letter. That excludes URLs, times of day and the
+/// sequence numbers of Cisco devices.
 fn tag(text: &str) -> Option<(&str, &str, &str)> {
-    let end = text.find([':', ' ', '['])?;
-    let (app, rest) = text.split_at(end);
-    let (process, rest) = match rest.strip_prefix('[') {
-        Some(inside) => inside.split_once(']')?,
-        None => ("", rest),
+    let (name, rest) = text.split_at(text.find([' ', '[']).unwrap_or(text.len()));
+    let (app, process, rest) = match rest.strip_prefix('[') {
+        Some(inside) if name.len() <= MAX_TAG_WITH_PROCESS_BYTES => {
+            let (process, rest) = inside.split_once(']')?;
+            (name, process, rest.strip_prefix(':')?)
+        }
+        _ => {
+            let app = name.strip_suffix(':')?;
+            if app.len() > MAX_TAG_BYTES || app.contains(':') || !app.contains(char::is_alphabetic) {
+                return None;
+            }
+            (app, "", rest)
+        }
     };
-    let rest = rest.strip_prefix(':')?;
-    let is_name = !app.is_empty() && app.len() <= 64;
-    is_name.then(|| (app, process, rest.strip_prefix(' ').unwrap_or(rest)))
+    is_identifier(app).then(|| (app, process, rest.strip_prefix(' ').unwrap_or(rest)))
 }
 
 /// `Dec  3 12:04:05`, in the year that brings it closest to now.

@@ -1,9 +1,17 @@
-//! Where messages end in a stream: behind as many bytes as a number in front says, or at the end of their line.
+//! Syslog framing in a TCP stream (RFC 6587): a message has a length prefix, or ends with a line feed or NUL.
 
 /// What of a message is kept.
 const MAX_MESSAGE_BYTES: usize = 256 << 10;
 /// Digits of the longest number in front.
 const MAX_DIGITS: usize = 8;
+
+/// The bytes of one message, without framing.
+#[derive(Debug)]
+pub(super) struct Frame {
+    pub(super) bytes: Vec<u8>,
+    /// Whether the message exceeded [`MAX_MESSAGE_BYTES`] or the connection closed before its announced length.
+    pub(super) is_truncated: bool,
+}
 
 /// Takes a stream apart.
 #[derive(Debug, Default)]
@@ -26,7 +34,7 @@ impl Frames {
     }
 
     /// The next message, if it is complete.
-    pub(super) fn next(&mut self) -> Option<Vec<u8>> {
+    pub(super) fn next(&mut self) -> Option<Frame> {
         loop {
             self.skip();
             let rest = self.bytes.get(self.at..).filter(|rest| !rest.is_empty())?;
@@ -37,11 +45,11 @@ impl Frames {
                     let message = rest.get(digits..digits + kept)?.to_vec();
                     self.at += digits + kept;
                     self.skipped = length - kept;
-                    return Some(message);
+                    return Some(Frame { bytes: message, is_truncated: kept < length });
                 }
                 Counted::No => {
-                    let end = memchr::memchr(b'\n', rest);
-                    if end.is_none() && rest.len() < MAX_MESSAGE_BYTES {
+                    let end = find_trailer(rest);
+                    if end.is_none() && rest.len() <= MAX_MESSAGE_BYTES {
                         return None;
                     }
                     let kept = end.unwrap_or(rest.len()).min(MAX_MESSAGE_BYTES);
@@ -49,7 +57,7 @@ impl Frames {
                     self.skips_line = end != Some(kept);
                     self.at += kept + usize::from(!self.skips_line);
                     if message.iter().any(|byte| !byte.is_ascii_whitespace()) {
-                        return Some(message);
+                        return Some(Frame { bytes: message, is_truncated: self.skips_line });
                     }
                 }
             }
@@ -62,20 +70,27 @@ impl Frames {
         self.skipped -= here;
         self.at += here;
         if self.skips_line {
-            let end = memchr::memchr(b'\n', &self.bytes[self.at..]);
+            let end = find_trailer(&self.bytes[self.at..]);
             self.skips_line = end.is_none();
             self.at = end.map_or(self.bytes.len(), |end| self.at + end + 1);
         }
     }
 
-    /// What is left when the stream ends: a last line without an end.
-    pub(super) fn rest(&mut self) -> Option<Vec<u8>> {
+    /// Returns the incomplete message at the end of the stream: a line without a trailer, or the start of a counted message.
+    pub(super) fn rest(&mut self) -> Option<Frame> {
         self.skip();
         let rest = self.bytes.split_off(self.at);
-        let is_line =
-            matches!(counted(&rest), Counted::No) && rest.iter().any(|byte| !byte.is_ascii_whitespace());
-        is_line.then_some(rest)
+        let frame = match counted(&rest) {
+            Counted::Behind(digits, _) => Frame { bytes: rest[digits..].to_vec(), is_truncated: true },
+            Counted::No | Counted::Unknown => Frame { bytes: rest, is_truncated: false },
+        };
+        frame.bytes.iter().any(|byte| !byte.is_ascii_whitespace()).then_some(frame)
     }
+}
+
+/// Returns the position of the byte that ends a message without a length prefix.
+fn find_trailer(bytes: &[u8]) -> Option<usize> {
+    memchr::memchr2(b'\n', b'\0', bytes)
 }
 
 /// Whether a message begins with its length.
@@ -112,14 +127,45 @@ mod tests {
 
     use super::*;
 
-    fn read(stream: &[u8], step: usize) -> Vec<String> {
+    fn read_frames(stream: &[u8], step: usize) -> Vec<Frame> {
         let (mut frames, mut all) = (Frames::default(), Vec::new());
         for part in stream.chunks(step) {
             frames.feed(part);
             all.extend(std::iter::from_fn(|| frames.next()));
         }
         all.extend(frames.rest());
-        all.into_iter().map(|message| String::from_utf8(message).unwrap()).collect()
+        all
+    }
+
+    fn read(stream: &[u8], step: usize) -> Vec<String> {
+        read_frames(stream, step).into_iter().map(|frame| String::from_utf8(frame.bytes).unwrap()).collect()
+    }
+
+    #[test]
+    fn nul_ends_a_message_unless_it_has_a_length_prefix() {
+        let stream = b"<11>one\0<11>two\n\x007 <11>a\0b\0<11>last\0";
+        for step in 1..=stream.len() {
+            assert_eq!(read(stream, step), ["<11>one", "<11>two", "<11>a\0b", "<11>last"], "{step}");
+        }
+    }
+
+    #[test]
+    fn only_incomplete_messages_are_marked_as_truncated() {
+        const MAX: usize = MAX_MESSAGE_BYTES;
+        let full = format!("<1>{}", "x".repeat(MAX - 3));
+        for (stream, expected) in [
+            (format!("{full}\n<1>a"), [(MAX, false), (4, false)]),
+            (format!("{full}x\0<1>a\0"), [(MAX, true), (4, false)]),
+            (format!("{MAX} {full}9 <1>a"), [(MAX, false), (4, true)]),
+            (format!("{} {full}x4 <1>a", MAX + 1), [(MAX, true), (4, false)]),
+        ] {
+            for step in [65_536, stream.len()] {
+                let frames = read_frames(stream.as_bytes(), step);
+                let found: Vec<_> =
+                    frames.iter().map(|frame| (frame.bytes.len(), frame.is_truncated)).collect();
+                assert_eq!(found, expected, "{step}");
+            }
+        }
     }
 
     #[test]

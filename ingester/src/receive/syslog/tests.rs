@@ -114,7 +114,7 @@ async fn a_flood_has_a_bound() {
     let taken = (0..100).filter(|_| queue.try_push(&text, from)).count();
     assert_eq!(taken, 31);
     // A sender over TCP waits until there is room.
-    let mut pushing = std::pin::pin!(queue.push(text.clone(), from));
+    let mut pushing = std::pin::pin!(queue.push(Frame { bytes: text, is_truncated: false }, from));
     assert!(futures::poll!(&mut pushing).is_pending());
     drop(waiting.recv().await);
     pushing.await;

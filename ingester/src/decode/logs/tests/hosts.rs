@@ -52,10 +52,12 @@ fn memory_of_a_crash_is_cut_and_its_entry_kept() {
     assert_eq!((records.len(), &*records[0].2, records[0].3.len() < 300_000), (1, "crashed", true));
 }
 
+const ORIGIN: syslog::Origin<'static> =
+    syslog::Origin { address: "10.0.0.1", offset_seconds: 3600, is_truncated: false };
+
 #[track_caller]
 fn syslog(message: &str, stream: &str, time_ns: i64, line: &str, metadata: &str) {
-    let origin = syslog::Origin { address: "10.0.0.1", offset_seconds: 3600 };
-    let (records, _) = decoded(|out| syslog::Decoder::default().decode(message, origin, out)).unwrap();
+    let (records, _) = decoded(|out| syslog::Decoder::default().decode(message, ORIGIN, out)).unwrap();
     assert_eq!(records, [short(stream, time_ns, line, metadata)]);
 }
 
@@ -85,9 +87,9 @@ fn syslog_of_both_kinds_is_read() {
         "detected_level=error facility=auth proc_id=12 severity=crit",
     );
     syslog(
-        "<15>Jan  2 01:00:00 web hello world",
+        "<15>Jan  1 01:05:00 web hello world",
         "hostname=web service_name=unknown_service",
-        NOW + DAY,
+        NOW + 300_000_000_000,
         "hello world",
         "detected_level=debug facility=user severity=debug",
     );
@@ -114,11 +116,78 @@ fn syslog_of_both_kinds_is_read() {
     );
 }
 
+#[test]
+fn future_syslog_timestamps_are_replaced_with_the_arrival_time() {
+    for (message, timestamp) in [
+        ("<14>Jan  1 09:00:00 web app: text", "Jan  1 09:00:00"),
+        ("<14>2026-01-01T00:10:01Z web app: text", "2026-01-01T00:10:01Z"),
+        ("<14>1 2036-01-01T00:00:00Z web app - - - text", "2036-01-01T00:00:00Z"),
+    ] {
+        let metadata =
+            format!("detected_level=info facility=user original_timestamp={timestamp} severity=info");
+        syslog(message, "app_name=app hostname=web service_name=app", NOW, "text", &metadata);
+    }
+}
+
+#[test]
+fn the_second_write_of_a_syslog_batch_has_only_rejected_messages() {
+    let now_ms = NOW / 1_000_000;
+    let mut decoder = syslog::Decoder::for_rejected(now_ms - 3_600_000..=now_ms + 600_000);
+    let messages = [
+        "<14>1 2025-12-31T23:30:00Z web app - - - recent",
+        "<14>1 1970-01-01T00:00:09Z web app - - - clock not set",
+        "<14>1 2036-01-01T00:00:00Z web app - - - future",
+        "<14>no timestamp",
+    ];
+    let (records, _) =
+        decoded(|out| messages.iter().try_for_each(|message| decoder.decode(message, ORIGIN, out))).unwrap();
+    let metadata = "detected_level=info facility=user original_timestamp=1970-01-01T00:00:09Z severity=info";
+    assert_eq!(
+        records,
+        [short("app_name=app hostname=web service_name=app", NOW, "clock not set", metadata)]
+    );
+}
+
+#[test]
+fn syslog_text_without_a_tag_is_kept_whole() {
+    let metadata = "detected_level=info facility=user severity=info";
+    for text in [
+        r#"{"door":"open"}"#,
+        r#"{"door": "open"}"#,
+        r#"["a"]: list"#,
+        "CEF:0|Acme|Gate|1|7|door opened|3|",
+        "https://shop.example/cart is slow",
+        "result=denied: bad key",
+        "12:30:01: started",
+        "4711: *Mar  1 00:02:11.042: %LINK-3-UPDOWN: Interface Gi0/2, changed state to up",
+    ] {
+        for (header, host) in
+            [("", "10.0.0.1"), ("Jan  1 01:00:00 ", "10.0.0.1"), ("Jan  1 01:00:00 web ", "web")]
+        {
+            let stream = format!("hostname={host} service_name=unknown_service");
+            syslog(&format!("<14>{header}{text}"), &stream, NOW, text, metadata);
+        }
+    }
+    let text = "2025-12-31 23:59:00 started";
+    syslog(&format!("<14>{text}"), "hostname=10.0.0.1 service_name=unknown_service", NOW, text, metadata);
+}
+
+#[test]
+fn syslog_tags_and_hostnames_may_contain_colons() {
+    let metadata = "detected_level=info facility=user proc_id=9 severity=info";
+    let long_image = format!("registry.example:5000/shop@sha256:{}", "0a".repeat(32));
+    for app in ["acme/shop:2.1", long_image.as_str(), "123456789012", "(sd-pam)"] {
+        for (header, host) in [("", "10.0.0.1"), ("web ", "web"), ("fd00::7 ", "fd00::7")] {
+            let stream = format!("app_name={app} hostname={host} service_name={app}");
+            syslog(&format!("<14>Jan  1 01:00:00 {header}{app}[9]: a: b"), &stream, NOW, "a: b", metadata);
+        }
+    }
+}
+
 proptest! {
     #[test]
     fn every_syslog_message_is_a_record(message in "(<[0-9]{1,3}>)?(1 )?[-\\[\\]\"=\\\\ :A-Za-z0-9.é]{0,60}") {
-        let origin = syslog::Origin { address: "a", offset_seconds: 0 };
-        let (records, rejected) = decoded(|out| syslog::Decoder::default().decode(&message, origin, out)).unwrap();
+        let (records, rejected) = decoded(|out| syslog::Decoder::default().decode(&message, ORIGIN, out)).unwrap();
         prop_assert_eq!((records.len(), rejected.records), (1, 0));
     }
 }
