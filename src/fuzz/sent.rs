@@ -55,14 +55,16 @@ pub(super) const TARGETS: &[Target] = &[
         "zipkin",
         || vec![zipkin_spans()],
         |input| {
-            decoded(zipkin::decode_protobuf(input, &mut allowance()));
+            decoded(zipkin::decode_protobuf(input, NOW_NS.unsigned_abs(), &mut allowance()));
         },
     ),
     Target::new(
         "zipkin-json",
         || texts(&[ZIPKIN]),
         |input| {
-            as_text(input, |text| decoded(zipkin::decode_json(text, &mut allowance())));
+            as_text(input, |text| {
+                decoded(zipkin::decode_json(text, NOW_NS.unsigned_abs(), &mut allowance()))
+            });
         },
     ),
 ];

@@ -3,6 +3,7 @@
 //! Client and server of a call may share a span id there. They stay two spans of one id, each with its kind, by which
 //! queries tell which of them is whose parent.
 
+mod fragments;
 mod json;
 mod protobuf;
 #[cfg(test)]
@@ -65,13 +66,15 @@ struct Source {
 struct Spans<'a> {
     allowance: &'a mut Allowance,
     decoded: Decoded,
+    /// Spans without a timestamp, which [`Spans::finish`] adds to `decoded`.
+    fragments: Vec<SpanRecord>,
     /// The resources and scopes of sources, each encoded once.
     sources: HashMap<Source, (Bytes, Bytes)>,
 }
 
 impl<'a> Spans<'a> {
     fn new(allowance: &'a mut Allowance) -> Self {
-        Self { allowance, decoded: Decoded::default(), sources: HashMap::new() }
+        Self { allowance, decoded: Decoded::default(), fragments: Vec::new(), sources: HashMap::new() }
     }
 
     /// Keeps a span, or why it is none.
@@ -101,7 +104,8 @@ impl<'a> Spans<'a> {
                 new
             }
         };
-        self.decoded.batch.spans.push(SpanRecord {
+        let records = if start_ns == 0 { &mut self.fragments } else { &mut self.decoded.batch.spans };
+        records.push(SpanRecord {
             trace_id,
             span_id,
             start_ns,
@@ -114,23 +118,25 @@ impl<'a> Spans<'a> {
         });
         Ok(())
     }
+
+    /// Returns the spans of a request that arrived at `arrival_ns`.
+    fn finish(mut self, arrival_ns: u64) -> Result<Decoded, Error> {
+        if !self.fragments.is_empty() {
+            fragments::merge(self.fragments, &mut self.decoded.batch.spans, arrival_ns)
+                .map_err(|error| Error::Internal(format!("cannot merge span fragments: {error}")))?;
+        }
+        Ok(self.decoded)
+    }
 }
 
 /// A span that has what it needs, or why it is refused.
-fn checked(mut span: Sent) -> Result<Sent, String> {
+fn checked(span: Sent) -> Result<Sent, String> {
     let refused = |why: &str| Err(format!("span {:?} {why}", short(&span.name)));
     if span.trace_id == [0; 16] {
         return refused("has no trace id of 16 or 32 hex digits that are not all zero");
     }
     if span.id == [0; 8] {
         return refused("has no id of 16 hex digits that are not all zero");
-    }
-    if span.start_us == 0 {
-        // What is told later of a span may lack its time.
-        match span.annotations.iter().map(|(time_us, _)| *time_us).filter(|time_us| *time_us > 0).min() {
-            Some(time_us) => span.start_us = time_us,
-            None => return refused("has no timestamp"),
-        }
     }
     Ok(span)
 }

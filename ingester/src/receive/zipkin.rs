@@ -6,6 +6,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use tricord_runtime::now_ms;
 
 use super::arrived::{self, Routing};
 use super::body::{self, Packing};
@@ -51,12 +52,13 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, 
     let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
     let body = body::read(body, limit, config.body_timeout.into(), &mut held).await?;
     let cost = body.len().saturating_mul(if packing == Packing::None { 1 } else { 8 });
+    let arrival_ns = now_ms().unsigned_abs().saturating_mul(1_000_000);
     let decode = move |held: &mut Held, routing: Routing<'_>| {
         let body = body::unpack(packing, body.clone(), limit, held)?;
         let mut allowance = Allowance::new(decoded_limit);
         let decoded = match is_protobuf {
-            true => decode_protobuf(&body, &mut allowance)?,
-            false => decode_json(&String::from_utf8_lossy(&body), &mut allowance)?,
+            true => decode_protobuf(&body, arrival_ns, &mut allowance)?,
+            false => decode_json(&String::from_utf8_lossy(&body), arrival_ns, &mut allowance)?,
         };
         // The spans, and the pieces that they are sent in.
         held.grow(allowance.used().saturating_mul(2))?;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value as Json;
 
 use super::super::json::{Json as Reader, Value};
@@ -14,10 +15,11 @@ use super::{Endpoint, Sent, Spans};
 use crate::Error;
 
 /// Decodes a list of spans. Those that are none are counted in `rejected`; the others are kept.
+/// `arrival_ns` is the fallback for spans without a timestamp.
 ///
 /// # Errors
 /// [`Error::Invalid`] for what is no JSON or no list, [`Error::TooLarge`] when the allowance is spent.
-pub fn decode(text: &str, allowance: &mut Allowance) -> Result<Decoded, Error> {
+pub fn decode(text: &str, arrival_ns: u64, allowance: &mut Allowance) -> Result<Decoded, Error> {
     let (mut spans, mut list, mut is_first) = (Spans::new(allowance), Reader::new(text), true);
     if list.value()? != Value::List {
         return Err(Error::Invalid("body is no list of Zipkin's spans".to_owned()));
@@ -27,7 +29,7 @@ pub fn decode(text: &str, allowance: &mut Allowance) -> Result<Decoded, Error> {
         spans.take(span.map_err(|error| format!("a span is malformed: {error}")).and_then(Span::read))?;
     }
     list.end()?;
-    Ok(spans.decoded)
+    spans.finish(arrival_ns)
 }
 
 #[derive(Default, Deserialize)]
@@ -44,6 +46,8 @@ struct Span {
     remote_endpoint: Option<Address>,
     annotations: Option<Vec<Annotation>>,
     tags: Option<BTreeMap<String, Json>>,
+    /// The tags of a v1 span.
+    binary_annotations: Option<Vec<IgnoredAny>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -60,6 +64,8 @@ struct Address {
 struct Annotation {
     timestamp: Json,
     value: Option<String>,
+    /// The service of a v1 span.
+    endpoint: Option<IgnoredAny>,
 }
 
 impl Address {
@@ -108,7 +114,21 @@ fn tag(value: Json) -> Any {
 }
 
 impl Span {
+    /// Returns whether the span has its tags or its service in v1 fields, which would be lost.
+    fn is_v1(&self) -> bool {
+        let has_v1_service =
+            self.annotations.iter().flatten().any(|annotation| annotation.endpoint.is_some());
+        let has_v1_tags = self.binary_annotations.as_ref().is_some_and(|tags| !tags.is_empty());
+        has_v1_tags || (has_v1_service && self.local_endpoint.is_none())
+    }
+
     fn read(self) -> Result<Sent, String> {
+        if self.is_v1() {
+            return Err(
+                "Zipkin v1 spans are not supported; configure the tracer to send v2 JSON or protobuf"
+                    .to_owned(),
+            );
+        }
         let name = self.name.unwrap_or_default();
         let of_span = |why: String| format!("span {:?}: {why}", short(&name));
         let kind = match self.kind.as_deref() {

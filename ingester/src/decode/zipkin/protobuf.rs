@@ -10,10 +10,11 @@ use super::{Endpoint, Sent, Spans};
 use crate::Error;
 
 /// Decodes a list of spans. Those that are none are counted in `rejected`; the others are kept.
+/// `arrival_ns` is the fallback for spans without a timestamp.
 ///
 /// # Errors
 /// [`Error::Invalid`] for what is no such list, [`Error::TooLarge`] when the allowance is spent.
-pub fn decode(bytes: &[u8], allowance: &mut Allowance) -> Result<Decoded, Error> {
+pub fn decode(bytes: &[u8], arrival_ns: u64, allowance: &mut Allowance) -> Result<Decoded, Error> {
     let (mut spans, mut list) = (Spans::new(allowance), Message::new(bytes));
     while let Some((number, field)) = list.next()? {
         if number == 1 {
@@ -21,7 +22,7 @@ pub fn decode(bytes: &[u8], allowance: &mut Allowance) -> Result<Decoded, Error>
             spans.take(span.map_err(|error| format!("a span is malformed: {error}")))?;
         }
     }
-    Ok(spans.decoded)
+    spans.finish(arrival_ns)
 }
 
 /// Text as it was meant: one wrong byte is no reason to lose a span.

@@ -5,9 +5,10 @@ use super::*;
 use crate::decode::put;
 
 const ALLOWED: usize = 1 << 20;
+const ARRIVAL_NS: u64 = 1_000_000;
 
 fn from_json(body: &Value) -> Decoded {
-    decode_json(&body.to_string(), &mut Allowance::new(ALLOWED)).unwrap()
+    decode_json(&body.to_string(), ARRIVAL_NS, &mut Allowance::new(ALLOWED)).unwrap()
 }
 
 fn read(record: &SpanRecord) -> (Value, Value, Span) {
@@ -95,7 +96,7 @@ fn protobuf_and_json_are_the_same_spans() {
     put::varint(13, 1, &mut span);
     // The second one has no ids, and the third is cut off.
     let body = message(&[(1, &span), (1, b""), (1, &[0x0a, 5])]);
-    let decoded = decode_protobuf(&body, &mut Allowance::new(ALLOWED)).unwrap();
+    let decoded = decode_protobuf(&body, ARRIVAL_NS, &mut Allowance::new(ALLOWED)).unwrap();
     assert_eq!((decoded.rejected.spans, decoded.rejected.reasons.len()), (2, 2));
     let same = from_json(&json!([{
         "traceId": "01".repeat(16), "parentId": "02".repeat(8), "id": "03".repeat(8), "kind": "SERVER", "name": "a",
@@ -107,7 +108,7 @@ fn protobuf_and_json_are_the_same_spans() {
     assert_eq!(decoded.batch.spans, same.batch.spans);
     let (_, _, span) = read(&same.batch.spans[0]);
     assert_eq!((span.kind(), span.status.unwrap().message), (SpanKind::Server, String::new()));
-    assert!(decode_protobuf(b"\x0a\x05", &mut Allowance::new(ALLOWED)).is_err());
+    assert!(decode_protobuf(b"\x0a\x05", ARRIVAL_NS, &mut Allowance::new(ALLOWED)).is_err());
 }
 
 #[test]
@@ -126,7 +127,8 @@ fn bad_spans_leave_the_others_alone() {
         (with("id", json!(null)), "no id"),
         (with("id", json!(5)), "malformed"),
         (with("kind", json!("LOCAL")), "no kind \"LOCAL\""),
-        (with("timestamp", json!(null)), "no timestamp"),
+        (with("binaryAnnotations", json!([{ "key": "a", "value": "b" }])), "Zipkin v1"),
+        (with("annotations", json!([{ "value": "sr", "endpoint": { "serviceName": "a" } }])), "Zipkin v1"),
         (with("timestamp", json!(-1)), "microseconds"),
         (with("annotations", json!([{ "timestamp": {}, "value": "a" }])), "microseconds"),
         (json!(7), "malformed"),
@@ -152,8 +154,45 @@ fn bad_spans_leave_the_others_alone() {
 }
 
 #[test]
+fn a_fragment_is_merged_into_the_span_of_its_service() {
+    let (web, db) = (json!({ "serviceName": "web" }), json!({ "serviceName": "db" }));
+    let client = json!({ "traceId": "1", "id": "2", "kind": "CLIENT", "timestamp": 5, "localEndpoint": web });
+    let annotations = json!([{ "timestamp": 8, "value": "retry" }]);
+    let in_parts = from_json(&json!([
+        { "traceId": "1", "id": "2", "localEndpoint": db, "tags": { "error": "deadlock", "rows": "2" } },
+        client,
+        {
+            "traceId": "1", "id": "2", "kind": "SERVER", "timestamp": 6, "localEndpoint": db,
+            "tags": { "db": "shop", "rows": "1" },
+        },
+        { "traceId": "1", "id": "2", "name": "query", "duration": 3, "localEndpoint": db, "annotations": annotations },
+    ]));
+    let whole = from_json(&json!([client, {
+        "traceId": "1", "id": "2", "kind": "SERVER", "name": "query", "timestamp": 6, "duration": 3,
+        "localEndpoint": db, "annotations": annotations, "tags": { "db": "shop", "error": "deadlock", "rows": "2" },
+    }]));
+    assert!(in_parts.rejected.is_empty(), "{:?}", in_parts.rejected);
+    assert_eq!(in_parts.batch.spans, whole.batch.spans);
+}
+
+#[test]
+fn a_fragment_without_its_span_is_stored_separately() {
+    let decoded = from_json(&json!([
+        { "traceId": "1", "id": "2", "kind": "CLIENT", "timestamp": 5, "duration": 2 },
+        { "traceId": "9", "id": "2", "tags": { "cache": "miss" } },
+        { "traceId": "1", "id": "3", "tags": { "cache": "miss" } },
+        { "traceId": "1", "id": "2", "kind": "SERVER", "duration": 1 },
+    ]));
+    let spans = decoded.batch.spans.iter().map(|record| read(record).2);
+    let found: Vec<_> = spans
+        .map(|span| (span.start_time_unix_nano, span.end_time_unix_nano, span.attributes.len()))
+        .collect();
+    assert_eq!(found, [(5000, 7000, 0), (ARRIVAL_NS, ARRIVAL_NS, 1), (7000, 7000, 1), (7000, 8000, 0)]);
+}
+
+#[test]
 fn what_is_no_list_is_refused_whole() {
-    let refused = |text: &str| match decode_json(text, &mut Allowance::new(100)) {
+    let refused = |text: &str| match decode_json(text, ARRIVAL_NS, &mut Allowance::new(100)) {
         Err(Error::Invalid(reason)) => reason,
         other => panic!("{text}: {other:?}"),
     };
@@ -162,5 +201,5 @@ fn what_is_no_list_is_refused_whole() {
         refused("[{}").contains("JSON") && refused("[] []").contains("JSON") && refused("").contains("JSON")
     );
     let many = json!(vec![json!({ "traceId": "1", "id": "2", "timestamp": 5 }); 100]).to_string();
-    assert!(matches!(decode_json(&many, &mut Allowance::new(1000)), Err(Error::TooLarge(_))));
+    assert!(matches!(decode_json(&many, ARRIVAL_NS, &mut Allowance::new(1000)), Err(Error::TooLarge(_))));
 }
