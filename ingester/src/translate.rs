@@ -3,6 +3,7 @@
 //! It follows what Prometheus does with the same request, so that a dashboard made for one works with the other.
 
 mod histogram;
+mod instance;
 mod labels;
 mod metrics;
 mod names;

@@ -4,6 +4,7 @@ use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use tricord_model::{Sample, SeriesData};
 
+use super::instance::derive_instance;
 use super::labels::{Pairs, text, unusable_key};
 use super::{Translation, label_name};
 use crate::decode::Sink;
@@ -23,6 +24,9 @@ pub(super) const INFO: &str = "target_info";
 pub(super) struct Target<'a> {
     job: String,
     instance: String,
+    /// The `instance` for series that would otherwise have neither `job` nor `instance`. Empty if the resource supplies one
+    /// of these labels or has no identifying attribute.
+    derived_instance: String,
     promoted: Pairs<'a>,
     info: Pairs<'a>,
     /// Whether there is anything to tell beside `job` and `instance`.
@@ -56,10 +60,14 @@ impl<'a> Target<'a> {
             .iter()
             .filter(is_usable)
             .filter(|a| translation.keep_identifying_resource_attributes || !identifying(a));
+        let instance = find(IDENTIFYING[2]).unwrap_or_default().into_owned();
+        let promoted = Pairs::promoted(promoted, translation.strategy)?;
+        let is_anonymous = job.is_empty() && instance.is_empty() && !has_identity(&promoted);
         Ok(Self {
             job,
-            instance: find(IDENTIFYING[2]).unwrap_or_default().into_owned(),
-            promoted: Pairs::promoted(promoted, translation.strategy)?,
+            instance,
+            derived_instance: if is_anonymous { derive_instance(attributes) } else { String::new() },
+            promoted,
             info: Pairs::from_attributes(told, translation.strategy)?,
             is_described: attributes.iter().any(|attribute| !identifying(&attribute)),
             unusable: unusable.map(|attribute| format!("{INFO}: {}", unusable_key(&attribute.key))),
@@ -77,12 +85,22 @@ impl<'a> Target<'a> {
         if !self.instance.is_empty() {
             pairs.set("instance", &*self.instance);
         }
+        if !self.derived_instance.is_empty() && !has_identity(pairs) {
+            pairs.set("instance", &*self.derived_instance);
+        }
         pairs.overlay(scope);
     }
 
     /// Appends what every point is lent, in the form in which labels are remembered, unless one is too long. That a
     /// point's own labels come first is left out.
     pub(super) fn push_lent(&self, labels: &mut Vec<u8>) -> bool {
+        if !self.derived_instance.is_empty() {
+            // A point with its own `job` does not get the derived instance. The empty `job` makes the name appear twice for
+            // such a point, and a label set with a repeated name is never cached.
+            return push_label("job", "", labels)
+                && push_label("instance", &self.derived_instance, labels)
+                && self.promoted.push_to(labels);
+        }
         let own = [("job", &self.job), ("instance", &self.instance)];
         let mut own = own.iter().filter(|(_, value)| !value.is_empty());
         own.all(|(name, value)| push_label(name, value, labels)) && self.promoted.push_to(labels)
@@ -101,8 +119,9 @@ impl<'a> Target<'a> {
     }
 
     fn info_times(&self) -> impl Iterator<Item = i64> + use<> {
-        let is_known = [&self.job, &self.instance].iter().any(|name| !name.is_empty())
-            || ["job", "instance"].iter().any(|name| self.info.has(name));
+        let is_known =
+            [&self.job, &self.instance, &self.derived_instance].iter().any(|name| !name.is_empty())
+                || has_identity(&self.info);
         let range = self.range_ms.filter(|_| self.is_described && is_known);
         // From the first point on, and with the last one.
         range.into_iter().flat_map(|(oldest, newest)| {
@@ -132,4 +151,9 @@ impl<'a> Target<'a> {
             sink.sides(false);
         }
     }
+}
+
+/// Returns whether the labels include `job` or `instance`.
+fn has_identity(pairs: &Pairs<'_>) -> bool {
+    pairs.has("job") || pairs.has("instance")
 }

@@ -10,11 +10,11 @@ use opentelemetry_proto::tonic::metrics::v1::{
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use proptest::prelude::*;
 use prost::Message;
-use tricord_model::{Batch, ByteSize, Tenant};
+use tricord_model::{Batch, ByteSize, Labels, Tenant};
 
 use super::metrics::Output;
 use super::{Strategy as Names, Translation, translate};
-use crate::decode::otlp::build;
+use crate::decode::otlp::{Signal, build, to_protobuf};
 use crate::decode::{Allowance, Decoded};
 use crate::label_cache::{LabelCache, Naming};
 use crate::route::{Routed, Router};
@@ -159,11 +159,11 @@ fn any_request() -> impl Strategy<Value = ExportMetricsServiceRequest> {
     }));
     let scoped = (scope, prop::collection::vec(any_metric(), 0..3), any_text())
         .prop_map(|(scope, metrics, schema_url)| ScopeMetrics { scope, metrics, schema_url });
-    let service = prop_oneof![Just(None), "[a-z]{1,4}".prop_map(Some)];
-    let resource = prop::option::of((pairs(3), service).prop_map(|(mut attributes, service)| {
+    let identity = prop::option::of((prop_oneof![Just("service.name"), Just("host.name")], "[a-z]{1,4}"));
+    let resource = prop::option::of((pairs(3), identity).prop_map(|(mut attributes, identity)| {
         let value = |text| Some(AnyValue { value: Some(Any::StringValue(text)) });
-        attributes.extend(service.map(|name| KeyValue {
-            key: "service.name".into(),
+        attributes.extend(identity.map(|(key, name)| KeyValue {
+            key: key.into(),
             value: value(name),
             ..KeyValue::default()
         }));
@@ -294,4 +294,33 @@ fn what_was_seen_is_recalled() {
     assert_eq!(first.1[0].labels, second.1[0].labels);
     assert_eq!(second.1[0].labels.get("http_method"), Some("GET"));
     assert_eq!(second.1[0].samples[0].value, tricord_model::Value::Float(2.0));
+}
+
+#[test]
+fn the_label_cache_respects_derived_instances() {
+    let memory = LabelCache::default();
+    let ingest = |resource_key: &str, job: &str| {
+        let pair =
+            |key: &str, value: &str| format!(r#"{{"key":"{key}","value":{{"stringValue":"{value}"}}}}"#);
+        let resource = pair(resource_key, "n1");
+        let attributes = if job.is_empty() { String::new() } else { pair("job", job) };
+        let json = format!(
+            r#"{{"resourceMetrics":[{{"resource":{{"attributes":[{resource}]}},"scopeMetrics":[{{"metrics":[{{"name":"up",
+                "gauge":{{"dataPoints":[{{"timeUnixNano":"60000000000","asInt":1,"attributes":[{attributes}]}}]}}}}]}}]}}]}}"#
+        );
+        let bytes = to_protobuf(Signal::Metrics, json.as_bytes()).unwrap();
+        let routed = routed(&memory, &bytes, &Translation::default()).unwrap();
+        let batches = routed.rounds.iter().flatten().map(|piece| Batch::decode(&piece.batch).unwrap());
+        let mut series = batches.flat_map(|batch| batch.series);
+        series.find(|series| series.labels.name() == "up").unwrap().labels.without_name()
+    };
+    // The second round finds the label sets in the cache.
+    for _ in 0..2 {
+        assert_eq!(ingest("host.name", ""), Labels::from_pairs([("instance", "n1")]));
+        assert_eq!(
+            ingest("service.instance.id", "a"),
+            Labels::from_pairs([("instance", "n1"), ("job", "a")])
+        );
+        assert_eq!(ingest("host.name", "a"), Labels::from_pairs([("job", "a")]));
+    }
 }

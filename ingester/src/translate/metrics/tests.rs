@@ -352,3 +352,24 @@ fn long_labels_on_many_buckets_are_bounded() {
     let result = both(&request("", &metric), &Translation::default(), &mut allowance);
     assert!(matches!(result, Err(Error::TooLarge(_))));
 }
+
+#[test]
+fn resources_without_a_service_get_a_derived_instance() {
+    let gauge = |attributes: &str| {
+        format!(
+            r#"{{"name":"up","gauge":{{"dataPoints":[{{{POINT},"asInt":1,"attributes":[{attributes}]}}]}}}}"#
+        )
+    };
+    let node = attribute("k8s.node.name", "n1");
+    let info = "target_info{instance=n1,k8s_node_name=n1} 60000=1";
+    check(&node, &gauge(""), &["up{instance=n1} 60000=1", info]);
+    // A series that has either label keeps its identity.
+    check(&node, &gauge(&attribute("job", "own")), &["up{job=own} 60000=1", info]);
+    check(&node, &gauge(&attribute("instance", "own")), &["up{instance=own} 60000=1", info]);
+    let service = [node.clone(), attribute("service.name", "shop")].join(",");
+    check(&service, &gauge(""), &["up{job=shop} 60000=1", "target_info{job=shop,k8s_node_name=n1} 60000=1"]);
+    let promote_job =
+        Translation { promote_resource_attributes: vec!["job".into()], ..Translation::default() };
+    let decoded = with(&promote_job, &[node, attribute("job", "own")].join(","), &gauge(""));
+    assert_eq!(line(&decoded.batch.series[0]), "up{job=own} 60000=1");
+}
