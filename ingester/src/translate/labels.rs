@@ -23,14 +23,19 @@ pub(super) fn unusable_key(key: &str) -> String {
     format!("attribute {:?} has no letter or digit that a label's name may have", short(key))
 }
 
+fn sorted_by_key<'a>(attributes: impl IntoIterator<Item = &'a KeyValue>) -> Vec<&'a KeyValue> {
+    let mut attributes: Vec<&KeyValue> = attributes.into_iter().collect();
+    attributes.sort_by(|a, b| a.key.cmp(&b.key));
+    attributes
+}
+
 impl<'a> Pairs<'a> {
     /// Attributes as labels. Where two names become one, the values are joined with `;` in the order of the keys.
     pub(super) fn from_attributes(
         attributes: impl IntoIterator<Item = &'a KeyValue>,
         strategy: Strategy,
     ) -> Result<Self, String> {
-        let mut attributes: Vec<&KeyValue> = attributes.into_iter().collect();
-        attributes.sort_by(|a, b| a.key.cmp(&b.key));
+        let attributes = sorted_by_key(attributes);
         let mut pairs: Vec<(Cow<'a, str>, Cow<'a, str>)> = Vec::with_capacity(attributes.len() + 2);
         for attribute in attributes {
             let name = label_name(&attribute.key, strategy);
@@ -57,18 +62,18 @@ impl<'a> Pairs<'a> {
         Ok(Self(pairs))
     }
 
-    /// Attributes as labels that the resource lends: where two names become one, the last one stays.
+    /// Converts promoted resource attributes to labels. If names collide, different values are joined with `;` in key order.
     pub(super) fn promoted(
         attributes: impl IntoIterator<Item = &'a KeyValue>,
         strategy: Strategy,
     ) -> Result<Self, String> {
         let mut pairs = Self::default();
-        for attribute in attributes {
+        for attribute in sorted_by_key(attributes) {
             let name = label_name(&attribute.key, strategy);
             if name.is_empty() {
                 return Err(unusable_key(&attribute.key));
             }
-            pairs.set(name, text(attribute.value.as_ref()));
+            pairs.join(name, text(attribute.value.as_ref()));
         }
         pairs.0.retain(|(_, value)| !value.is_empty());
         Ok(pairs)
@@ -89,6 +94,21 @@ impl<'a> Pairs<'a> {
         match self.find(&name) {
             Ok(at) => self.0[at].1 = value.into(),
             Err(at) => self.0.insert(at, (name, value.into())),
+        }
+    }
+
+    /// Adds a label. If it already has a different value, appends the new value after a `;`.
+    fn join(&mut self, name: Cow<'a, str>, value: Cow<'a, str>) {
+        match self.find(&name) {
+            Ok(at) => {
+                let existing = &mut self.0[at].1;
+                if existing.is_empty() {
+                    *existing = value;
+                } else if !value.is_empty() && *existing != value {
+                    existing.to_mut().extend([";", &*value]);
+                }
+            }
+            Err(at) => self.0.insert(at, (name, value)),
         }
     }
 
@@ -162,9 +182,9 @@ pub(super) fn scope<'a>(
 ) -> Pairs<'a> {
     let mut pairs = Pairs::default();
     let Some(scope) = scope.filter(|scope| !scope.name.is_empty()) else { return pairs };
-    for attribute in &scope.attributes {
+    for attribute in sorted_by_key(&scope.attributes) {
         let name = label_name(&format!("otel_scope_{}", attribute.key), strategy).into_owned();
-        pairs.set(name, text(attribute.value.as_ref()));
+        pairs.join(Cow::Owned(name), text(attribute.value.as_ref()));
     }
     for (name, value) in [("name", &*scope.name), ("version", &*scope.version), ("schema_url", schema_url)] {
         pairs.set(format!("otel_scope_{name}"), value);
@@ -277,6 +297,22 @@ mod tests {
         ];
         let pairs = Pairs::from_attributes(&attributes, Strategy::default()).unwrap();
         assert_eq!(pairs.plain(), Labels::from_pairs([("a_b", "1;2;3")]));
+    }
+
+    #[test]
+    fn colliding_promoted_and_scope_attributes_keep_every_value() {
+        let attributes = vec![
+            pair("shop.тип", Value::IntValue(2)),
+            pair("shop.код", Value::IntValue(1)),
+            pair("pod.name", Value::IntValue(3)),
+            pair("pod_name", Value::IntValue(3)),
+        ];
+        let promoted = Pairs::promoted(&attributes, Strategy::default()).unwrap().plain();
+        assert_eq!(promoted, Labels::from_pairs([("pod_name", "3"), ("shop____", "1;2")]));
+        let library =
+            InstrumentationScope { name: "lib".into(), attributes, ..InstrumentationScope::default() };
+        let labels = scope(Some(&library), "", Strategy::default()).plain();
+        assert_eq!(labels.get("otel_scope_shop____"), Some("1;2"));
     }
 
     #[test]

@@ -59,6 +59,10 @@ const PER_UNITS: &[(&str, &str)] = &[
 /// The metric name for an OTLP metric; empty when nothing of the name can be kept.
 #[must_use]
 pub fn metric_name(name: &str, unit: &str, shape: MetricShape, strategy: Strategy) -> String {
+    // Only the suffixes would remain of a non-Latin name, so all such counters would be stored as `total`.
+    if strategy.escapes() && !name.contains(is_name_char) && !name.is_ascii() {
+        return String::new();
+    }
     let made = match (strategy.escapes(), strategy.adds_suffixes()) {
         (true, true) => escaped_with_suffixes(name, unit, shape),
         (true, false) => digit_guard(tokens(name, |c| is_name_char(c) || c == '_').join("_")),
@@ -215,6 +219,7 @@ mod tests {
         check(":recorded:rule", "", Other, ":recorded:rule");
         check("2xx.responses", "", MonotonicSum, "_2xx_responses_total");
         check("größe", "mm", Other, "gr_e_mm");
+        check("заказы", "By", MonotonicSum, "");
         check("!!!", "", Other, "");
         check("!!!", "s", Other, "seconds");
         check("requests.per.second", "1/s", Gauge, "requests_per_second_per_second");

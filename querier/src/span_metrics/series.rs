@@ -101,11 +101,18 @@ fn overflow<'a>(name: &'a str, value: &'a str) -> Set<'a> {
     finish(vec![(OVERFLOW, "true".into()), (name, value.into())])
 }
 
-/// In order, and without labels that have no value, as those are none.
+/// Sorts labels by name and drops empty values. If dimensions map to the same name, joins their different values with `;` in
+/// the configured order.
 fn finish(mut set: Set<'_>) -> Set<'_> {
     set.retain(|(_, value)| !value.is_empty());
-    set.sort_unstable();
-    set.dedup_by(|one, before| one.0 == before.0);
+    set.sort_by_key(|(name, _)| *name);
+    set.dedup_by(|(next_name, next_value), (name, value)| {
+        let is_collision = next_name == name;
+        if is_collision && next_value != value {
+            value.to_mut().extend([";", &**next_value]);
+        }
+        is_collision
+    });
     set
 }
 
@@ -199,4 +206,26 @@ impl Writer<'_> {
 
 fn float(value: f64) -> Value {
     Value::Float(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::labels::KeyBuffer;
+    use super::*;
+
+    #[test]
+    fn colliding_dimensions_keep_every_value() {
+        let dimensions = ["тип", "код", "http.route", "http_route"].map(str::to_owned).to_vec();
+        let names = Names::new(&SpanMetricsConfig { dimensions, ..SpanMetricsConfig::default() });
+        let mut key = KeyBuffer::default();
+        key.begin(b"shop")
+            .push(b"GET")
+            .push(&[2, 0])
+            .push(b"retail")
+            .push(b"7")
+            .push(b"/cart")
+            .push(b"/cart");
+        let set = names.of_calls(key.key());
+        assert_eq!(set[..2], [("___", Cow::from("retail;7")), ("http_route", Cow::from("/cart"))]);
+    }
 }
