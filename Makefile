@@ -44,6 +44,7 @@ test: test-deps rocksdb ## all tests: units, upstream PromQL cases where their f
 	@set --; \
 	if unshare -n ip netns list >/dev/null 2>&1; then set -- in_its_own_network; fi; \
 	if [ -d ../shared/logql ]; then set -- "$$@" recorded_answers; fi; \
+	if [ -n "$$PROMTOOL_DIR" ]; then set -- "$$@" promtools_own_files; fi; \
 	if [ -w /sys/fs/cgroup/blkio/cgroup.procs ]; then set -- "$$@" a_slow_disk; fi; \
 	if [ -x "$(TRICORD_CACHE)/s3/bin/minio" ]; then set -- "$$@" object_storage; else echo "object storage is not tested: there is no server for it" >&2; fi; \
 	[ $$# = 0 ] || cargo test --release --locked --workspace --test integration -- --ignored --test-threads 1 "$$@"

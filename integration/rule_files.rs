@@ -292,11 +292,9 @@ const RECORDED: [(&str, &[&str], i32); 20] = [
 ];
 
 #[test]
+#[ignore = "needs promtool's test data; make test runs it if PROMTOOL_DIR is set"]
 fn promtools_own_files_end_as_they_should() -> Result<()> {
-    let Some(dir) = std::env::var_os("PROMTOOL_DIR").map(PathBuf::from) else {
-        println!("ignored: PROMTOOL_DIR names no folder with the files of promtool's tests");
-        return Ok(());
-    };
+    let dir = PathBuf::from(std::env::var_os("PROMTOOL_DIR").context("PROMTOOL_DIR is not set")?);
     for (name, arguments, code) in RECORDED {
         let file = dir.join(name);
         ensure!(file.exists(), "{} is missing", file.display());

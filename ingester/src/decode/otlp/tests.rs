@@ -205,9 +205,10 @@ fn a_full_body_of_spans_fits() {
 
 /// The examples of opentelemetry-proto, where they lie beside the checkout.
 #[test]
+#[cfg_attr(not(otlp_examples), ignore = "needs the OTLP examples in ../shared/otlp-examples")]
 fn the_published_examples_are_read() {
     let folder = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../shared/otlp-examples";
-    let Ok(trace) = std::fs::read(format!("{folder}/trace.json")) else { return };
+    let trace = std::fs::read(format!("{folder}/trace.json")).unwrap();
     let decoded =
         decode_traces(&to_protobuf(Signal::Traces, &trace).unwrap().into(), &mut allowance()).unwrap();
     assert_eq!((decoded.batch.spans.len(), decoded.rejected.spans), (1, 0));
