@@ -33,6 +33,10 @@ async fn success_is_only_for_what_is_taken() -> Result<()> {
     }
     refused(tricord.otlp_http(), "/", 404, "/v1/metrics, /v1/traces and /v1/logs").await?;
     refused(tricord.http(), "/api/v1/push", 404, "/api/v1/write").await?;
+    // An OTLP exporter appends its path to the endpoint of another protocol.
+    for path in ["/loki/api/v1/push/v1/logs", "/api/v1/write/v1/metrics"] {
+        refused(tricord.http(), path, 404, "/v1/metrics, /v1/traces and /v1/logs").await?;
+    }
 
     let origin = ("Origin", "http://dashboard.example");
     let allowed = async |path: &str| -> Result<bool> {

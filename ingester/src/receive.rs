@@ -70,6 +70,8 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         .route("/api/v1/otlp/v1/metrics", otlp(Signal::Metrics))
         .route("/api/v1/otlp/v1/traces", otlp(Signal::Traces))
         .route("/api/v1/otlp/v1/logs", otlp(Signal::Logs))
+        .route("/otlp/v1/metrics", otlp(Signal::Metrics))
+        .route("/otlp/v1/traces", otlp(Signal::Traces))
         .route("/otlp/v1/logs", otlp(Signal::Logs))
         .method_not_allowed_fallback(wrong_method)
         // Bodies are bounded where they are read, by the limits of each protocol.

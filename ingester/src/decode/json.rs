@@ -109,6 +109,28 @@ fn unicode<'a>(text: &'a str, out: &mut String) -> &'a str {
     rest
 }
 
+/// Rewrites the escape of every unpaired UTF-16 surrogate to that of U+FFFD. JavaScript writes such escapes for a string that
+/// was cut inside a character. They are valid JSON, but `serde_json` rejects them. Byte offsets do not change.
+pub(crate) fn replace_lone_surrogates(mut json: Cow<'_, str>) -> Cow<'_, str> {
+    let code_unit = |json: &str, at: usize| {
+        let digits = json.get(at..at + 6)?.strip_prefix("\\u")?;
+        u16::from_str_radix(digits, 16).ok()
+    };
+    let mut at = 0;
+    while let Some(found) = json.as_bytes().get(at..).and_then(|rest| memchr::memchr(b'\\', rest)) {
+        at += found;
+        match (code_unit(&json, at), code_unit(&json, at + 6)) {
+            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => at += 12,
+            (Some(0xd800..=0xdfff), _) => {
+                json.to_mut().replace_range(at + 2..at + 6, "fffd");
+                at += 6;
+            }
+            _ => at += 2,
+        }
+    }
+    json
+}
+
 impl<'a> Json<'a> {
     /// Starts at a text's beginning.
     pub(crate) fn new(text: &'a str) -> Self {
@@ -366,6 +388,20 @@ mod tests {
         let text = r#""a\"\\\/\n\u00e9\ud83d\ude00\ud83dx\q""#;
         let Ok(Value::Text(quoted)) = Json::new(text).value() else { panic!("no text") };
         assert_eq!(quoted.text(), "a\"\\/\né😀\u{fffd}xq");
+    }
+
+    #[test]
+    fn only_lone_surrogates_are_replaced() {
+        for (json, expected) in [
+            (r"a\ud83d", r"a\ufffd"),
+            (r"\uDE00\uD83D\n", r"\ufffd\ufffd\n"),
+            (r"\ud83d\ud83d\ude00", r"\ufffd\ud83d\ude00"),
+        ] {
+            assert_eq!(replace_lone_surrogates(json.into()), expected);
+        }
+        for json in [r"\ud83d\ude00\u00e9", r"\\ud83d", r"\é\ud8", "\\"] {
+            assert!(matches!(replace_lone_surrogates(json.into()), Cow::Borrowed(_)), "{json}");
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod traces;
 
 pub use check::check;
 pub use json::to_protobuf;
+pub(crate) use repair::json_with_valid_text;
 pub use repair::with_valid_text;
 pub use traces::decode as decode_traces;
 

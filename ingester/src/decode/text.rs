@@ -334,6 +334,14 @@ mod tests {
     }
 
     #[test]
+    fn a_lone_surrogate_in_utf16_is_replaced() {
+        let units = "\u{feff}up{note=\"".encode_utf16().chain([0xd83d]).chain("\"} 1\n".encode_utf16());
+        let bytes: Vec<u8> = units.flat_map(u16::to_le_bytes).collect();
+        let decoded = decode(&bytes, &Options::default(), &mut Allowance::new(1 << 20)).unwrap();
+        assert_eq!(decoded.batch.series[0].labels.get("note"), Some("\u{fffd}"));
+    }
+
+    #[test]
     fn curled_quotes_are_named() {
         for line in ["up{a=“b”} 1", "up{a=\"b”} 1", "up{“a”=\"b\"} 1", "up{a=„b“} 1"] {
             let reason = &read(line).rejected.reasons[0];

@@ -50,6 +50,19 @@ pub(super) fn too_large(limit: usize) -> Error {
     Error::TooLarge(format!("body is larger than {} MiB: send smaller requests", limit >> 20))
 }
 
+/// Extends a decoding error with the header to set, if the body as received looks like gzip or JSON and was not declared so.
+pub(super) fn with_header_hint(error: Error, body: &[u8], packing: Packing, is_json: bool) -> Error {
+    let hint = match body.trim_ascii() {
+        [0x1f, 0x8b, ..] if packing == Packing::None => "gzip, so set Content-Encoding: gzip",
+        [b'{', .., b'}'] if !is_json => "JSON, so set Content-Type: application/json",
+        _ => return error,
+    };
+    match error {
+        Error::Invalid(reason) => Error::Invalid(format!("{reason}; the body looks like {hint}")),
+        other => other,
+    }
+}
+
 /// Reads a body of at most `limit` bytes that arrives within `timeout`.
 pub(super) async fn read(
     body: Body,

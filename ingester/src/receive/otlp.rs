@@ -14,7 +14,7 @@ use super::status::{self, Encoding};
 use super::{Observed, header, tenant};
 use crate::decode::Allowance;
 use crate::decode::logs;
-use crate::decode::otlp::{Signal, decode_traces, to_protobuf, with_valid_text};
+use crate::decode::otlp::{Signal, decode_traces, json_with_valid_text, to_protobuf, with_valid_text};
 use crate::in_flight::Held;
 use crate::translate::{Translation, translate};
 use crate::{Error, Ingester, Outcome, compute};
@@ -50,7 +50,8 @@ async fn received(
     let config = &ingester.config;
     let limit = config.max_body_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut held).await?;
-    write(observed, &tenant, signal, encoding, packing, body, held).await
+    let result = write(observed, &tenant, signal, encoding, packing, body.clone(), held).await;
+    result.map_err(|error| body::with_header_hint(error, &body, packing, encoding == Encoding::Json))
 }
 
 /// The packing of an OTLP body.
@@ -77,9 +78,7 @@ pub(super) async fn write(
         Err(Error::Invalid(reason)) => reason,
         result => return result,
     };
-    if encoding == Encoding::Protobuf
-        && let Some((body, held)) = repaired(observed.ingester, signal, packing, body).await?
-    {
+    if let Some((body, held)) = repaired(observed.ingester, signal, encoding, packing, body).await? {
         let outcome = write_as_sent(observed, tenant, signal, encoding, Packing::None, body, held).await;
         return outcome.map(|mut outcome| {
             outcome.rejected.reason("text that is not UTF-8 is stored with U+FFFD for what is wrong in it");
@@ -93,6 +92,7 @@ pub(super) async fn write(
 async fn repaired(
     ingester: &Ingester,
     signal: Signal,
+    encoding: Encoding,
     packing: Packing,
     body: Bytes,
 ) -> Result<Option<(Bytes, Held)>, Error> {
@@ -102,7 +102,11 @@ async fn repaired(
         let body = body::unpack(packing, body, limit, &mut held)?;
         // One byte may become three.
         held.grow(body.len().saturating_mul(3))?;
-        Ok(with_valid_text(signal, &body).map(|body| (Bytes::from(body), held)))
+        let valid = match encoding {
+            Encoding::Json => json_with_valid_text(&body),
+            Encoding::Protobuf => with_valid_text(signal, &body),
+        };
+        Ok(valid.map(|body| (Bytes::from(body), held)))
     };
     // Seldom, and nothing that others should wait for.
     compute(usize::MAX, work).await

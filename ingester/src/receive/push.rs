@@ -31,6 +31,7 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, 
     let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
     let body = body::read(body, limit, config.body_timeout.into(), &mut held).await?;
     let cost = body.len().saturating_mul(if is_json && packing == Packing::None { 1 } else { 8 });
+    let raw_body = body.clone();
     let decode = move |held: &mut Held, routing: Routing<'_>| {
         if !is_json {
             return body::unsnapped(&body, limit, held, |body, held| {
@@ -45,7 +46,8 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, 
         let streams = logs::record(size, decoded_limit, held, routing, |out| decode_json(&text, out))?;
         some(streams, size)
     };
-    arrived::write(observed, &tenant, cost, held, decode).await
+    let result = arrived::write(observed, &tenant, cost, held, decode).await;
+    result.map_err(|error| body::with_header_hint(error, &raw_body, packing, is_json))
 }
 
 /// The size of a request that has a stream.
@@ -61,6 +63,8 @@ fn packing(name: &str, is_json: bool) -> Result<Packing, Error> {
         _ if is_json => Err(Error::Unsupported(format!(
             "encoding {name:?}: use none, gzip, deflate or zstd for application/json"
         ))),
-        _ => Err(Error::Unsupported(format!("encoding {name:?}: use snappy for application/x-protobuf"))),
+        _ => Err(Error::Unsupported(format!(
+            "encoding {name:?}: use snappy for application/x-protobuf, or set Content-Type: application/json for JSON"
+        ))),
     }
 }

@@ -65,7 +65,9 @@ async fn received(
     let version = version.ok_or_else(|| {
         let given = header(&parts.headers, &CONTENT_TYPE);
         let known = "use application/x-protobuf, for 2.0 with proto=io.prometheus.write.v2.Request";
-        Error::Unsupported(format!("content type {given:?}: {known}"))
+        Error::Unsupported(format!(
+            "content type {given:?}: {known}; send OTLP to /v1/metrics and the text format to /api/v1/import/prometheus"
+        ))
     })?;
     snappy(&parts.headers)?;
     let tenant = tenant(&parts.headers)?;

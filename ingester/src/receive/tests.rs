@@ -310,7 +310,9 @@ async fn otlp_answers_in_the_encoding_it_was_asked_in() {
     let answer = post(&setup, "/v1/traces", &[("content-type", V1)], "\x0f").await;
     let status = RpcStatus::decode(answer.body).unwrap();
     assert_eq!((answer.status, status.code), (StatusCode::BAD_REQUEST, 3));
-    for path in ["/v1/metrics", "/v1/traces", "/api/v1/otlp/v1/metrics"] {
+    for path in
+        ["/v1/metrics", "/v1/traces", "/api/v1/otlp/v1/metrics", "/otlp/v1/metrics", "/otlp/v1/traces"]
+    {
         let answer = post(&setup, path, &[("content-type", V1)], "").await;
         assert_eq!((answer.status, answer.body.len()), (StatusCode::OK, 0), "{path}");
     }

@@ -20,6 +20,7 @@ use crate::decode::labels::short;
 /// # Errors
 /// [`Error::Invalid`] with the line and column of what is wrong.
 pub fn to_protobuf(signal: Signal, json: &[u8]) -> Result<Vec<u8>, Error> {
+    let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
     let mut out = Vec::with_capacity(json.len() / 2);
     let invalid = |error| Error::Invalid(format!("body is not valid OTLP JSON: {error}"));
     // serde_json stops at 128 levels by itself.

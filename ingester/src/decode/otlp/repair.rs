@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use super::super::json::replace_lone_surrogates;
 use super::super::wire::{Field as Value, Message as Walk, put};
 use super::Signal;
 use super::check::MAX_DEPTH;
@@ -14,6 +15,14 @@ use super::schema::{Kind, Message};
 pub fn with_valid_text(signal: Signal, bytes: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(bytes.len() + 64);
     message(signal.request(), bytes, MAX_DEPTH, &mut out)?.then_some(out)
+}
+
+/// Returns a JSON request with `U+FFFD` in place of invalid UTF-8 and lone surrogates, or `None` if it has neither.
+pub(crate) fn json_with_valid_text(bytes: &[u8]) -> Option<Vec<u8>> {
+    match replace_lone_surrogates(String::from_utf8_lossy(bytes)) {
+        Cow::Borrowed(_) => None,
+        Cow::Owned(json) => Some(json.into_bytes()),
+    }
 }
 
 /// Writes a message; answers whether it is another one now.

@@ -30,13 +30,14 @@ fn utf16<'a>(
     // Two bytes become three at most.
     allowance.charge(bytes.len() / 2 * 3)?;
     let (units, rest) = bytes.as_chunks::<2>();
-    let text = char::decode_utf16(units.iter().map(|pair| unit(*pair))).collect::<Result<String, _>>();
-    match text {
-        Ok(text) if rest.is_empty() => Ok(Cow::Owned(text.into_bytes())),
-        _ => Err(Error::Invalid(
+    if !rest.is_empty() {
+        return Err(Error::Invalid(
             "the text begins as UTF-16 and does not go on so: save it as UTF-8".to_owned(),
-        )),
+        ));
     }
+    let chars = char::decode_utf16(units.iter().map(|pair| unit(*pair)));
+    let text: String = chars.map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)).collect();
+    Ok(Cow::Owned(text.into_bytes()))
 }
 
 /// A line without white space of any kind around it, nor the mark of a file that was put behind another.

@@ -96,3 +96,61 @@ async fn text_that_is_not_utf8_fails_nothing() {
     assert_eq!((batch.samples(), &*batch.metadata[0].1.help), (1, "b\u{fffd}\u{fffd}"));
     assert_eq!(setup.memory.usage(), 0);
 }
+
+#[tokio::test]
+async fn invalid_text_in_otlp_json_is_replaced() {
+    let spans = OTLP_TRACE.replace("\"traceId\":\"\"", "\"traceId\":\"5b8efff798038103d269b633813fc60c\"");
+    let logs = r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"timeUnixNano":"5","body":{"stringValue":"b?"}}]}]}]}"#;
+    let requests = [
+        ("/v1/traces", spans.replace("\"b\"", "\"b?\"")),
+        ("/v1/metrics", OTLP_GAUGE.replace("temp", "temp\",\"description\":\"b?")),
+        // With a byte order mark.
+        ("/v1/logs", format!("\u{feff}{logs}")),
+    ];
+    for invalid in [br"\ud83d".as_slice(), br"\ude00".as_slice(), b"\xff".as_slice()] {
+        let setup = setup(Config::default());
+        for (path, json) in &requests {
+            let (before, after) = json.split_once('?').unwrap();
+            let body = [before.as_bytes(), invalid, after.as_bytes()].concat();
+            let answer = post(&setup, path, &[("content-type", "application/json")], body).await;
+            assert!(answer.status == StatusCode::OK && answer.text().contains("U+FFFD"), "{}", answer.text());
+        }
+        let batch = setup.batch();
+        assert_eq!((batch.spans.len(), batch.samples(), &*batch.metadata[0].1.help), (2, 1, "b\u{fffd}"));
+        assert_eq!(setup.records()[0].line, "b\u{fffd}");
+        assert_eq!(setup.memory.usage(), 0);
+    }
+}
+
+#[tokio::test]
+async fn errors_name_the_missing_header() {
+    let setup = setup(Config::default());
+    let (push, json, form) = ("/loki/api/v1/push", "application/json", "application/x-www-form-urlencoded");
+    let (plain, gzipped) = (OTLP_GAUGE.as_bytes().to_vec(), gzip(OTLP_GAUGE.as_bytes()));
+    for (path, content_type, encoding, body, expected) in [
+        (push, form, "", &plain, "Content-Type: application/json"),
+        (push, form, "gzip", &gzipped, "Content-Type: application/json"),
+        (push, json, "", &gzipped, "Content-Encoding: gzip"),
+        ("/v1/metrics", V1, "", &plain, "Content-Type: application/json"),
+        ("/v1/metrics", json, "", &gzipped, "Content-Encoding: gzip"),
+        ("/api/v1/write", form, "", &plain, "/api/v1/import/prometheus"),
+    ] {
+        let headers = [("content-type", content_type), ("content-encoding", encoding)];
+        let answer = post(&setup, path, &headers, body.clone()).await;
+        assert!(
+            answer.status.is_client_error() && answer.text().contains(expected),
+            "{path}: {}",
+            answer.text()
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_lone_surrogate_does_not_reject_a_zipkin_span() {
+    let setup = setup(Config::default());
+    let body = r#"[{"traceId":"5b8efff798038103d269b633813fc60c","id":"eee19b7ec3c1b174","name":"chat",
+        "timestamp":60000000,"duration":5,"tags":{"prompt":"hello \ud83d"}}]"#;
+    let answer = post(&setup, "/api/v2/spans", &[("content-type", "application/json")], body).await;
+    assert_eq!((answer.status, answer.text()), (StatusCode::ACCEPTED, String::new()));
+    assert!(String::from_utf8_lossy(&setup.batch().spans[0].span).contains("hello \u{fffd}"));
+}
