@@ -129,7 +129,8 @@ async fn write(client: Client, samples_per_s: f64, counts: Counts) {
 pub(crate) async fn run(server: &str, tenant: &str) -> Result<()> {
     let (counts, mut greedy) = (Counts::default(), JoinSet::new());
     for at in 0..ASKERS {
-        let client = Client::new(server).tenant(tenant).within(Duration::from_secs(120));
+        let client =
+            Client::new(server).without_compression().tenant(tenant).within(Duration::from_secs(120));
         let counts = Arc::clone(&counts);
         greedy.spawn(async move {
             loop {

@@ -151,7 +151,7 @@ impl Server {
         }
         args.extend_from_slice(flags);
         // Making a client takes time that is not the server's.
-        let (probe, started) = (Client::new(&http), Instant::now());
+        let (probe, started) = (Client::new(&http).without_compression(), Instant::now());
         let process =
             Process::start_as_given(kind.name(), programs.of(kind), &args, &data.with_extension("log"))?;
         Ok(Self { kind, process, data: data.to_owned(), started, probe, http, otlp })
@@ -171,7 +171,7 @@ impl Server {
     }
 
     pub(crate) fn client(&self) -> Client {
-        Client::new(&self.http)
+        Client::new(&self.http).without_compression()
     }
 
     pub(crate) fn pid(&self) -> u32 {

@@ -1,9 +1,11 @@
 //! A small client for one HTTP listener: writing and asking as curl and Grafana do.
 
+use std::io::Read;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use reqwest::header::CONTENT_TYPE;
+use flate2::read::MultiGzDecoder;
+use reqwest::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE};
 use serde_json::Value;
 
 use tricord_model::{Labels, Points};
@@ -20,10 +22,14 @@ pub fn http() -> reqwest::ClientBuilder {
 }
 
 /// A client for `host:port`, for one tenant.
+///
+/// Like browsers and Grafana, it accepts gzip. It decompresses responses itself, because Cargo would apply reqwest's `gzip`
+/// feature to the server's own HTTP clients too.
 #[derive(Clone, Debug)]
 pub struct Client {
     base: String,
     tenant: Option<String>,
+    accepts_gzip: bool,
     http: reqwest::Client,
 }
 
@@ -34,7 +40,7 @@ pub struct Answer {
     pub status: u16,
     /// The headers.
     pub headers: reqwest::header::HeaderMap,
-    /// The body.
+    /// The body, decompressed if it was sent with gzip.
     pub body: Vec<u8>,
 }
 
@@ -70,7 +76,7 @@ impl Client {
     #[must_use]
     pub fn new(address: &str) -> Self {
         let client = http().timeout(Duration::from_secs(60)).build().unwrap_or_default();
-        Self { base: format!("http://{address}"), tenant: None, http: client }
+        Self { base: format!("http://{address}"), tenant: None, accepts_gzip: true, http: client }
     }
 
     /// The same for a tenant.
@@ -87,6 +93,13 @@ impl Client {
         self
     }
 
+    /// Returns a client that does not send `Accept-Encoding`.
+    #[must_use]
+    pub fn without_compression(mut self) -> Self {
+        self.accepts_gzip = false;
+        self
+    }
+
     /// The URL of a path.
     #[must_use]
     pub fn url(&self, path: &str) -> String {
@@ -97,9 +110,18 @@ impl Client {
         if let Some(tenant) = &self.tenant {
             request = request.header("X-Scope-OrgID", tenant);
         }
+        if self.accepts_gzip {
+            request = request.header(ACCEPT_ENCODING, "gzip");
+        }
         let response = request.send().await.context("no answer")?;
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
-        let body = response.bytes().await.context("the answer broke off")?.to_vec();
+        let mut body = response.bytes().await.context("the answer broke off")?.to_vec();
+        if headers.get(CONTENT_ENCODING).is_some_and(|encoding| encoding == "gzip") {
+            let compressed = std::mem::take(&mut body);
+            MultiGzDecoder::new(compressed.as_slice())
+                .read_to_end(&mut body)
+                .context("invalid gzip response")?;
+        }
         Ok(Answer { status, headers, body })
     }
 

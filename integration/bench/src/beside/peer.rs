@@ -140,7 +140,7 @@ impl Peer {
     }
 
     fn client_at(&self, after: u16) -> Client {
-        Client::new(&format!("127.0.0.1:{}", self.port + after)).within(SETTLE_LIMIT)
+        Client::new(&format!("127.0.0.1:{}", self.port + after)).without_compression().within(SETTLE_LIMIT)
     }
 
     /// Where it takes the load.
