@@ -177,6 +177,25 @@ impl Allowance {
         }
     }
 
+    /// Charges for the items (labels, tags, list elements) of one line or span before they are built. An item of a few
+    /// bytes takes far more as a struct. Small inputs cannot expand by much, so `count_items` is not called for them.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] if the remaining allowance is too small.
+    pub fn charge_items(
+        &mut self,
+        input_bytes: usize,
+        count_items: impl FnOnce() -> usize,
+    ) -> Result<(), Error> {
+        const MIN_INPUT_BYTES: usize = 64 << 10;
+        const ITEM_BYTES: usize = 256;
+        if input_bytes < MIN_INPUT_BYTES {
+            Ok(())
+        } else {
+            self.charge(count_items().saturating_mul(ITEM_BYTES))
+        }
+    }
+
     /// How many bytes are taken.
     #[must_use]
     pub fn used(&self) -> usize {

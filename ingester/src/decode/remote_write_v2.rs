@@ -167,9 +167,10 @@ impl Series<'_> {
         if let Some(packed) = packed {
             numbers(1, Field::Bytes(packed), references, allowance)?;
         }
+        allowance.charge(references.len() * size_of::<&str>())?;
         let mut sorted = symbols.pairs(references, pairs).and_then(|()| {
             let text: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
-            allowance.charge(text + references.len() * 12).map_err(|error| error.to_string())?;
+            allowance.charge(text).map_err(|error| error.to_string())?;
             sort_series(pairs)
         });
         if is_mixed && sorted.is_ok() {
@@ -222,6 +223,7 @@ fn exemplar(
             _ => {}
         }
     }
+    allowance.charge(references.len() * size_of::<&str>())?;
     let mut pairs = Vec::new();
     let labels = symbols.pairs(&references, &mut pairs).and_then(|()| {
         let text: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -288,4 +290,21 @@ fn family(name: &str, kind: MetricKind) -> &str {
         _ => &[],
     };
     suffixes.iter().find_map(|suffix| name.strip_suffix(suffix)).filter(|n| !n.is_empty()).unwrap_or(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Decoded;
+    use super::super::wire::put;
+    use super::*;
+
+    #[test]
+    fn label_references_are_charged_before_they_are_resolved() {
+        let (mut series, mut request) = (Vec::new(), Vec::new());
+        put::bytes(1, &[0].repeat(100_000), &mut series);
+        put::bytes(4, b"", &mut request);
+        put::bytes(5, &series, &mut request);
+        let result = decode(&request, &mut Allowance::new(1 << 20), &mut Decoded::default());
+        assert!(matches!(result, Err(Error::TooLarge(_))), "{result:?}");
+    }
 }

@@ -8,6 +8,10 @@ use super::super::{Allowance, Decoded};
 use super::Signal;
 use crate::Error;
 
+/// Routing copies a resource and scope into every message that holds one of their spans. The first this many spans of a
+/// scope are assumed to go to different shards, and one in this many later spans to start a new message.
+const CONTEXT_COPY_INTERVAL: usize = 256;
+
 /// Decodes a traces request. Spans without valid ids are counted in `rejected`; the others are kept.
 ///
 /// The records point into `body`: nothing is copied.
@@ -21,7 +25,7 @@ pub fn decode(body: &Bytes, allowance: &mut Allowance) -> Result<Decoded, Error>
     let mut message = Message::new(body);
     while let Some((number, field)) = message.next()? {
         if number == 1 {
-            resource_spans(body, field.bytes(number)?, &mut decoded)?;
+            resource_spans(body, field.bytes(number)?, allowance, &mut decoded)?;
         }
     }
     Ok(decoded)
@@ -48,7 +52,25 @@ struct Context {
     scope_schema_url: String,
 }
 
-fn resource_spans(body: &Bytes, bytes: &[u8], decoded: &mut Decoded) -> Result<(), WireError> {
+impl Context {
+    /// Returns the bytes that a clone allocates.
+    fn url_bytes(&self) -> usize {
+        self.resource_schema_url.len() + self.scope_schema_url.len()
+    }
+
+    /// Returns the estimated bytes of this context that are copied for the span at `index` in its scope.
+    fn copied_bytes(&self, index: usize) -> usize {
+        let is_copied = index < CONTEXT_COPY_INTERVAL || index.is_multiple_of(CONTEXT_COPY_INTERVAL);
+        self.url_bytes() + if is_copied { self.resource.len() + self.scope.len() } else { 0 }
+    }
+}
+
+fn resource_spans(
+    body: &Bytes,
+    bytes: &[u8],
+    allowance: &mut Allowance,
+    decoded: &mut Decoded,
+) -> Result<(), Error> {
     let mut context = Context::default();
     // Fields may come in any order, and the schema URL usually comes last.
     let mut message = Message::new(bytes);
@@ -62,7 +84,8 @@ fn resource_spans(body: &Bytes, bytes: &[u8], decoded: &mut Decoded) -> Result<(
     let mut message = Message::new(bytes);
     while let Some((number, field)) = message.next()? {
         if number == 2 {
-            scope_spans(body, field.bytes(number)?, context.clone(), decoded)?;
+            allowance.charge(context.url_bytes())?;
+            scope_spans(body, field.bytes(number)?, context.clone(), allowance, decoded)?;
         }
     }
     Ok(())
@@ -72,8 +95,9 @@ fn scope_spans(
     body: &Bytes,
     bytes: &[u8],
     mut context: Context,
+    allowance: &mut Allowance,
     decoded: &mut Decoded,
-) -> Result<(), WireError> {
+) -> Result<(), Error> {
     let mut message = Message::new(bytes);
     while let Some((number, field)) = message.next()? {
         match number {
@@ -82,9 +106,10 @@ fn scope_spans(
             _ => {}
         }
     }
-    let mut message = Message::new(bytes);
+    let (mut message, first) = (Message::new(bytes), decoded.batch.spans.len());
     while let Some((number, field)) = message.next()? {
         if number == 2 {
+            allowance.charge(context.copied_bytes(decoded.batch.spans.len() - first))?;
             match span(body, field.bytes(number)?, &context)? {
                 Ok(record) => decoded.batch.spans.push(record),
                 Err(reason) => {
@@ -135,4 +160,35 @@ fn span(body: &Bytes, bytes: &[u8], context: &Context) -> Result<Result<SpanReco
 
 fn id<const N: usize>(bytes: &[u8]) -> Option<[u8; N]> {
     <[u8; N]>::try_from(bytes).ok().filter(|id| id.iter().any(|byte| *byte != 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::decode::wire::put;
+
+    /// Returns a request whose resource has `bytes` in field `number`, with `scopes` scopes of `spans` spans each.
+    fn request(number: u32, bytes: &[u8], scopes: usize, spans: usize) -> Bytes {
+        let (mut span, mut scope, mut resource, mut request) =
+            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        put::bytes(1, &[1; 16], &mut span);
+        put::bytes(2, &[1; 8], &mut span);
+        (0..spans).for_each(|_| put::bytes(2, &span, &mut scope));
+        put::bytes(number, bytes, &mut resource);
+        (0..scopes).for_each(|_| put::bytes(2, &scope, &mut resource));
+        put::bytes(1, &resource, &mut request);
+        request.into()
+    }
+
+    #[test]
+    fn repeated_resources_and_schema_urls_are_charged() {
+        let is_too_large =
+            |body: Bytes| matches!(decode(&body, &mut Allowance::new(8 << 20)), Err(Error::TooLarge(_)));
+        let (long, mut attribute, mut resource) = ([b'x'; 10_000], Vec::new(), Vec::new());
+        put::bytes(1, &long, &mut attribute);
+        put::bytes(1, &attribute, &mut resource);
+        assert!(is_too_large(request(3, &long, 1, 2000)));
+        assert!(is_too_large(request(1, &resource, 2000, 1)));
+        assert!(!is_too_large(request(1, &resource, 1, 2000)));
+    }
 }
