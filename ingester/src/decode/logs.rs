@@ -5,6 +5,7 @@
 //! record a `detected_level`, by the rules that Grafana's views of logs expect.
 
 pub mod bulk;
+pub(crate) mod document;
 mod fields;
 pub mod journald;
 pub(crate) mod level;
@@ -54,6 +55,10 @@ const RECORD_BYTES: usize = 32;
 /// Labels and metadata may be the same for thousands of records: then they are compared and hashed for each, but stored
 /// once. That costs less than a text, and is counted as such.
 const PAIRS_SHARE: usize = 8;
+/// Bytes of records after which the estimated charge is compared with the memory that the sink really uses.
+const SINK_CHECK_INTERVAL_BYTES: usize = 4 << 20;
+/// Suffix, followed by a number, that distinguishes the values of fields with the same name.
+const DUPLICATE_SUFFIX: &str = "_dup";
 
 /// Pairs of a name and a value.
 pub(crate) type Pairs<'a> = Vec<(&'a str, &'a str)>;
@@ -66,17 +71,56 @@ pub(crate) fn recycled<'b>(mut pairs: Pairs<'_>) -> Pairs<'b> {
 
 /// Sorts pairs by name and keeps the last one of each.
 pub(crate) fn tidy(pairs: &mut Pairs<'_>) {
+    sort_and_dedup(pairs, |_| {});
+}
+
+/// Sorts pairs by name and keeps the last pair of each name. Passes overwritten pairs with a different value to
+/// `on_displaced`, in order.
+fn sort_and_dedup<'a>(pairs: &mut Pairs<'a>, mut on_displaced: impl FnMut((&'a str, &'a str))) {
     if pairs.is_sorted_by(|a, b| a.0 < b.0) {
         return;
     }
     pairs.sort_by(|a, b| a.0.cmp(b.0));
     pairs.dedup_by(|later, earlier| {
         let is_same = later.0 == earlier.0;
-        if is_same {
+        if is_same && later.1 != earlier.1 {
+            on_displaced(*earlier);
             *earlier = *later;
         }
         is_same
     });
+}
+
+/// Sorts fields by name and makes the names unique without losing a value. The last value keeps the name; earlier
+/// values become `name_dup1`, `name_dup2` and so on. `duplicate_names` stores the new names.
+fn sort_fields<'a>(pairs: &mut Pairs<'a>, duplicate_names: &'a mut Vec<String>) {
+    let mut displaced: Pairs<'a> = Vec::new();
+    sort_and_dedup(pairs, |pair| displaced.push(pair));
+    if displaced.is_empty() {
+        return;
+    }
+    duplicate_names.clear();
+    for group in displaced.chunk_by(|a, b| a.0 == b.0) {
+        let candidates = (1usize..).map(|number| format!("{}{DUPLICATE_SUFFIX}{number}", group[0].0));
+        let unused =
+            candidates.filter(|name| pairs.binary_search_by(|pair| pair.0.cmp(name.as_str())).is_err());
+        duplicate_names.extend(unused.take(group.len()));
+    }
+    let duplicate_names: &'a [String] = duplicate_names;
+    pairs.extend(duplicate_names.iter().zip(displaced).map(|(name, (_, value))| (name.as_str(), value)));
+    pairs.sort_unstable();
+}
+
+/// Returns whether `name` is `field` or the name of one of its duplicates, such as `field_dup1`.
+pub(crate) fn is_field_or_duplicate(name: &str, field: &str) -> bool {
+    let is_numbered = |rest: &str| rest.starts_with(|c: char| c.is_ascii_digit());
+    name.strip_prefix(field)
+        .is_some_and(|rest| rest.is_empty() || rest.strip_prefix(DUPLICATE_SUFFIX).is_some_and(is_numbered))
+}
+
+/// Returns the total size of the names and values.
+fn pair_bytes(pairs: &[(&str, &str)]) -> usize {
+    pairs.iter().map(|(name, value)| name.len() + value.len()).sum()
 }
 
 /// Whether LogQL can ask for a label of this name.
@@ -128,6 +172,16 @@ pub trait Records {
     /// Takes a record of the stream with these labels, which are sorted by name and have no empty value. Answers whether it
     /// was not refused.
     fn record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool;
+
+    /// Like [`Records::record`], for a record whose line is a JSON document that holds the record's fields.
+    fn record_document(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+        self.record(stream, row)
+    }
+
+    /// Returns the memory that the accepted records use, or 0 if the sink does not track it.
+    fn buffered_bytes(&self) -> usize {
+        0
+    }
 }
 
 /// Takes the records of a request from a decoder: finishes their metadata, pays for them and counts what is refused.
@@ -140,16 +194,18 @@ pub struct Recorder<'s> {
     pub now_ns: i64,
     /// Memory for the next record's metadata.
     pairs: Pairs<'static>,
+    /// Bytes of records since the last call of [`Records::buffered_bytes`].
+    unchecked_bytes: usize,
 }
 
 impl<'s> Recorder<'s> {
     /// A recorder before a sink.
     pub fn new(sink: &'s mut dyn Records, allowance: &'s mut Allowance, now_ns: i64) -> Self {
-        Self { sink, allowance, rejected: Rejected::default(), now_ns, pairs: Vec::new() }
+        Self { sink, allowance, rejected: Rejected::default(), now_ns, pairs: Vec::new(), unchecked_bytes: 0 }
     }
 
-    /// Takes a record, and answers whether it was not refused. `shared` is metadata that other records have too; what `own`
-    /// says counts before it.
+    /// Passes a record to the sink and returns whether it was accepted. `shared` is metadata that other records have too.
+    /// If `own` has a field of the same name, the value in `own` keeps the name.
     ///
     /// # Errors
     /// [`Error::TooLarge`] when the allowance is spent.
@@ -161,20 +217,51 @@ impl<'s> Recorder<'s> {
         shared: &[(&'r str, &'r str)],
         own: &'r Fields<'_>,
     ) -> Result<bool, Error> {
-        let mut pairs: Pairs<'r> = recycled(std::mem::take(&mut self.pairs));
+        if !self.charge_fields(own)? {
+            self.refuse(1, fields::oversized_reason());
+            return Ok(false);
+        }
+        let mut duplicate_names = Vec::new();
+        let mut pairs = recycled(std::mem::take(&mut self.pairs));
         pairs.extend_from_slice(shared);
         own.push_to(&mut pairs);
-        tidy(&mut pairs);
+        sort_fields(&mut pairs, &mut duplicate_names);
         if let Err(at) = pairs.binary_search_by(|(name, _)| (*name).cmp(LEVEL)) {
             let level = stream.level.unwrap_or_else(|| level::of(&pairs, line));
             pairs.insert(at, (LEVEL, level));
         }
-        let bytes = |pairs: &[(&str, &str)]| -> usize { pairs.iter().map(|(a, b)| a.len() + b.len()).sum() };
-        let shared = (bytes(&stream.labels) + bytes(&pairs)) / PAIRS_SHARE;
-        self.allowance.charge(line.len() + shared + RECORD_BYTES)?;
-        let is_taken = self.sink.record(&stream.labels, &LogRow { time_ns, line, metadata: &pairs });
+        let row = LogRow { time_ns, line, metadata: &pairs };
+        self.charge_record(stream, &row)?;
+        let is_taken = self.sink.record(&stream.labels, &row);
         self.pairs = recycled(pairs);
         Ok(is_taken)
+    }
+
+    /// Like [`Recorder::record`], for a JSON document that is stored as the line instead of as metadata.
+    fn record_document(&mut self, stream: &Stream<'_>, time_ns: i64, line: &str) -> Result<bool, Error> {
+        let metadata = [(LEVEL, stream.level.unwrap_or_else(|| level::of(&[], line)))];
+        let row = LogRow { time_ns, line, metadata: &metadata };
+        self.charge_record(stream, &row)?;
+        Ok(self.sink.record_document(&stream.labels, &row))
+    }
+
+    /// Charges for the text that `fields` generated, even if it is never stored. Returns false if they are oversized.
+    fn charge_fields(&mut self, fields: &Fields<'_>) -> Result<bool, Error> {
+        self.allowance.charge(fields.generated_bytes() / PAIRS_SHARE)?;
+        Ok(!fields.is_oversized())
+    }
+
+    /// Charges for a record before the sink copies it. The estimate assumes that records share most labels and
+    /// metadata, so it is periodically raised to the memory that the sink really uses.
+    fn charge_record(&mut self, stream: &Stream<'_>, row: &LogRow<'_>) -> Result<(), Error> {
+        let field_bytes = pair_bytes(&stream.labels) + pair_bytes(row.metadata);
+        self.unchecked_bytes += row.line.len() + field_bytes;
+        if self.unchecked_bytes >= SINK_CHECK_INTERVAL_BYTES {
+            self.unchecked_bytes = 0;
+            let uncharged = self.sink.buffered_bytes().saturating_sub(self.allowance.used());
+            self.allowance.charge(uncharged)?;
+        }
+        self.allowance.charge(row.line.len() + field_bytes / PAIRS_SHARE + RECORD_BYTES)
     }
 
     /// Counts records that are refused for good.

@@ -90,6 +90,8 @@ struct Out<'s> {
     /// For texts that rules make, which may be longer than those that were sent.
     allowance: Allowance,
     rejected: Rejected,
+    /// Whether the current record came from [`Records::record_document`].
+    is_document: bool,
 }
 
 impl<'s> Ruled<'s> {
@@ -100,7 +102,8 @@ impl<'s> Ruled<'s> {
         for step in &mut steps {
             step.is_active = step.rule.concerns(tenant);
         }
-        let out = Out { sink, allowance: Allowance::new(limit), rejected: Rejected::default() };
+        let out =
+            Out { sink, allowance: Allowance::new(limit), rejected: Rejected::default(), is_document: false };
         Self { rules, steps, out }
     }
 
@@ -118,7 +121,17 @@ impl Drop for Ruled<'_> {
 
 impl Records for Ruled<'_> {
     fn record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+        self.out.is_document = false;
         apply(&mut self.steps, stream, row, &mut self.out)
+    }
+
+    fn record_document(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+        self.out.is_document = true;
+        apply(&mut self.steps, stream, row, &mut self.out)
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        self.out.sink.buffered_bytes()
     }
 }
 
@@ -139,7 +152,7 @@ fn apply(mut steps: &mut [Step], stream: &[(&str, &str)], row: &LogRow<'_>, out:
                 return true;
             }
             Action::Mask(mask) => {
-                let masked = match mask.run(stream, row, &mut out.allowance) {
+                let masked = match mask.run(stream, row, out.is_document, &mut out.allowance) {
                     Ok(masked) if masked.is_empty() => continue,
                     Ok(masked) => masked,
                     Err(error) => {

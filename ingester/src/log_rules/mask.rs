@@ -15,7 +15,8 @@ use super::file;
 use super::relabel::check_names;
 use crate::Error;
 use crate::decode::Allowance;
-use crate::decode::logs::{Pairs, SERVICE_NAME, name_service};
+use crate::decode::logs::document::edit_fields;
+use crate::decode::logs::{Pairs, SERVICE_NAME, is_field_or_duplicate, name_service};
 
 /// What a rule calls a record's text.
 pub(super) const LINE: &str = "line";
@@ -101,10 +102,10 @@ impl Mask {
     }
 
     fn is_in(&self, field: &str) -> bool {
-        self.in_all_fields || self.fields.iter().any(|name| name == field)
+        self.in_all_fields || self.fields.iter().any(|name| is_field_or_duplicate(field, name))
     }
 
-    /// The texts of a record that it changes.
+    /// Returns the values that the mask changes. If `is_document` is set, the line holds the record's fields as JSON.
     ///
     /// # Errors
     /// [`Error::TooLarge`] when the allowance is spent.
@@ -112,12 +113,16 @@ impl Mask {
         &self,
         stream: &[(&str, &str)],
         row: &LogRow<'_>,
+        is_document: bool,
         allowance: &mut Allowance,
     ) -> Result<Masked, Error> {
         let mut masked = Vec::new();
         if self.in_line
             && let Some(text) = self.text(row.line, allowance)?
         {
+            masked.push((Place::Line, text));
+        } else if is_document && let Some(text) = self.mask_document(row.line, allowance)? {
+            // Skipped if the whole line was masked, which would otherwise hash a value twice.
             masked.push((Place::Line, text));
         }
         for (at, (_, value)) in row.metadata.iter().enumerate().filter(|(_, (name, _))| self.is_in(name)) {
@@ -135,6 +140,27 @@ impl Mask {
             masked.push((Place::Label(at), text));
         }
         Ok(Masked(masked))
+    }
+
+    /// Masks the selected fields inside a JSON document. Returns `None` if nothing matches.
+    fn mask_document(&self, document: &str, allowance: &mut Allowance) -> Result<Option<String>, Error> {
+        if !self.in_all_fields && self.fields.is_empty() {
+            return Ok(None);
+        }
+        let mut failure = None;
+        let edited = edit_fields(document, None, &mut |name, value| {
+            if !self.is_in(name) {
+                return None;
+            }
+            self.text(value, allowance).map_err(|error| failure = Some(error)).ok().flatten()
+        });
+        if let Some(error) = failure {
+            return Err(error);
+        }
+        // An earlier mask can break the JSON syntax. The unparsed rest may contain a selected field, so it is masked too.
+        let rest = self.text(edited.unparsed, allowance)?;
+        let is_changed = edited.is_changed || rest.is_some();
+        Ok(is_changed.then(|| edited.text + rest.as_deref().unwrap_or(edited.unparsed)))
     }
 
     /// The masked text; none where nothing is found.

@@ -3,9 +3,9 @@
 use serde_json::json;
 
 use super::*;
-use crate::decode::logs::Recorder;
 use crate::decode::logs::push::decode_json;
 use crate::decode::logs::tests::{Taken, decoded};
+use crate::decode::logs::{Recorder, bulk};
 use crate::decode::{Allowance, Rejected};
 
 const KEY: [u8; 20] = [0x0b; 20];
@@ -123,6 +123,43 @@ fn masks_reach_fields_and_their_copies() {
     // Nothing is left of these.
     let removed = rule("{mask: {find: '.+', in: [app, id, service_name]}}");
     check(&removed, "x", Some(["pod=p1 service_name=unknown_service", "x", "detected_level=unknown"]));
+}
+
+#[test]
+fn field_masks_cover_duplicate_names() {
+    let mask = rule("{mask: {find: '.+', in: [a_b], replace: X}}");
+    let entries = json!([["1", "x", {"a.b": "1", "a_b": "2", "a_b_duplex": "3"}]]);
+    let (stored, _) = push(&mask, &Tenant::default(), &json!({"app": "shop"}), &entries);
+    assert_eq!(stored[0][2], "a_b=X a_b_dup1=X a_b_duplex=3 detected_level=unknown");
+}
+
+#[test]
+fn field_masks_apply_inside_documents_without_a_message() {
+    let check = |rules: &LogRules, document: &str, expected: &str| {
+        let mut taken = Taken::default();
+        let mut ruled = Ruled::new(rules, &Tenant::default(), &mut taken, 1 << 20);
+        let mut allowance = Allowance::new(1 << 20);
+        let body = format!("{{\"index\":{{}}}}\n{document}\n");
+        let mut recorder = Recorder::new(&mut ruled, &mut allowance, 0);
+        bulk::decode(&body, &bulk::Names::default(), &mut recorder, &mut bulk::Items::default()).unwrap();
+        drop(ruled);
+        assert_eq!(taken.0[0].2, expected);
+    };
+    let document = r#"{"user":{"mail":"a\u0040b.example","pin":1234},"n":1}"#;
+    let replace = rule("{mask: {find: '.+@', in: [user_mail], replace: X}}");
+    check(&replace, document, r#"{"user":{"mail":"Xb.example","pin":1234},"n":1}"#);
+    check(&replace, r#"{"other": "a@b"}"#, r#"{"other": "a@b"}"#);
+    let anchored = rule(r"{mask: {find: '^\d{4}$', in: ['*']}}");
+    check(&anchored, document, r#"{"user":{"mail":"a\u0040b.example"},"n":1}"#);
+    // The first rule removes a closing quote.
+    let both = rules(
+        r#"
+rules:
+  - { name: first, action: { mask: { find: 'key=(\w+")' } } }
+  - { name: second, action: { mask: { find: '\w+@\w+', in: [mail] } } }
+"#,
+    );
+    check(&both, r#"{"url":"key=abc","mail":"a@b"}"#, r#"{"url":"key=,"mail":""}"#);
 }
 
 #[test]

@@ -9,14 +9,18 @@ use std::ops::RangeInclusive;
 use tricord_model::moment;
 
 use super::super::json::{Json, JsonError, Value, quote};
+use super::document::edit_fields;
+use super::fields::{append_key, oversized_reason};
 use super::time::{rfc3339, since_1970};
-use super::{Fields, Pairs, Recorder, Stream, Text, recycled};
+use super::{Fields, Pairs, Recorder, Stream, Text, is_field_or_duplicate, recycled, sort_fields};
 use crate::Error;
 
 /// How deep documents may be nested; what lies deeper stays JSON.
-const MAX_DEPTH: u32 = 8;
+pub(super) const MAX_DEPTH: u32 = 8;
 /// What an answer takes for each action.
 const ITEM_BYTES: usize = 64;
+/// Additional response size of a failed action, excluding a reason that varies.
+const FAILED_ITEM_BYTES: usize = 128;
 
 /// Which members of a document mean what, by their names as metadata.
 #[derive(Clone, Debug)]
@@ -27,6 +31,8 @@ pub struct Names {
     time: Vec<String>,
     /// Labels of the stream.
     stream: Vec<String>,
+    /// Whether the sender chose `stream`. Only the default labels are subject to `ignored`.
+    has_explicit_stream: bool,
     /// What is not kept; a `*` at the end stands for anything.
     ignored: Vec<String>,
 }
@@ -54,6 +60,7 @@ impl Default for Names {
                 "host.name",
                 "hostname",
             ]),
+            has_explicit_stream: false,
             ignored: Vec::new(),
         }
     }
@@ -66,6 +73,18 @@ fn as_metadata(name: &str) -> String {
     fields.get(name).to_owned()
 }
 
+/// Returns the metadata names that an entry of `ignore_fields` can refer to. They differ if a key has leading or repeated
+/// punctuation: `a._b` is `a_b` as a single key, but `a__b` as a nested key.
+fn ignored_names(entry: &str) -> [String; 3] {
+    let (path, wildcard) = entry.strip_suffix('*').map_or((entry, ""), |path| (path, "*"));
+    let (mut single, mut nested) = (String::new(), String::new());
+    append_key(path, false, &mut single);
+    for (at, key) in path.split('.').enumerate() {
+        append_key(key, at > 0, &mut nested);
+    }
+    [as_metadata(path), single, nested].map(|name| name + wildcard)
+}
+
 impl Names {
     /// Takes over what a sender says, `names` being separated by commas; answers whether it is known.
     pub fn set(&mut self, what: &str, names: &str) -> bool {
@@ -73,13 +92,13 @@ impl Names {
         let list = match what {
             "_msg_field" => &mut self.message,
             "_time_field" => &mut self.time,
-            "_stream_fields" => &mut self.stream,
+            "_stream_fields" => {
+                self.has_explicit_stream |= all().next().is_some();
+                &mut self.stream
+            }
             "ignore_fields" => {
-                let name = |name: &str| match name.strip_suffix('*') {
-                    Some(start) => as_metadata(start) + "*",
-                    None => as_metadata(name),
-                };
-                self.ignored = all().map(name).collect();
+                self.ignored = all().flat_map(ignored_names).collect();
+                self.ignored.dedup();
                 return true;
             }
             _ => return false,
@@ -93,8 +112,18 @@ impl Names {
     fn ignores(&self, name: &str) -> bool {
         self.ignored.iter().any(|ignored| match ignored.strip_suffix('*') {
             Some(start) => name.starts_with(start),
-            None => name == ignored,
+            None => is_field_or_duplicate(name, ignored),
         })
+    }
+
+    /// Returns valid JSON without its ignored fields, or `None` if it has none. `outer` is the name of the field that
+    /// holds `json`, unless `json` is a whole document.
+    fn without_ignored(&self, json: &str, outer: Option<&str>) -> Option<String> {
+        if self.ignored.is_empty() || !json.contains('{') {
+            return None;
+        }
+        let edited = edit_fields(json, outer, &mut |name, _| self.ignores(name).then(String::new));
+        edited.is_changed.then_some(edited.text)
     }
 }
 
@@ -154,6 +183,7 @@ pub fn decode(body: &str, names: &Names, out: &mut Recorder<'_>, items: &mut Ite
         out.allowance.charge(ITEM_BYTES)?;
         let action = action(line)?;
         if action == "delete" {
+            out.allowance.charge(FAILED_ITEM_BYTES)?;
             items.0.push((action, Err("log records are not deleted one by one".into())));
             continue;
         }
@@ -162,20 +192,31 @@ pub fn decode(body: &str, names: &Names, out: &mut Recorder<'_>, items: &mut Ite
         })?;
         if action == "update" {
             const REASON: &str = "log records are never updated: use create or index";
+            out.allowance.charge(FAILED_ITEM_BYTES)?;
             out.refuse(1, REASON);
             items.0.push((action, Err(REASON.into())));
             continue;
         }
         fields.clear();
+        let mut duplicate_names = Vec::new();
         let mut parts = recycled(std::mem::take(&mut pairs));
-        let result = match flatten(document, &mut fields) {
-            Ok(()) => record(document, &fields, names, &mut parts, out)?,
+        let flattened = flatten(document, names, &mut fields);
+        let is_within_limit = out.charge_fields(&fields)?;
+        let result = match flattened {
+            Ok(()) if is_within_limit => {
+                fields.push_to(&mut parts);
+                sort_fields(&mut parts, &mut duplicate_names);
+                record(document, names, &mut parts, out)?
+            }
+            Ok(()) => Err(oversized_reason()),
             Err(reason) => Err(reason),
         };
         match result {
             Ok(Some(time_ns)) => items.0.push((action, Ok(time_ns.div_euclid(1_000_000)))),
             Ok(None) => items.0.push((action, Err("the document passes a limit of its tenant".into()))),
             Err(reason) => {
+                // The reason is kept for the item and copied into the response.
+                out.allowance.charge(FAILED_ITEM_BYTES + 2 * reason.len())?;
                 out.refuse(1, &*reason);
                 items.0.push((action, Err(reason.into())));
             }
@@ -202,19 +243,20 @@ fn action(line: &str) -> Result<&'static str, Error> {
 }
 
 /// Adds a document's members to `fields`.
-fn flatten<'a>(document: &'a str, fields: &mut Fields<'a>) -> Result<(), String> {
+fn flatten<'a>(document: &'a str, names: &Names, fields: &mut Fields<'a>) -> Result<(), String> {
     let mut json = Json::new(document);
     let wrong = |error: JsonError| format!("the document is not valid JSON: {error}");
     if json.value().map_err(wrong)? != Value::Object {
         return Err("the document is no object".to_owned());
     }
-    members(&mut json, None, MAX_DEPTH, fields).and_then(|()| json.end()).map_err(wrong)
+    members(&mut json, None, MAX_DEPTH, names, fields).and_then(|()| json.end()).map_err(wrong)
 }
 
 fn members<'a>(
     json: &mut Json<'a>,
     outer: Option<Text<'a>>,
     depth: u32,
+    names: &Names,
     fields: &mut Fields<'a>,
 ) -> Result<(), JsonError> {
     let mut is_first = true;
@@ -234,12 +276,16 @@ fn members<'a>(
                 None => fields.make(|out| text.push_to(out)),
             },
             Value::Object if depth > 0 => {
-                members(json, Some(name), depth - 1, fields)?;
+                members(json, Some(name), depth - 1, names, fields)?;
                 continue;
             }
             Value::Object | Value::List => {
                 *json = start;
-                Text::Sent(json.skip()?)
+                let nested = json.skip()?;
+                match names.without_ignored(nested, Some(fields.get(name))) {
+                    Some(edited) => fields.make(|out| out.push_str(&edited)),
+                    None => Text::Sent(nested),
+                }
             }
         };
         fields.push(name, value);
@@ -248,22 +294,20 @@ fn members<'a>(
 }
 
 /// Hands a document over; answers its time unless it passes a limit, or says why it is refused.
-fn record<'r>(
-    document: &'r str,
-    fields: &'r Fields<'_>,
+fn record(
+    document: &str,
     names: &Names,
-    pairs: &mut Pairs<'r>,
+    pairs: &mut Pairs<'_>,
     out: &mut Recorder<'_>,
 ) -> Result<Result<Option<i64>, String>, Error> {
-    fields.push_to(pairs);
-    super::tidy(pairs);
-    let mut take = |names: &[String]| {
-        names.iter().find_map(|name| {
+    let mut take = |candidates: &[String], excluded: &[String]| {
+        candidates.iter().filter(|name| !excluded.contains(name)).find_map(|name| {
             let at = pairs.binary_search_by(|(known, _)| (*known).cmp(name)).ok()?;
             Some(pairs.remove(at).1)
         })
     };
-    let (message, time) = (take(&names.message), take(&names.time));
+    // A wildcard does not exclude the message, so that `ignore_fields=*` drops the metadata but not the text.
+    let (message, time) = (take(&names.message, &names.ignored), take(&names.time, &[]));
     let time_ns = match time {
         None => out.now_ns,
         Some(time) => match rfc3339(time).or_else(|| since_1970(time)) {
@@ -274,20 +318,22 @@ fn record<'r>(
     let mut labels = Vec::new();
     pairs.retain(|pair| {
         let is_label = names.stream.iter().any(|name| name == pair.0);
-        if is_label {
+        let is_kept = !names.ignores(pair.0);
+        if is_label && (is_kept || names.has_explicit_stream) {
             labels.push(*pair);
         }
-        !is_label && !names.ignores(pair.0)
+        !is_label && is_kept
     });
     let stream = match Stream::new(labels) {
         Ok(stream) => stream,
         Err(reason) => return Ok(Err(reason)),
     };
-    let (line, metadata) = match message {
-        Some(message) => (message, &**pairs),
-        // The text says it all.
-        None => (document, &[][..]),
+    let is_taken = match message {
+        Some(message) => out.record(&stream, time_ns, message, pairs, &Fields::default())?,
+        None => {
+            let edited = names.without_ignored(document, None);
+            out.record_document(&stream, time_ns, edited.as_deref().unwrap_or(document))?
+        }
     };
-    let is_taken = out.record(&stream, time_ns, line, metadata, &Fields::default())?;
     Ok(Ok(is_taken.then_some(time_ns)))
 }

@@ -5,6 +5,19 @@ use std::fmt::Write;
 
 use super::Pairs;
 
+/// Memory limit for the fields of one record. Flattening repeats an outer key in every nested name, so the size of the
+/// input does not bound this memory.
+const MAX_BYTES: usize = 16 << 20;
+/// Memory that a field takes in addition to its name and value, including the copies made for sorting.
+const FIELD_BYTES: usize = 128;
+/// Maximum number of fields in a record, or of labels in a stream.
+pub(super) const MAX_FIELDS: usize = MAX_BYTES / FIELD_BYTES;
+
+/// Returns the rejection reason for fields that exceed the memory limit.
+pub(super) fn oversized_reason() -> String {
+    format!("log fields exceed {} MiB after flattening; send fewer fields or shorter keys", MAX_BYTES >> 20)
+}
+
 /// A text of a record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Text<'a> {
@@ -19,6 +32,8 @@ pub(crate) enum Text<'a> {
 pub(crate) struct Fields<'a> {
     made: String,
     pairs: Vec<(Text<'a>, Text<'a>)>,
+    /// Set when [`MAX_BYTES`] is exceeded. The fields are then incomplete and must not be stored.
+    is_oversized: bool,
 }
 
 impl<'a> Fields<'a> {
@@ -26,13 +41,31 @@ impl<'a> Fields<'a> {
     pub(crate) fn clear(&mut self) {
         self.made.clear();
         self.pairs.clear();
+        self.is_oversized = false;
+    }
+
+    /// Returns whether `bytes` more fit in the memory limit. If not, marks the fields as oversized.
+    pub(super) fn try_reserve(&mut self, bytes: usize) -> bool {
+        self.is_oversized |= self.made.len() + self.pairs.len() * FIELD_BYTES + bytes > MAX_BYTES;
+        !self.is_oversized
+    }
+
+    /// Returns whether fields were dropped because of the memory limit.
+    pub(super) fn is_oversized(&self) -> bool {
+        self.is_oversized
+    }
+
+    /// Returns the size of the names and values that were generated instead of borrowed from the request.
+    pub(super) fn generated_bytes(&self) -> usize {
+        self.made.len()
     }
 
     /// Empty fields for another record's texts, with the memory of these.
     pub(crate) fn recycled<'b>(mut self) -> Fields<'b> {
         self.clear();
         let nothing = (Text::Sent(""), Text::Sent(""));
-        Fields { made: self.made, pairs: self.pairs.into_iter().map(|_| nothing).collect() }
+        let pairs = self.pairs.into_iter().map(|_| nothing).collect();
+        Fields { made: self.made, pairs, is_oversized: false }
     }
 
     /// The text itself.
@@ -70,6 +103,10 @@ impl<'a> Fields<'a> {
 
     /// The name of something inside another field.
     pub(crate) fn inner_name(&mut self, outer: Text<'a>, key: &str) -> Text<'a> {
+        let bytes = self.get(outer).len() + key.len();
+        if !self.try_reserve(bytes) {
+            return Text::Sent("");
+        }
         let Text::Made(from, to) = outer else {
             let Text::Sent(outer) = outer else { return outer };
             return self.make(|out| {
@@ -87,7 +124,7 @@ impl<'a> Fields<'a> {
 
     /// Adds a field; without a value it is none.
     pub(crate) fn push(&mut self, name: Text<'a>, value: Text<'a>) {
-        if !self.get(value).is_empty() && !self.get(name).is_empty() {
+        if !self.get(value).is_empty() && !self.get(name).is_empty() && self.try_reserve(FIELD_BYTES) {
             self.pairs.push((name, value));
         }
     }
@@ -102,12 +139,25 @@ impl<'a> Fields<'a> {
         pairs.extend(self.pairs.iter().map(|(name, value)| (self.get(*name), self.get(*value))));
     }
 
-    /// All fields, sorted, each name once.
-    pub(crate) fn tidy(&self) -> Pairs<'_> {
+    /// Returns all fields, sorted and with unique names; see [`super::sort_fields`].
+    pub(crate) fn sorted<'r>(&'r self, duplicate_names: &'r mut Vec<String>) -> Pairs<'r> {
         let mut pairs = Vec::with_capacity(self.pairs.len() + 1);
         self.push_to(&mut pairs);
-        super::tidy(&mut pairs);
+        super::sort_fields(&mut pairs, duplicate_names);
         pairs
+    }
+}
+
+/// Appends `key` to the flattened name in `out`, with the same result as [`Fields::name`] for a top-level key and
+/// [`Fields::inner_name`] for a nested key.
+pub(super) fn append_key(key: &str, is_nested: bool, out: &mut String) {
+    if is_nested {
+        out.push('_');
+        push_part(key, out);
+    } else if super::is_name(key) {
+        out.push_str(key);
+    } else {
+        push_name(key, out);
     }
 }
 
@@ -119,6 +169,28 @@ fn push_name(key: &str, out: &mut String) {
 }
 
 fn push_part(key: &str, out: &mut String) {
+    if key.is_ascii() { push_sanitized(key, out) } else { push_sanitized(&escape_non_latin(key), out) }
+}
+
+/// Replaces non-ASCII characters with their code points in each dot-separated segment that has no ASCII letter.
+/// Sanitizing would otherwise reduce all such segments to the same underscore.
+fn escape_non_latin(key: &str) -> String {
+    let mut escaped = String::new();
+    for segment in key.split_inclusive('.') {
+        let is_latin = segment.bytes().any(|byte| byte.is_ascii_alphabetic());
+        for c in segment.chars() {
+            if is_latin || c.is_ascii() {
+                escaped.push(c);
+            } else {
+                // Writing to a String does not fail.
+                let _ = write!(escaped, "u{:04x}", u32::from(c));
+            }
+        }
+    }
+    escaped
+}
+
+fn push_sanitized(key: &str, out: &mut String) {
     let mut is_in_run = false;
     for c in key.chars() {
         let is_fine = c.is_ascii_alphanumeric();
@@ -146,6 +218,8 @@ mod tests {
         check("9starts.with-digit", "key_9starts_with_digit");
         check("Ünï code", "_n_code");
         check("", "");
+        check("名前", "u540du524d");
+        check("user.名1", "user_u540d1");
     }
 
     #[test]
@@ -159,8 +233,23 @@ mod tests {
         fields.push(outer, Text::Sent(""));
         fields.push_sent("a", "1");
         fields.push_sent("a", "2");
-        assert_eq!(fields.tidy(), [("a", "2"), ("k8s_pod_labels_app", "7")]);
+        assert_eq!(
+            fields.sorted(&mut Vec::new()),
+            [("a", "2"), ("a_dup1", "1"), ("k8s_pod_labels_app", "7")]
+        );
         fields.clear();
-        assert_eq!(fields.tidy(), []);
+        assert_eq!(fields.sorted(&mut Vec::new()), []);
+    }
+
+    #[test]
+    fn nested_names_stop_growing_at_the_memory_limit() {
+        let key = "k".repeat(1 << 20);
+        let mut fields = Fields::default();
+        for _ in 0..100 {
+            fields.inner_name(Text::Sent(&key), "a");
+        }
+        assert!(fields.is_oversized() && fields.generated_bytes() <= MAX_BYTES);
+        fields.clear();
+        assert!(!fields.is_oversized());
     }
 }

@@ -4,7 +4,8 @@
 mod value;
 
 use super::super::wire::{Field, Message, WireError};
-use super::{Fields, Pairs, Recorder, Stream, Text};
+use super::fields::oversized_reason;
+use super::{Fields, PAIRS_SHARE, Pairs, Recorder, Stream, Text, pair_bytes, sort_fields};
 use crate::Error;
 
 /// Attributes of a resource that become labels, under their names as labels.
@@ -56,14 +57,23 @@ fn wrong(error: WireError) -> Error {
     Error::Invalid(format!("body is not a valid OTLP logs request: {error}"))
 }
 
+/// Charges for the attributes of a resource or scope. Oversized attributes fail the request.
+fn charge_attributes(fields: &Fields<'_>, out: &mut Recorder<'_>) -> Result<(), Error> {
+    if out.charge_fields(fields)? { Ok(()) } else { Err(Error::TooLarge(oversized_reason())) }
+}
+
 fn resource_logs(bytes: &[u8], out: &mut Recorder<'_>) -> Result<(), Error> {
     let mut fields = Fields::default();
     // Fields may come in any order.
     each(bytes, 1, |resource| {
         each(resource, 1, |attribute| value::attribute(attribute, &mut fields).map_err(wrong))
     })?;
-    let (labels, metadata): (Pairs<'_>, Pairs<'_>) =
-        fields.tidy().into_iter().partition(|(name, _)| LABELS.binary_search(name).is_ok());
+    charge_attributes(&fields, out)?;
+    let mut duplicate_names = Vec::new();
+    let (labels, metadata): (Pairs<'_>, Pairs<'_>) = fields
+        .sorted(&mut duplicate_names)
+        .into_iter()
+        .partition(|(name, _)| LABELS.binary_search(name).is_ok());
     let stream = Stream::new(labels).map_err(Error::Invalid)?;
     each(bytes, 2, |scope_logs| self::scope_logs(scope_logs, &stream, &metadata, out))
 }
@@ -90,9 +100,13 @@ fn scope_logs(
         }
         Ok(())
     })?;
+    charge_attributes(&fields, out)?;
+    // Every scope repeats the resource's attributes, even if it has no records.
+    out.allowance.charge(pair_bytes(of_resource) / PAIRS_SHARE)?;
+    let mut duplicate_names = Vec::new();
     let mut shared = of_resource.to_vec();
     fields.push_to(&mut shared);
-    super::tidy(&mut shared);
+    sort_fields(&mut shared, &mut duplicate_names);
     let mut own = Fields::default();
     each(bytes, 2, |record| {
         own.clear();

@@ -250,6 +250,7 @@ fn labels_of_json(mut json: Json<'_>, may_be_text: bool) -> Result<Owned<'_>, St
             Value::Null => continue,
             _ => return Err(format!("label {:?} is no text", super::short(&name.text()))),
         };
+        labels::check_count(labels.len())?;
         labels.push((name.text(), value));
     }
     Ok(labels)

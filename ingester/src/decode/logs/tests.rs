@@ -12,6 +12,7 @@ use prost::Message;
 
 use super::*;
 
+mod fields;
 mod hosts;
 
 pub(crate) const NOW: i64 = 1_767_225_600_000_000_000;
@@ -116,7 +117,7 @@ fn otlp_becomes_streams_and_metadata() {
     let (records, rejected) = decoded(|out| otlp::decode(&request().encode_to_vec(), out)).unwrap();
     let stream = "k8s_pod_name=p service_name=shop";
     let first = "detected_level=warn flags=1 http_status=200 list=[0.5,null] map_a=\"x\" map_b=-2 \
-                 observed_timestamp=9 os=of the record scope_name=lib severity_number=13 \
+                 observed_timestamp=9 os=of the record os_dup1=linux scope_name=lib severity_number=13 \
                  trace_id=abababababababababababababababab x=true";
     let second = "detected_level=Odd event_name=e os=linux scope_name=lib severity_text=Odd x=true";
     let third = "detected_level=unknown os=linux scope_name=lib x=true";

@@ -1,5 +1,7 @@
 //! Attributes and bodies of OTLP as texts, read where they lie.
 
+use std::collections::BTreeMap;
+
 use super::super::super::json::quote;
 use super::super::super::wire::{Message, WireError};
 use super::super::{Fields, Text};
@@ -84,6 +86,12 @@ pub(super) fn text<'a>(bytes: &'a [u8], fields: &mut Fields<'a>) -> Result<Text<
 }
 
 fn shown<'a>(value: Any<'a>, fields: &mut Fields<'a>) -> Result<Text<'a>, WireError> {
+    // These values take several times their encoded size as text.
+    if let Any::Bytes(encoded) | Any::List(encoded) | Any::Map(encoded) = value
+        && !fields.try_reserve(encoded.len())
+    {
+        return Ok(Text::Sent(""));
+    }
     Ok(match value {
         Any::Nothing => Text::Sent(""),
         Any::Text(text) => Text::Sent(text),
@@ -125,16 +133,14 @@ fn json(value: Any<'_>, depth: u32, out: &mut String) -> Result<(), WireError> {
         }
         Any::Map(members) => {
             let (mut message, deeper) = (Message::new(members), deeper()?);
-            let mut sorted = Vec::new();
+            // If a key is repeated, the last value wins.
+            let mut sorted = BTreeMap::new();
             while let Some((number, field)) = message.next()? {
                 if number == 1 {
-                    sorted.push(key_value(field.bytes(number)?)?);
+                    let (key, value) = key_value(field.bytes(number)?)?;
+                    sorted.insert(key, value);
                 }
             }
-            // Of two values under one key the last one counts.
-            sorted.reverse();
-            sorted.sort_by(|a, b| a.0.cmp(b.0));
-            sorted.dedup_by(|later, earlier| later.0 == earlier.0);
             out.push('{');
             for (at, (key, value)) in sorted.into_iter().enumerate() {
                 out.push_str(if at > 0 { "," } else { "" });

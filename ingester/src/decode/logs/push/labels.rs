@@ -2,6 +2,14 @@
 
 use std::borrow::Cow;
 
+use super::super::fields::MAX_FIELDS;
+
+/// Fails if a stream with `count` labels cannot take another. Tenant limits are usually far lower, but they apply
+/// only after all labels are in memory.
+pub(super) fn check_count(count: usize) -> Result<(), String> {
+    if count < MAX_FIELDS { Ok(()) } else { Err(format!("a stream has more than {MAX_FIELDS} labels")) }
+}
+
 /// The labels in their order.
 ///
 /// # Errors
@@ -26,6 +34,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<(&str, Cow<'_, str>)>, String> {
         }
         let Some((name, value)) = rest.split_once('=') else { return wrong(rest) };
         let Some((value, behind)) = quoted(value.trim_start()) else { return wrong(value) };
+        check_count(pairs.len())?;
         pairs.push((name.trim_end(), value));
         rest = behind.trim_start();
         match rest.strip_prefix(',') {
@@ -85,7 +94,8 @@ fn escape<'a>(text: &'a str, out: &mut Vec<u8>) -> Option<&'a str> {
     };
     let value = u32::from_str_radix(from.get(..digits)?, radix).ok()?;
     if matches!(kind, b'u' | b'U') {
-        out.extend_from_slice(char::from_u32(value)?.encode_utf8(&mut [0; 4]).as_bytes());
+        let c = char::from_u32(value).unwrap_or(char::REPLACEMENT_CHARACTER);
+        out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
     } else {
         out.push(u8::try_from(value).ok()?);
     }
@@ -118,6 +128,8 @@ mod tests {
         check(r#"{a="b"}"#, &[("a", "b")]);
         check(r#" { a = "b" , c="}," , } "#, &[("a", "b"), ("c", "},")]);
         check(r#"{a="x\"\\\n\t\u00e9\xc3\xa9\101",b=`\n`}"#, &[("a", "x\"\\\n\tééA"), ("b", "\\n")]);
+        check(r#"{a="x\ud83d",b="\xff"}"#, &[("a", "x\u{fffd}"), ("b", "\u{fffd}")]);
+        assert_eq!(pairs(&format!("{{{}}}", "a=``,".repeat(MAX_FIELDS + 1))), None);
         for text in
             ["", "a=\"b\"", "{a=b}", "{a=\"b}", "{a=\"b\" c=\"d\"}", "{a=\"\\q\"}", "{a}", "{a=\"\\xé\"}"]
         {

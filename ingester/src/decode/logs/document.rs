@@ -1,0 +1,144 @@
+//! Edits fields inside JSON text that is stored without flattening, so that `ignore_fields` and masks also apply to it.
+
+use super::super::json::{Json, JsonError, Value, quote};
+use super::bulk::MAX_DEPTH as MAX_FLATTENED_DEPTH;
+use super::fields::append_key;
+
+/// Recursion limit. The bulk decoder rejects documents before they reach this depth.
+const MAX_DEPTH: u32 = 160;
+
+/// Callback that receives a field's flattened name and its value. Returns `None` to keep the field, a new value to replace
+/// it, or an empty string to remove it.
+type FieldEdit<'e> = dyn FnMut(&str, &str) -> Option<String> + 'e;
+
+/// Result of [`edit_fields`].
+pub(crate) struct EditedJson<'a> {
+    /// The edited JSON, without whitespace between tokens.
+    pub(crate) text: String,
+    /// Whether a field was replaced or removed.
+    pub(crate) is_changed: bool,
+    /// The input after the last value that could be parsed. Empty if the input is valid JSON.
+    pub(crate) unparsed: &'a str,
+}
+
+/// Calls `edit` for every field in `source` and applies the results. An array is a field, and so is each member of the
+/// objects in it. `outer` is the name of the field that holds `source`, unless `source` is a whole document.
+pub(crate) fn edit_fields<'a>(
+    source: &'a str,
+    outer: Option<&str>,
+    edit: &mut FieldEdit<'_>,
+) -> EditedJson<'a> {
+    let mut editor = JsonEditor {
+        source,
+        name: outer.unwrap_or_default().to_owned(),
+        out: String::with_capacity(source.len()),
+        is_changed: false,
+        checkpoint: (0, 0),
+    };
+    let mut json = Json::new(source);
+    let mut unparsed = "";
+    if editor.copy_value(&mut json, u32::from(outer.is_some()), edit).and_then(|()| json.end()).is_err() {
+        let (read, written) = editor.checkpoint;
+        editor.out.truncate(written);
+        unparsed = &source[read..];
+    }
+    EditedJson { text: editor.out, is_changed: editor.is_changed, unparsed }
+}
+
+struct JsonEditor<'a> {
+    source: &'a str,
+    /// Flattened name of the current field.
+    name: String,
+    out: String,
+    is_changed: bool,
+    /// Offsets in `source` and `out` after the last complete value.
+    checkpoint: (usize, usize),
+}
+
+impl<'a> JsonEditor<'a> {
+    fn copy_value(
+        &mut self,
+        json: &mut Json<'a>,
+        depth: u32,
+        edit: &mut FieldEdit<'_>,
+    ) -> Result<(), JsonError> {
+        let (start, mut is_first) = (*json, true);
+        match json.value()? {
+            Value::Object if depth < MAX_DEPTH => {
+                self.out.push('{');
+                while let Some(key) = json.member(&mut is_first)? {
+                    self.copy_member(&key.text(), json, depth, edit)?;
+                }
+                self.out.push('}');
+            }
+            Value::List if depth < MAX_DEPTH => {
+                self.out.push('[');
+                while json.element(&mut is_first)? {
+                    self.push_separator();
+                    self.copy_value(json, depth + 1, edit)?;
+                }
+                self.out.push(']');
+            }
+            _ => {
+                *json = start;
+                let raw = json.skip()?;
+                self.out.push_str(raw);
+                self.set_checkpoint(raw);
+            }
+        }
+        Ok(())
+    }
+
+    fn copy_member(
+        &mut self,
+        key: &str,
+        json: &mut Json<'a>,
+        depth: u32,
+        edit: &mut FieldEdit<'_>,
+    ) -> Result<(), JsonError> {
+        let outer_len = self.name.len();
+        append_key(key, depth > 0, &mut self.name);
+        let mut lookahead = *json;
+        let replacement = match lookahead.value()? {
+            Value::Null => None,
+            Value::Object if depth < MAX_FLATTENED_DEPTH => None,
+            Value::Text(text) => edit(&self.name, &text.text()),
+            _ => {
+                lookahead = *json;
+                edit(&self.name, lookahead.skip()?)
+            }
+        };
+        if let Some(value) = replacement {
+            let raw = json.skip()?;
+            if !value.is_empty() {
+                self.push_key(key);
+                quote(&value, &mut self.out);
+            }
+            self.is_changed = true;
+            self.set_checkpoint(raw);
+        } else {
+            self.push_key(key);
+            self.copy_value(json, depth + 1, edit)?;
+        }
+        self.name.truncate(outer_len);
+        Ok(())
+    }
+
+    fn push_separator(&mut self) {
+        if !self.out.ends_with(['{', '[']) {
+            self.out.push(',');
+        }
+    }
+
+    fn push_key(&mut self, key: &str) {
+        self.push_separator();
+        quote(key, &mut self.out);
+        self.out.push(':');
+    }
+
+    /// Records that everything up to the end of `raw`, a slice of the source, has been processed.
+    fn set_checkpoint(&mut self, raw: &str) {
+        let start = raw.as_ptr().addr() - self.source.as_ptr().addr();
+        self.checkpoint = (start + raw.len(), self.out.len());
+    }
+}
