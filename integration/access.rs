@@ -78,6 +78,8 @@ const CHANGED: &[&str] = &[
     "/v1/metrics",
     "/v1/traces",
     "/v1/logs",
+    "/otlp/v1/metrics",
+    "/otlp/v1/traces",
     "/otlp/v1/logs",
     "/loki/api/v1/push",
     "/journald/upload",

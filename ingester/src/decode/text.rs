@@ -109,6 +109,9 @@ impl Reader<'_> {
             return Ok(Ok(None));
         }
         allowance.charge(size_of::<SeriesBatch>() + size_of::<Sample>() + 64)?;
+        // Every series gets its own copy of the extra labels.
+        allowance.charge(self.options.extra.iter().map(|(name, value)| name.len() + value.len()).sum())?;
+        allowance.charge_items(line.len(), || line.matches('=').count())?;
         Ok(self.sample(line).map(|(series, broken_exemplar)| {
             self.decoded.batch.series.push(series);
             broken_exemplar
@@ -339,6 +342,16 @@ mod tests {
         let bytes: Vec<u8> = units.flat_map(u16::to_le_bytes).collect();
         let decoded = decode(&bytes, &Options::default(), &mut Allowance::new(1 << 20)).unwrap();
         assert_eq!(decoded.batch.series[0].labels.get("note"), Some("\u{fffd}"));
+    }
+
+    #[test]
+    fn extra_labels_and_long_label_lists_are_charged() {
+        let is_too_large = |text: String, options: &Options| {
+            matches!(decode(text.as_bytes(), options, &mut Allowance::new(1 << 20)), Err(Error::TooLarge(_)))
+        };
+        let extra = vec![("a".to_owned(), "x".repeat(10_000))];
+        assert!(is_too_large("up 1\n".repeat(200), &Options { extra, ..Options::default() }));
+        assert!(is_too_large(format!("up{{{}}} 1\n", "a=\"\",".repeat(20_000)), &Options::default()));
     }
 
     #[test]

@@ -17,6 +17,7 @@ use super::otlp::otlp_packing;
 use super::{Observed, body, failed, header, logs, tenant};
 use crate::decode::logs::bulk::{Items, Names, decode};
 use crate::in_flight::Held;
+use crate::route::RecordIdentity;
 use crate::{Error, Ingester};
 
 /// Where all of it lies.
@@ -114,7 +115,10 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<String, E
     let decode = move |held: &mut Held, routing: Routing<'_>| {
         let body = body::unpack(packing, body.clone(), limit, held)?;
         let (size, text, mut items) = (body.len(), String::from_utf8_lossy(&body), Items::default());
-        logs::record(size, decoded_limit, held, routing, |out| decode(&text, &names, out, &mut items))?;
+        let identity = RecordIdentity::from_body(&body);
+        logs::record(identity, size, decoded_limit, held, routing, |out| {
+            decode(&text, &names, out, &mut items)
+        })?;
         *told.lock() = items;
         Ok(size)
     };

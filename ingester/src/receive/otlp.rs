@@ -16,6 +16,7 @@ use crate::decode::Allowance;
 use crate::decode::logs;
 use crate::decode::otlp::{Signal, decode_traces, json_with_valid_text, to_protobuf, with_valid_text};
 use crate::in_flight::Held;
+use crate::route::RecordIdentity;
 use crate::translate::{Translation, translate};
 use crate::{Error, Ingester, Outcome, compute};
 
@@ -164,7 +165,14 @@ fn decode(
         }
         Signal::Logs => {
             let decode = |out: &mut logs::Recorder<'_>| logs::otlp::decode(body, out);
-            super::logs::record(body.len(), decoded_limit, held, routing, decode)
+            super::logs::record(
+                RecordIdentity::from_body(body),
+                body.len(),
+                decoded_limit,
+                held,
+                routing,
+                decode,
+            )
         }
     }
 }

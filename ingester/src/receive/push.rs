@@ -11,6 +11,7 @@ use super::body::{self, Packing};
 use super::{Observed, header, logs, tenant};
 use crate::decode::logs::push::{decode_json, decode_protobuf};
 use crate::in_flight::Held;
+use crate::route::RecordIdentity;
 use crate::{Error, Ingester, Outcome};
 
 pub(super) async fn push(ingester: Arc<Ingester>, request: Request) -> Response {
@@ -37,13 +38,17 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, 
             return body::unsnapped(&body, limit, held, |body, held| {
                 let size = body.len();
                 let streams =
-                    logs::record(size, decoded_limit, held, routing, |out| decode_protobuf(body, out))?;
+                    logs::record(RecordIdentity::Content, size, decoded_limit, held, routing, |out| {
+                        decode_protobuf(body, out)
+                    })?;
                 some(streams, size)
             });
         }
         let body = body::unpack(packing, body.clone(), limit, held)?;
         let (size, text) = (body.len(), String::from_utf8_lossy(&body));
-        let streams = logs::record(size, decoded_limit, held, routing, |out| decode_json(&text, out))?;
+        let streams = logs::record(RecordIdentity::Content, size, decoded_limit, held, routing, |out| {
+            decode_json(&text, out)
+        })?;
         some(streams, size)
     };
     let result = arrived::write(observed, &tenant, cost, held, decode).await;

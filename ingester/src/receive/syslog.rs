@@ -24,6 +24,7 @@ use super::{Observed, logs, writable};
 use crate::decode::Rejected;
 use crate::decode::logs::syslog::{Decoder, Origin};
 use crate::in_flight::Held;
+use crate::route::RecordIdentity;
 use crate::{Error, Ingester, Outcome};
 
 /// What may wait, with what each message takes beside its text. A burst of this size passes whatever the store does.
@@ -118,6 +119,8 @@ struct MessageBatch {
     size: usize,
     /// Timestamp for messages without a usable one. It is fixed so that a retry writes the same records.
     arrival_ns: i64,
+    /// Unique for each batch, so that shards drop a retry but not an equal later batch.
+    identity: RecordIdentity,
     /// Set for the second write, which stores only the messages with a timestamp outside this range.
     accepted_ms: Option<RangeInclusive<i64>>,
 }
@@ -265,7 +268,13 @@ async fn write_all(
             size += next.frame.bytes.len();
             batch.push(next);
         }
-        let mut batch = MessageBatch { messages: Arc::new(batch), size, arrival_ns, accepted_ms: None };
+        let mut batch = MessageBatch {
+            messages: Arc::new(batch),
+            size,
+            arrival_ns,
+            identity: RecordIdentity::unique(),
+            accepted_ms: None,
+        };
         match write_with_retries(&ingester, &tenant, &batch, &failed, &shutdown).await {
             // Only data nodes know the tenant's retention. Messages that they reject as too old, typically from a device
             // whose clock was never set, are written again with the arrival time.
@@ -310,7 +319,7 @@ async fn write_with_retries(
 }
 
 async fn write(ingester: &Ingester, tenant: &Tenant, batch: MessageBatch) -> Result<Outcome, Error> {
-    let MessageBatch { messages, size, arrival_ns, accepted_ms } = batch;
+    let MessageBatch { messages, size, arrival_ns, identity, accepted_ms } = batch;
     let observed = Observed::new(ingester, "syslog");
     let config = ingester.config();
     let (decoded_limit, offset_seconds) =
@@ -318,7 +327,7 @@ async fn write(ingester: &Ingester, tenant: &Tenant, batch: MessageBatch) -> Res
     let mut held = ingester.in_flight.begin();
     held.grow(size)?;
     let decode = move |held: &mut Held, routing: Routing<'_>| {
-        logs::record(size, decoded_limit, held, routing, |out| {
+        logs::record(identity, size, decoded_limit, held, routing, |out| {
             out.now_ns = arrival_ns;
             let mut decoder = accepted_ms.clone().map_or_else(Decoder::default, Decoder::for_rejected);
             messages.iter().try_for_each(|Waiting { frame, from, .. }| {

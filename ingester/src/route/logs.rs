@@ -186,6 +186,10 @@ impl Router {
 }
 
 impl Records for Router {
+    fn buffered_bytes(&self) -> usize {
+        self.bytes()
+    }
+
     fn record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
         let Some(place) = self.place_of_record(stream, row.time_ns) else {
             self.routed.misshapen.records += 1;

@@ -13,6 +13,9 @@ const ERROR: u64 = 2;
 /// Messages that one span may have taken; it has no more links than that, or further ones are not looked at.
 const MAX_MESSAGES: usize = 1000;
 
+/// Longer service names are left out, because the name is copied for every link.
+const MAX_SERVICE_BYTES: usize = 2048;
+
 /// A message that a span took, and that a span of another trace had sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt<'a> {
@@ -64,7 +67,8 @@ impl<'a> Receipt<'a> {
         }
         senders.sort_unstable();
         senders.dedup();
-        let service = attribute_text(&span.resource, 1, "service.name").unwrap_or_default();
+        let service = attribute_text(&span.resource, 1, "service.name");
+        let service = service.filter(|name| name.len() <= MAX_SERVICE_BYTES).unwrap_or_default();
         let weight = span_weight(&span.trace_id, std::str::from_utf8(state).unwrap_or_default());
         let receipt = |(sender_trace, sender)| Self {
             sender_trace,

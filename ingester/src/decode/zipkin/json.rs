@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value as Json;
 
-use super::super::json::{Json as Reader, Value};
+use super::super::json::{Json as Reader, Value, replace_lone_surrogates};
 use super::super::labels::short;
 use super::super::{Allowance, Decoded};
 use super::{Endpoint, Sent, Spans};
@@ -25,7 +25,10 @@ pub fn decode(text: &str, arrival_ns: u64, allowance: &mut Allowance) -> Result<
         return Err(Error::Invalid("body is no list of Zipkin's spans".to_owned()));
     }
     while list.element(&mut is_first)? {
-        let span = serde_json::from_str::<Span>(list.skip()?);
+        let json = list.skip()?;
+        spans.allowance.charge_items(json.len(), || json.matches([',', '{', '[']).count())?;
+        let span = serde_json::from_str::<Span>(json)
+            .or_else(|_| serde_json::from_str::<Span>(&replace_lone_surrogates(json.into())));
         spans.take(span.map_err(|error| format!("a span is malformed: {error}")).and_then(Span::read))?;
     }
     list.end()?;

@@ -18,7 +18,11 @@ pub fn decode(bytes: &[u8], arrival_ns: u64, allowance: &mut Allowance) -> Resul
     let (mut spans, mut list) = (Spans::new(allowance), Message::new(bytes));
     while let Some((number, field)) = list.next()? {
         if number == 1 {
-            let span = span(field.bytes(number)?);
+            let encoded = field.bytes(number)?;
+            let mut fields = Message::new(encoded);
+            let count_fields = || std::iter::from_fn(|| fields.next().ok().flatten()).count();
+            spans.allowance.charge_items(encoded.len(), count_fields)?;
+            let span = span(encoded);
             spans.take(span.map_err(|error| format!("a span is malformed: {error}")))?;
         }
     }

@@ -263,13 +263,13 @@ async fn a_journal_may_be_packed_buffer_by_buffer() {
 }
 
 /// A file of the recorded answers.
-fn recorded(name: &str) -> Option<Vec<serde_json::Value>> {
+fn recorded(name: &str) -> Vec<serde_json::Value> {
     let folder = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../shared/logql";
-    let text = std::fs::read_to_string(format!("{folder}/{name}")).ok()?;
-    Some(match name.ends_with(".jsonl") {
+    let text = std::fs::read_to_string(format!("{folder}/{name}")).unwrap();
+    match name.ends_with(".jsonl") {
         true => text.lines().map(|line| serde_json::from_str(line).unwrap()).collect(),
         false => vec![serde_json::from_str(&text).unwrap()],
-    })
+    }
 }
 
 /// Streams with their values as a push, times as texts.
@@ -282,8 +282,9 @@ fn push_body(streams: &[serde_json::Value]) -> String {
 }
 
 #[tokio::test]
+#[cfg_attr(not(recorded_answers), ignore = "needs the recorded responses in ../shared/logql")]
 async fn pushes_get_the_recorded_statuses() {
-    let Some(cases) = recorded("cases.jsonl") else { return };
+    let cases = recorded("cases.jsonl");
     // Limits are wider here, and no record is too old for an ingester.
     let wider = ["a-push-011", "a-push-013", "a-push-029"];
     let mut checked = 0;
@@ -359,12 +360,9 @@ fn compare(cases: &[serde_json::Value], records: &[Record], is_wanted: impl Fn(&
 }
 
 #[tokio::test]
+#[cfg_attr(not(recorded_answers), ignore = "needs the recorded responses in ../shared/logql")]
 async fn labels_and_levels_are_the_recorded_ones() {
-    let (Some(cases), Some(data), Some(otlp)) =
-        (recorded("cases.jsonl"), recorded("data.jsonl"), recorded("otlp_logs.json"))
-    else {
-        return;
-    };
+    let (cases, data, otlp) = (recorded("cases.jsonl"), recorded("data.jsonl"), recorded("otlp_logs.json"));
     let pushes = setup(Config::default());
     for stream in &data {
         let answer = post(&pushes, PUSH, &[JSON], push_body(std::slice::from_ref(stream))).await;

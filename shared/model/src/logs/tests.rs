@@ -184,3 +184,10 @@ fn times_in_seconds_and_repeated_metadata_take_next_to_nothing() {
     };
     assert!(write(1_000_000_000) < 250, "{}", write(1_000_000_000));
 }
+
+#[test]
+fn metadata_names_count_toward_the_chunk_size() {
+    let (mut writer, name) = (LogsWriter::new(), "n".repeat(10_000));
+    writer.push(STREAMS[0], &LogRow { time_ns: 1, line: "", metadata: &[(name.as_str(), "v")] });
+    assert!(writer.bytes() > name.len());
+}

@@ -163,7 +163,10 @@ impl LogsWriter {
     #[must_use]
     pub fn bytes(&self) -> usize {
         let columns = [&self.line_lens, &self.row_shapes, &self.value_lens, &self.values, &self.lines];
-        columns.iter().map(|column| column.len()).sum::<usize>() + self.times.len() * 8 + self.label_bytes
+        columns.iter().map(|column| column.len()).sum::<usize>()
+            + self.times.len() * 8
+            + self.label_bytes
+            + self.shapes.bytes
     }
 
     /// How many rows it has.
@@ -262,6 +265,8 @@ struct Shapes {
     numbers: HashMap<Vec<u8>, usize, foldhash::fast::RandomState>,
     /// That of the row before.
     last: usize,
+    /// Memory that the names of all shapes use.
+    bytes: usize,
 }
 
 struct Shape {
@@ -283,6 +288,9 @@ impl Shapes {
         let mut key = Vec::new();
         names.clone().for_each(|name| Writer::new(&mut key).str(name));
         self.last = *self.numbers.entry(key).or_insert_with(|| {
+            // Each name is stored twice: in the key and in the shape.
+            let overhead = size_of::<String>() + size_of::<Option<(usize, usize)>>();
+            self.bytes += names.clone().map(|name| 2 * name.len() + overhead).sum::<usize>();
             self.shapes
                 .push(Shape { names: names.map(str::to_owned).collect(), last: vec![None; metadata.len()] });
             self.shapes.len() - 1

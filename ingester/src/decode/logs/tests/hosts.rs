@@ -191,3 +191,15 @@ proptest! {
         prop_assert_eq!((records.len(), rejected.records), (1, 0));
     }
 }
+
+#[test]
+fn repeated_structured_data_parameters_keep_every_value() {
+    let metadata = "a_b=2 a_b_dup1=1 detected_level=info facility=user severity=notice";
+    syslog(
+        r#"<13>1 - web - - - [a b="1" b="2"] m"#,
+        "hostname=web service_name=unknown_service",
+        NOW,
+        "m",
+        metadata,
+    );
+}
