@@ -5,16 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use cargo_metadata::{DependencyKind, MetadataCommand};
 
 /// The crates of `shared/`, each with those it may depend on.
-const SHARED: [(&str, &[&str]); 18] = [
+const SHARED: [(&str, &[&str]); 19] = [
     ("files", &[]),
     ("model", &[]),
     ("routing", &["model"]),
+    ("yaml", &["model"]),
     ("promql", &["model"]),
     ("logql", &["model", "promql"]),
     ("traceql", &["model", "promql"]),
     ("promqltest", &["model", "promql"]),
     ("template", &["model", "promql"]),
-    ("rules", &["model", "promql", "logql", "traceql", "template"]),
+    ("rules", &["model", "promql", "logql", "traceql", "template", "yaml"]),
     ("rocks", &["files", "model"]),
     ("replication", &["model"]),
     ("fragment", &["model", "routing", "promql", "logql", "traceql"]),

@@ -21,7 +21,6 @@ mod file;
 mod schedule;
 mod state;
 mod text;
-pub mod yaml;
 
 pub use depend::{Dependencies, may_go_by_range};
 pub use element::{Element, elements_at};

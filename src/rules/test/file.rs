@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tricord_rules::yaml::{Document, Fields, Node, Reader};
+use tricord_yaml::{Document, Fields, Node, Reader};
 
 const MINUTE_MS: i64 = 60_000;
 
@@ -63,8 +63,7 @@ pub(super) struct ExpectedSample {
 impl TestFile {
     /// Reads a file; answers all of its errors.
     pub(super) fn read(text: &str) -> Result<Self, Vec<String>> {
-        let Document { root, .. } =
-            tricord_rules::yaml::read(text).map_err(|error| vec![error.to_string()])?;
+        let Document { root, .. } = tricord_yaml::read(text).map_err(|error| vec![error.to_string()])?;
         let mut reader = Reader::default();
         let mut file = Self {
             rule_files: Vec::new(),

@@ -3,8 +3,7 @@
 use std::fmt;
 
 use tricord_promql::format::quote;
-
-use crate::yaml::{Place, YamlError};
+use tricord_yaml::{Place, YamlError};
 
 /// An error of a file. It is shown as `line:column: group "name", rule 2, "name of the rule": what is wrong`.
 #[derive(Clone, Debug, PartialEq, Eq)]

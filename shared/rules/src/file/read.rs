@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_model::METRIC_NAME;
+use tricord_yaml::{Document, Fields, Kind, Node, Place, Reader};
 
 use super::{Alerting, Rule, RuleError, RuleFile, RuleGroup, RuleKind};
 use crate::expression::{Expression, Language};
 use crate::text::Text;
-use crate::yaml::{Document, Fields, Kind, Node, Place, Reader};
 
 /// How a file is read.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,7 +41,7 @@ impl RuleFile {
     /// # Errors
     /// All errors of the file.
     pub fn read(text: &str, options: ReadOptions) -> Result<Self, Vec<RuleError>> {
-        let Document { root, more } = crate::yaml::read(text).map_err(|error| vec![error.into()])?;
+        let Document { root, more } = tricord_yaml::read(text).map_err(|error| vec![error.into()])?;
         let mut file = File::new(options);
         let mut groups = Vec::new();
         if let Some(root) = &root {
@@ -80,7 +80,7 @@ impl RuleGroup {
     }
 
     fn read_with(text: &str, language: Option<Language>) -> Result<Self, Vec<RuleError>> {
-        let Document { root, more } = crate::yaml::read(text).map_err(|error| vec![error.into()])?;
+        let Document { root, more } = tricord_yaml::read(text).map_err(|error| vec![error.into()])?;
         let mut file = File { language, ..File::new(ReadOptions::default()) };
         let start = Place { line: 1, column: 1 };
         let empty = Node { place: start, kind: Kind::Null };

@@ -233,7 +233,7 @@ mod tests {
 
     /// Reads a map with some fields, and answers what was wrong.
     fn errors(text: &str, read: impl FnOnce(&mut Reader, &Fields<'_>)) -> Vec<String> {
-        let root = crate::yaml::read(text).unwrap().root.unwrap();
+        let root = crate::read(text).unwrap().root.unwrap();
         let mut reader = Reader::default();
         let fields = reader.fields(&root, "it", &["a", "b"]);
         read(&mut reader, &fields);
