@@ -21,8 +21,8 @@ const SHARED: [(&str, &[&str]); 19] = [
     ("fragment", &["model", "routing", "promql", "logql", "traceql"]),
     ("wire", &["model", "routing", "promql", "logql", "traceql", "fragment"]),
     ("view", &["wire"]),
-    ("runtime", &["model", "routing", "promql", "logql", "traceql", "fragment", "wire"]),
-    ("alertmanager", &["model", "promql", "runtime"]),
+    ("runtime", &["model", "routing", "promql", "logql", "traceql", "fragment", "wire", "yaml"]),
+    ("alertmanager", &["model", "promql", "runtime", "yaml"]),
     (
         "metadata-client",
         &["files", "model", "routing", "promql", "logql", "traceql", "fragment", "wire", "view", "runtime"],

@@ -39,9 +39,9 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads one that is text.
+/// Reads a YAML file in UTF-8 or UTF-16.
 pub(crate) fn read_text(path: &Path) -> Result<String> {
-    String::from_utf8(read(path)?).context("it is not text")
+    Ok(tricord_yaml::decode(&read(path)?)?)
 }
 
 /// A file whose rules are in force.

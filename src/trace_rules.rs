@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Result, anyhow};
 use axum::extract::Query;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::get;
@@ -49,7 +49,7 @@ fn text<'de, D: serde::Deserializer<'de>>(value: D) -> Result<Option<String>, D:
 
 /// Reads rules as people write them.
 fn parse(text: &str) -> Result<TraceRules> {
-    let File { rules, dry_run, sampled_by_senders } = serde_yaml_ng::from_str(text)?;
+    let File { rules, dry_run, sampled_by_senders } = tricord_yaml::from_str(text)?;
     let rule = |(at, rule): (usize, serde_yaml_ng::Value)| {
         let name = match rule.get("name").and_then(|name| name.as_str()) {
             Some(name) => format!("rule {name:?}"),
@@ -59,9 +59,11 @@ fn parse(text: &str) -> Result<TraceRules> {
             let Rule { name, tenants, matching, keep } = serde_yaml_ng::from_value(rule)?;
             Ok(TraceRule { name, tenants, matching, keep })
         };
-        read().context(name)
+        read().map_err(|error| {
+            tricord_yaml::Error::at_path(text, ["rules", at.to_string().as_str()], format!("{name}: {error}"))
+        })
     };
-    let rules = rules.into_iter().enumerate().map(rule).collect::<Result<_>>()?;
+    let rules = rules.into_iter().enumerate().map(rule).collect::<Result<_, _>>()?;
     let rules = TraceRules::new(rules).map_err(|why| anyhow!(why))?;
     Ok(TraceRules { dry_run, sampled_by_senders, ..rules })
 }
@@ -139,6 +141,7 @@ mod tests {
             ("rules:\n  - { name: a, match: , keep: 0.1 }", "rule \"a\": match is empty"),
             ("rules:\n  - { name: a, keep: 2 }", "rule \"a\": keep is 2"),
             ("rules:\n  - { keep: 0.5 }", "rule 1: missing field `name`"),
+            ("rules:\n  - keep: 0.5", "at line 2 column 5"),
             ("rules: []\nmore: 1", "unknown field `more`"),
             ("", "rules"),
         ] {

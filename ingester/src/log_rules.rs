@@ -66,10 +66,16 @@ impl LogRules {
         let mut steps: Vec<Step> = Vec::with_capacity(file.rules.len());
         for (at, written) in file.rules.into_iter().enumerate() {
             let name = file::name(at, &written);
+            let invalid = |reason: String| {
+                let (index, message) = (at.to_string(), format!("{name}: {reason}"));
+                Error::Invalid(
+                    tricord_yaml::Error::at_path(text, ["rules", index.as_str()], message).to_string(),
+                )
+            };
             let step = file::rule(written).and_then(|rule| Step::new(rule, key.as_ref()));
-            let step = step.map_err(|reason| Error::Invalid(format!("{name}: {reason}")))?;
+            let step = step.map_err(invalid)?;
             if steps.iter().any(|other| other.rule.name == step.rule.name) {
-                return Err(Error::Invalid(format!("{name}: an earlier rule has the same name")));
+                return Err(invalid("an earlier rule has the same name".to_owned()));
             }
             steps.push(step);
         }

@@ -51,10 +51,10 @@ pub(crate) fn read(path: &Path) -> Result<String> {
 
 /// Reads a text to its end.
 fn read_text(from: impl Read) -> Result<String> {
-    let mut text = String::new();
-    from.take(MAX_BYTES + 1).read_to_string(&mut text)?;
-    if text.len() as u64 > MAX_BYTES {
+    let mut bytes = Vec::new();
+    from.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_BYTES {
         bail!("it has more than {MAX_BYTES} bytes");
     }
-    Ok(text)
+    Ok(tricord_yaml::decode(&bytes)?)
 }

@@ -102,7 +102,7 @@ impl Setting {
                 "false" | "0" | "no" | "off" => Ok(Value::Bool(false)),
                 _ => bail!("{text:?} is neither true nor false"),
             },
-            _ => Ok(serde_yaml_ng::from_str(text).unwrap_or_else(|_| text.into())),
+            _ => Ok(tricord_yaml::from_str(text).unwrap_or_else(|_| text.into())),
         }
     }
 }

@@ -23,8 +23,11 @@ pub(crate) struct Sources<'a> {
 /// The effective settings.
 pub(crate) fn load(sources: &Sources<'_>) -> Result<Settings> {
     let mut layers = Figment::new();
+    let mut file_text = String::new();
     if let Some(path) = sources.file {
-        layers = layers.merge(Serialized::defaults(read_file(path)?));
+        let read = || anyhow::Ok(tricord_yaml::decode(&std::fs::read(path)?)?);
+        file_text = read().with_context(|| format!("cannot read settings file {}", path.display()))?;
+        layers = layers.merge(Serialized::defaults(parse_file(path, &file_text)?));
     }
     let mut given = Map::new();
     for setting in all() {
@@ -41,7 +44,13 @@ pub(crate) fn load(sources: &Sources<'_>) -> Result<Settings> {
             insert(&mut given, &setting.path, value);
         }
     }
-    let settings: Settings = layers.merge(Serialized::defaults(given)).extract().map_err(explain)?;
+    let given = Value::Object(given);
+    let settings: Settings = layers.merge(Serialized::defaults(&given)).extract().map_err(|error| {
+        let path = error.path.clone();
+        let is_from_file = given.pointer(&format!("/{}", path.join("/"))).is_none() && !path.is_empty();
+        let text = if is_from_file { file_text.as_str() } else { "" };
+        tricord_yaml::Error::at_path(text, path.iter().map(String::as_str), explain(error).to_string())
+    })?;
     settings.check()?;
     Ok(settings)
 }
@@ -103,11 +112,10 @@ fn remove(fields: &mut Map<String, Value>, path: &str) -> Option<Value> {
 }
 
 /// Reads the file and refuses names that no setting has: a misspelt one would be silently without effect.
-fn read_file(path: &Path) -> Result<Value> {
+fn parse_file(path: &Path, text: &str) -> Result<Value> {
     let shown = path.display();
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read settings file {shown}"))?;
     let value: Value =
-        serde_yaml_ng::from_str(&text).with_context(|| format!("settings file {shown} is not YAML"))?;
+        tricord_yaml::from_str(text).with_context(|| format!("settings file {shown} is not YAML"))?;
     let mut fields = match value {
         Value::Null => Map::new(),
         Value::Object(fields) => fields,
@@ -118,7 +126,9 @@ fn read_file(path: &Path) -> Result<Value> {
     }
     leave_out_empty(&mut fields, "");
     if let Some(name) = find_unknown(&fields, "") {
-        bail!("settings file {shown}: there is no setting {name:?}; `tricord config` lists all of them");
+        let error =
+            tricord_yaml::Error::at_path(text, name.split('.'), format!("there is no setting {name:?}"));
+        bail!("settings file {shown}: {error}; `tricord config` lists all of them");
     }
     Ok(Value::Object(fields))
 }

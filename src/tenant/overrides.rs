@@ -77,7 +77,7 @@ pub(super) async fn import(cluster: &Cluster, arguments: &ImportArguments) -> Re
     let shown = arguments.file.display();
     let text = rules_file::read_text(&arguments.file).with_context(|| format!("cannot read {shown}"))?;
     let Overrides { overrides } =
-        serde_yaml_ng::from_str(&text).with_context(|| format!("{shown} has no overrides of tenants"))?;
+        tricord_yaml::from_str(&text).with_context(|| format!("{shown} has no overrides of tenants"))?;
     let mut all = Vec::new();
     for (tenant, of) in &overrides {
         all.push((tenant, read(of).with_context(|| format!("{shown}: tenant {tenant}"))?));
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn limits_are_the_same_both_ways() {
         let text = "overrides:\n  shop:\n    ingestion_rate: 1500.5\n    max_global_series_per_user: 7\n    ruler_max_rules_per_rule_group: 3\n";
-        let file: Overrides = serde_yaml_ng::from_str(text).unwrap();
+        let file: Overrides = tricord_yaml::from_str(text).unwrap();
         let (limits, unknown) = read(&file.overrides["shop"]).unwrap();
         let expected = LimitOverrides { rate: Some(1501), max_series: Some(7), ..LimitOverrides::default() };
         assert_eq!(

@@ -68,10 +68,9 @@ fn line() -> Vec<String> {
 
 impl File {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        // Not read as JSON's value at once: that takes the last of two equal keys without a word.
-        let yaml: serde_yaml_ng::Value =
-            serde_yaml_ng::from_str(text).map_err(|error| format!("it is not YAML: {error}"))?;
-        let Ok(Value::Object(mut fields)) = serde_json::to_value(yaml) else {
+        let value: Value =
+            tricord_yaml::from_str(text).map_err(|error| format!("it is not YAML: {error}"))?;
+        let Value::Object(mut fields) = value else {
             return Err("it has no list `rules`".to_owned());
         };
         // A file that is being written may be empty for a moment, and must not count as one without rules.

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::extract::rejection::StringRejection;
+use axum::body::Bytes;
+use axum::extract::rejection::BytesRejection;
 use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -155,15 +156,17 @@ async fn put(
     State(api): State<Api>,
     Path(namespace): Path<String>,
     headers: HeaderMap,
-    text: Result<String, StringRejection>,
+    body: Result<Bytes, BytesRejection>,
 ) -> Result<Response, Refused> {
     let tenant = tenant(&headers)?;
-    let text = text.map_err(|refused| match refused.status() {
+    let body = body.map_err(|refused| match refused.status() {
         StatusCode::PAYLOAD_TOO_LARGE => {
             (StatusCode::PAYLOAD_TOO_LARGE, "the group is too large: make several groups of it\n".to_owned())
         }
         status => (status, format!("{}\n", refused.body_text())),
     })?;
+    let text =
+        tricord_yaml::decode(&body).map_err(|error| (StatusCode::BAD_REQUEST, format!("{error}\n")))?;
     let read = move || read(&text, api.of);
     let mut group =
         tricord_runtime::blocking(read).await.map_err(|why| (StatusCode::BAD_REQUEST, format!("{why}\n")))?;

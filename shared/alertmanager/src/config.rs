@@ -43,7 +43,7 @@ impl Config {
             ));
         }
         let file: File =
-            serde_yaml_ng::from_str(text).map_err(|error| ConfigError(without_value(&error.to_string())))?;
+            tricord_yaml::from_str(text).map_err(|error| ConfigError(without_value(&error.to_string())))?;
         let variable = |name: &str| {
             std::env::var(name).unwrap_or_else(|_| {
                 tracing::warn!(name, "an external label names a variable that is not there");

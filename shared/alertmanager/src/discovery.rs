@@ -123,15 +123,16 @@ fn matching(pattern: &Path) -> Vec<PathBuf> {
 }
 
 fn read(path: &Path) -> Result<Vec<Group>, String> {
-    let bytes = http::read(path)?;
-    if bytes.trim_ascii().is_empty() {
+    let text =
+        tricord_yaml::decode(&http::read(path)?).map_err(|error| format!("{}: {error}", path.display()))?;
+    if text.trim().is_empty() {
         // It may be written at this moment.
         return Err(format!("{} is empty; to name nobody, write []", path.display()));
     }
     let is_json = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
     let groups: Result<Vec<Group>, String> = match is_json {
-        true => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),
-        false => serde_yaml_ng::from_slice(&bytes).map_err(|error| error.to_string()),
+        true => serde_json::from_str(&text).map_err(|error| error.to_string()),
+        false => tricord_yaml::from_str(&text).map_err(|error| error.to_string()),
     };
     let mut groups = groups.map_err(|error| format!("{}: {error}", path.display()))?;
     for group in &mut groups {

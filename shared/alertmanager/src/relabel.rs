@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     fn rules(yaml: &str) -> Vec<Relabel> {
-        serde_yaml_ng::from_str(yaml).unwrap()
+        tricord_yaml::from_str(yaml).unwrap()
     }
 
     /// What rules make of `a="Foo", b="bar", pod_name="x-1"`; none where they drop it.
@@ -280,8 +280,7 @@ mod tests {
             ("{source_labels: [a], regex: '(', action: keep}", "regex: "),
             ("{source_label: [a]}", "unknown field `source_label`"),
         ] {
-            let error =
-                serde_yaml_ng::from_str::<Vec<Relabel>>(&format!("[{rule}]")).unwrap_err().to_string();
+            let error = tricord_yaml::from_str::<Vec<Relabel>>(&format!("[{rule}]")).unwrap_err().to_string();
             assert!(error.contains(why), "{rule}: {error}");
         }
     }

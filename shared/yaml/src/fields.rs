@@ -25,11 +25,11 @@ pub struct Fields<'a> {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Entry<'a> {
-    name: &'a str,
+pub(crate) struct Entry<'a> {
+    pub(crate) name: &'a str,
     /// Where the name stands.
-    place: Place,
-    value: &'a Node,
+    pub(crate) place: Place,
+    pub(crate) value: &'a Node,
 }
 
 impl<'a> Fields<'a> {
@@ -37,7 +37,7 @@ impl<'a> Fields<'a> {
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&'a Node> {
         let found = self.entries.iter().find(|entry| entry.name == name);
-        found.map(|entry| entry.value).filter(|value| value.kind != Kind::Null)
+        found.map(|entry| entry.value).filter(|value| !value.is_null())
     }
 
     /// Where the value of a field stands; the place of the map where there is none.
@@ -72,9 +72,9 @@ impl Reader {
     }
 
     /// Names with values, those of merged maps behind the map's own.
-    fn entries<'a>(&mut self, node: &'a Node, what: &str) -> Vec<Entry<'a>> {
+    pub(crate) fn entries<'a>(&mut self, node: &'a Node, what: &str) -> Vec<Entry<'a>> {
         let entries = match &node.kind {
-            Kind::Null => return Vec::new(),
+            Kind::Null(_) => return Vec::new(),
             Kind::Map(entries) => entries,
             _ => {
                 self.wrong_type(node, what, "a map");
@@ -84,14 +84,18 @@ impl Reader {
         let (mut found, mut merged): (Vec<Entry<'_>>, Vec<&Node>) = (Vec::new(), Vec::new());
         let mut names = BTreeSet::new();
         for (key, value) in entries {
-            let Kind::Scalar { text, plain } = &key.kind else {
-                self.refuse(key.place, format!("the names in {what} must be texts"));
-                continue;
+            let (text, plain) = match &key.kind {
+                Kind::Scalar { text, plain, .. } => (text.as_str(), *plain),
+                Kind::Null(text) if !text.is_empty() => (*text, true),
+                _ => {
+                    self.refuse(key.place, format!("the keys in {what} must be strings"));
+                    continue;
+                }
             };
-            if *plain && text == "<<" {
+            if plain && text == "<<" {
                 merged.push(value);
-            } else if !names.insert(text.as_str()) {
-                self.refuse(key.place, format!("{text} stands twice in {what}"));
+            } else if !names.insert(text) {
+                self.refuse(key.place, format!("duplicate key {text} in {what}"));
             } else {
                 found.push(Entry { name: text, place: key.place, value });
             }
@@ -119,7 +123,7 @@ impl Reader {
         wanted: &str,
     ) -> Option<(&'a str, bool, Place)> {
         let node = fields.get(name)?;
-        let Kind::Scalar { text, plain } = &node.kind else {
+        let Kind::Scalar { text, plain, .. } = &node.kind else {
             self.wrong_type(node, name, wanted);
             return None;
         };
@@ -214,7 +218,7 @@ impl Reader {
         let mut map = BTreeMap::new();
         for Entry { name: key, value, .. } in self.entries(node, name) {
             let text = match &value.kind {
-                Kind::Null => String::new(),
+                Kind::Null(_) => String::new(),
                 Kind::Scalar { text, .. } => text.clone(),
                 _ => {
                     self.wrong_type(value, &format!("{name}: {key}"), "a text");

@@ -1,13 +1,26 @@
-//! YAML as a tree whose nodes know their places, so that every error can name a line and a column.
+//! The YAML reader for all configuration and rule files.
 //!
-//! [`Fields`] reads the tree strictly and collects all errors rather than the first. What a scalar means is decided by
-//! who reads it, as in Prometheus: `expr: 1` is a text, and `limit: "1"` no number.
+//! [`decode`] converts a file's bytes to text. [`read`] and [`read_all`] parse the text into a tree of bounded size
+//! whose nodes have a line and a column. The tree has two consumers: [`from_str`] deserializes it with serde and
+//! stops at the first error, and [`Reader`] reads it field by field and collects all errors. Both apply merge keys
+//! and reject duplicate keys.
+//!
+//! As in Prometheus, the expected type determines the meaning of a scalar: `expr: 1` is a string, and
+//! `limit: "1"` is not a number.
 
+mod deserializer;
+mod encoding;
+mod error;
 mod fields;
+#[cfg(test)]
+mod tests;
 mod tree;
 
+pub use deserializer::from_str;
+pub use encoding::decode;
+pub use error::Error;
 pub use fields::{Fields, Reader};
-pub use tree::{Document, Kind, Node, read};
+pub use tree::{Document, Kind, Node, read, read_all};
 
 use std::fmt;
 
@@ -18,6 +31,19 @@ pub struct Place {
     pub line: u32,
     /// The column.
     pub column: u32,
+}
+
+impl Place {
+    /// The position of the first character.
+    pub const START: Self = Self { line: 1, column: 1 };
+
+    /// Returns the position of the character that follows `prefix`.
+    pub(crate) fn after(prefix: &str) -> Self {
+        prefix.chars().fold(Self::START, |Self { line, column }, character| match character {
+            '\n' => Self { line: line.saturating_add(1), column: 1 },
+            _ => Self { line, column: column.saturating_add(1) },
+        })
+    }
 }
 
 impl fmt::Display for Place {

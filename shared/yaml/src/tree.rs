@@ -1,9 +1,11 @@
 //! From text to a tree. Aliases become copies of what they name; depth and size are bounded, as files come from outside.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span};
+use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, Tag};
 
+use super::encoding::strip_byte_order_marks;
 use super::{Place, YamlError};
 
 /// The longest text that is read.
@@ -14,6 +16,7 @@ const MAX_DEPTH: usize = 64;
 const MAX_NODES: usize = 1 << 20;
 /// So many bytes of a text count as a further node.
 const NODE_BYTES: usize = 32;
+const NULL_SPELLINGS: [&str; 5] = ["", "~", "null", "Null", "NULL"];
 
 /// A node with its place.
 #[derive(Clone, Debug, PartialEq)]
@@ -27,14 +30,16 @@ pub struct Node {
 /// The kinds of nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Kind {
-    /// `~`, `null`, or nothing.
-    Null,
+    /// A null value with its spelling: `~`, `null`, or the empty string.
+    Null(&'static str),
     /// Any other scalar as it is written, without its quotes.
     Scalar {
         /// The text.
         text: String,
         /// Whether it has no quotes, so that it may stand for a number.
         plain: bool,
+        /// Whether it has an application-specific tag, such as `!env`.
+        has_custom_tag: bool,
     },
     /// A list.
     List(Vec<Node>),
@@ -43,6 +48,27 @@ pub enum Kind {
 }
 
 impl Node {
+    /// Returns the root of a file that has no document.
+    #[must_use]
+    pub fn empty() -> Self {
+        Self { place: Place::START, kind: Kind::Null("") }
+    }
+
+    pub(crate) fn is_null(&self) -> bool {
+        matches!(self.kind, Kind::Null(_))
+    }
+
+    /// Returns the number of nested lists and maps.
+    fn depth(&self) -> usize {
+        match &self.kind {
+            Kind::Null(_) | Kind::Scalar { .. } => 0,
+            Kind::List(items) => 1 + items.iter().map(Self::depth).max().unwrap_or(0),
+            Kind::Map(entries) => {
+                1 + entries.iter().map(|(key, value)| key.depth().max(value.depth())).max().unwrap_or(0)
+            }
+        }
+    }
+
     /// What it counts without those in it.
     fn own_size(&self) -> usize {
         match &self.kind {
@@ -54,7 +80,7 @@ impl Node {
     /// How many nodes there are, this one included.
     fn size(&self) -> usize {
         match &self.kind {
-            Kind::Null | Kind::Scalar { .. } => self.own_size(),
+            Kind::Null(_) | Kind::Scalar { .. } => self.own_size(),
             Kind::List(items) => 1 + items.iter().map(Self::size).sum::<usize>(),
             Kind::Map(entries) => {
                 1 + entries.iter().map(|(key, value)| key.size() + value.size()).sum::<usize>()
@@ -65,7 +91,7 @@ impl Node {
     /// What it is, for messages.
     pub(super) fn describe(&self) -> &'static str {
         match self.kind {
-            Kind::Null => "nothing",
+            Kind::Null(_) => "nothing",
             Kind::Scalar { .. } => "a single value",
             Kind::List(_) => "a list",
             Kind::Map(_) => "a map",
@@ -73,7 +99,7 @@ impl Node {
     }
 }
 
-/// The first document of a text.
+/// The first non-empty document of a text.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Document {
     /// What it holds; `None` where the text is empty.
@@ -82,25 +108,51 @@ pub struct Document {
     pub more: bool,
 }
 
-/// Reads the first document of a text.
+/// Parses the first non-empty document. Errors in later documents are ignored.
 ///
 /// # Errors
-/// [`YamlError`] where the text is no YAML, or larger than a file of rules ever is.
+/// [`YamlError`] if the syntax is invalid or a size limit is exceeded.
 pub fn read(text: &str) -> Result<Document, YamlError> {
-    let start = Place { line: 1, column: 1 };
+    let mut roots = Vec::new();
+    let more = match parse(text, &mut roots) {
+        Ok(()) => roots.len() > 1,
+        Err(error) if roots.is_empty() => return Err(error),
+        Err(_) => true,
+    };
+    Ok(Document { root: roots.into_iter().next(), more })
+}
+
+/// Parses all non-empty documents.
+///
+/// # Errors
+/// [`YamlError`] if the syntax is invalid or a size limit is exceeded.
+pub fn read_all(text: &str) -> Result<Vec<Node>, YamlError> {
+    let mut roots = Vec::new();
+    parse(text, &mut roots)?;
+    Ok(roots)
+}
+
+/// Appends the root of each non-empty document to `roots`, up to the first error.
+fn parse(text: &str, roots: &mut Vec<Node>) -> Result<(), YamlError> {
     if text.len() > MAX_BYTES {
         let message = format!("the text has {} bytes, at most {MAX_BYTES} are read: split it", text.len());
-        return Err(YamlError { place: start, message });
+        return Err(YamlError { place: Place::START, message });
+    }
+    let text = strip_byte_order_marks(text);
+    // The parser would treat NUL as the end of the file and silently drop the rest.
+    if let Some((before, _)) = text.split_once('\0') {
+        return Err(YamlError {
+            place: Place::after(before),
+            message: "unexpected NUL character".to_owned(),
+        });
     }
     let lines: Vec<&str> = text.lines().collect();
-    let mut parser = Parser::new_from_str(text);
     let mut tree = Tree::default();
-    while let Some(event) = parser.next_event() {
+    for event in Parser::new_from_str(&text) {
         let (event, span) = event.map_err(|error| scan_error(&error))?;
         if event == Event::DocumentEnd {
-            // An error behind the document does not matter: nobody reads that.
-            let more = !matches!(parser.next_event(), None | Some(Ok((Event::StreamEnd, _))));
-            return Ok(Document { root: tree.root, more });
+            roots.extend(tree.root.take().filter(|root| !root.is_null()));
+            continue;
         }
         let mut place = place(span);
         if let Event::Scalar(_, ScalarStyle::Literal | ScalarStyle::Folded, ..) = event {
@@ -108,7 +160,30 @@ pub fn read(text: &str) -> Result<Document, YamlError> {
         }
         tree.take(event, place)?;
     }
-    Ok(Document { root: tree.root, more: false })
+    Ok(())
+}
+
+/// Returns whether the parser rejects `text`, as opposed to a size limit.
+pub(crate) fn has_syntax_error(text: &str) -> bool {
+    Parser::new_from_str(text).any(|event| event.is_err())
+}
+
+/// Classifies a scalar event.
+fn scalar(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Kind {
+    let is_typed = |tag: &Tag| {
+        tag.is_yaml_core_schema() && matches!(tag.suffix.as_str(), "null" | "bool" | "int" | "float")
+    };
+    let plain = tag.map_or(style == ScalarStyle::Plain, is_typed);
+    // The parser reports an omitted value as a borrowed `~`, and a written `~` as an owned string.
+    let written: &str = if matches!(text, Cow::Borrowed("~")) { "" } else { &text };
+    let null = NULL_SPELLINGS.into_iter().find(|null| plain && *null == written);
+    match null {
+        Some(null) => Kind::Null(null),
+        None => {
+            let has_custom_tag = tag.is_some_and(|tag| !tag.is_yaml_core_schema());
+            Kind::Scalar { text: text.into_owned(), plain, has_custom_tag }
+        }
+    }
 }
 
 /// Where the `|` or `>` of a block stands whose text begins at a place: that is where others find the value.
@@ -167,12 +242,7 @@ impl Tree {
     fn take(&mut self, event: Event<'_>, place: Place) -> Result<(), YamlError> {
         match event {
             Event::Scalar(text, style, anchor, tag) => {
-                let plain = style == ScalarStyle::Plain && tag.is_none();
-                let is_null = plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
-                let kind = match is_null {
-                    true => Kind::Null,
-                    false => Kind::Scalar { text: text.into_owned(), plain },
-                };
+                let kind = scalar(text, style, tag.as_deref());
                 self.put(Node { place, kind }, anchor)
             }
             Event::SequenceStart(anchor, _) => self.begin(place, anchor, Content::List(Vec::new())),
@@ -190,6 +260,7 @@ impl Tree {
                     let message = "an alias cannot stand within what it names".to_owned();
                     return Err(YamlError { place, message });
                 };
+                self.check_depth(node.depth(), place)?;
                 let size = node.size();
                 self.count(size, place)?;
                 let Some(node) = self.anchors.get(&anchor) else { return Ok(()) };
@@ -201,11 +272,17 @@ impl Tree {
         }
     }
 
-    fn begin(&mut self, place: Place, anchor: usize, content: Content) -> Result<(), YamlError> {
-        if self.open.len() >= MAX_DEPTH {
+    /// Checks that a node with `depth` levels fits at the current nesting level.
+    fn check_depth(&self, depth: usize, place: Place) -> Result<(), YamlError> {
+        if self.open.len() + depth > MAX_DEPTH {
             let message = format!("more than {MAX_DEPTH} lists and maps stand in one another");
             return Err(YamlError { place, message });
         }
+        Ok(())
+    }
+
+    fn begin(&mut self, place: Place, anchor: usize, content: Content) -> Result<(), YamlError> {
+        self.check_depth(1, place)?;
         self.open.push(Open { place, anchor, content });
         Ok(())
     }
@@ -263,7 +340,10 @@ mod tests {
         assert_eq!((at(&items[0]), at(value(&items[0], "c"))), ("3:5".to_owned(), "3:8".to_owned()));
         let block = value(&items[0], "d");
         assert_eq!(at(block), "4:8");
-        assert_eq!(block.kind, Kind::Scalar { text: "text\n".to_owned(), plain: false });
+        assert_eq!(
+            block.kind,
+            Kind::Scalar { text: "text\n".to_owned(), plain: false, has_custom_tag: false }
+        );
     }
 
     #[test]
@@ -282,6 +362,8 @@ mod tests {
         }
         assert!(read(&text).unwrap_err().message.contains("more than"));
         assert!(read(&"[".repeat(1000)).is_err());
+        let (open, close) = ("[".repeat(40), "]".repeat(40));
+        assert!(read(&format!("a: &a {open}{close}\nb: {open}*a{close}\n")).is_err());
         let long = format!("a: &a {}\nb: [{}]\n", "x".repeat(100_000), vec!["*a"; 1_000].join(", "));
         assert!(read(&long).unwrap_err().message.contains("more than"));
     }
@@ -290,6 +372,7 @@ mod tests {
     fn only_the_first_document_counts() {
         assert_eq!(read(""), Ok(Document { root: None, more: false }));
         assert!(!read("a: 1\n").unwrap().more);
+        assert!(!read("---\na: 1\n---\n").unwrap().more);
         assert!(read("a: 1\n---\nb: 1\n").unwrap().more);
         assert!(read("a: [1\n").is_err());
     }

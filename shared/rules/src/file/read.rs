@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_model::METRIC_NAME;
-use tricord_yaml::{Document, Fields, Kind, Node, Place, Reader};
+use tricord_yaml::{Document, Fields, Node, Place, Reader};
 
 use super::{Alerting, Rule, RuleError, RuleFile, RuleGroup, RuleKind};
 use crate::expression::{Expression, Language};
@@ -82,12 +82,10 @@ impl RuleGroup {
     fn read_with(text: &str, language: Option<Language>) -> Result<Self, Vec<RuleError>> {
         let Document { root, more } = tricord_yaml::read(text).map_err(|error| vec![error.into()])?;
         let mut file = File { language, ..File::new(ReadOptions::default()) };
-        let start = Place { line: 1, column: 1 };
-        let empty = Node { place: start, kind: Kind::Null };
         if more {
-            file.refuse(start, "something follows the group: give one group alone");
+            file.refuse(Place::START, "something follows the group: give one group alone");
         }
-        let group = file.group(&root.unwrap_or(empty));
+        let group = file.group(&root.unwrap_or_else(Node::empty));
         file.finish(group)
     }
 }

@@ -30,7 +30,7 @@ fn every_error_of_a_rule_has_its_place() {
     check("{alert: a, expr: up, for: soon}", "4:35", "duration");
     check("{record: a, expr: up, language: sql}", "4:41", "traceql");
     check("{record: a, expr: up, label: {}}", "4:31", "no field label");
-    check("{alert: a, expr: up, alert: b}", "4:30", "twice");
+    check("{alert: a, expr: up, alert: b}", "4:30", "duplicate key alert");
 }
 
 #[test]

@@ -66,8 +66,7 @@ impl Access {
     /// # Errors
     /// [`WebConfigError`] where it has another form, or names what cannot be.
     pub fn read(text: &str) -> Result<Self, WebConfigError> {
-        let config: Option<AccessConfig> =
-            serde_yaml_ng::from_str(text).map_err(|error| malformed(&error))?;
+        let config: Option<AccessConfig> = tricord_yaml::from_str(text).map_err(|error| malformed(&error))?;
         let AccessConfig { users, tokens, oidc } = config.unwrap_or_default();
         let user = |(name, allowed): (String, Allowed)| {
             let known = Known::new(&name, String::new(), allowed);

@@ -23,7 +23,7 @@ pub(super) fn wrong<T>(text: impl Into<String>) -> Result<T, WebConfigError> {
 }
 
 /// What is wrong with the form of a file, without any of its values: some are secret.
-pub(super) fn malformed(error: &serde_yaml_ng::Error) -> WebConfigError {
+pub(super) fn malformed(error: &tricord_yaml::Error) -> WebConfigError {
     let text = error.to_string();
     let value = ["invalid type: ", "invalid value: "]
         .iter()
@@ -83,7 +83,7 @@ impl WebConfig {
     /// [`WebConfigError`] where it has another form.
     pub fn read(text: &str) -> Result<Self, WebConfigError> {
         // A file without anything is one that asks for nothing.
-        let config: Option<Self> = serde_yaml_ng::from_str(text).map_err(|error| malformed(&error))?;
+        let config: Option<Self> = tricord_yaml::from_str(text).map_err(|error| malformed(&error))?;
         Ok(config.unwrap_or_default())
     }
 
