@@ -4,6 +4,7 @@
 //! their expressions. Reading is in `read`, with all its errors in `error`.
 
 mod error;
+mod kubernetes;
 mod read;
 #[cfg(test)]
 mod tests;

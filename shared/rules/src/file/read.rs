@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tricord_model::METRIC_NAME;
 use tricord_yaml::{Document, Fields, Node, Place, Reader};
 
-use super::{Alerting, Rule, RuleError, RuleFile, RuleGroup, RuleKind};
+use super::{Alerting, Rule, RuleError, RuleFile, RuleGroup, RuleKind, kubernetes};
 use crate::expression::{Expression, Language};
 use crate::text::Text;
 
@@ -36,29 +36,23 @@ const RULE_FIELDS: [&str; 8] =
 type Pairs = BTreeMap<String, (String, Place)>;
 
 impl RuleFile {
-    /// Reads a file; an empty one has no groups.
+    /// Reads a Prometheus rule file or `PrometheusRule` resources. An empty file has no groups.
     ///
     /// # Errors
     /// All errors of the file.
     pub fn read(text: &str, options: ReadOptions) -> Result<Self, Vec<RuleError>> {
         let Document { root, more } = tricord_yaml::read(text).map_err(|error| vec![error.into()])?;
         let mut file = File::new(options);
-        let mut groups = Vec::new();
-        if let Some(root) = &root {
-            let fields = file.yaml(|reader| reader.fields(root, "a file of rules", &["groups"]));
-            let mut names = BTreeSet::new();
-            for node in file.yaml(|reader| reader.list(&fields, "groups")) {
-                let group = file.group(node);
-                if !group.name.is_empty() && !names.insert(group.name.clone()) {
-                    file.refuse(
-                        node.place,
-                        format!("the name {:?} stands twice among the groups", group.name),
-                    );
-                }
-                groups.push(group);
-            }
-        }
-        file.finish(Self { groups, has_more_documents: more })
+        let root = root.unwrap_or_else(Node::empty);
+        let has_resources = kubernetes::is_resource(&root);
+        let groups = if has_resources {
+            file.resource_groups(&tricord_yaml::read_all(text).map_err(|error| vec![error.into()])?)
+        } else {
+            let fields = file.yaml(|reader| reader.fields(&root, "a file of rules", &["groups"]));
+            let nodes = file.yaml(|reader| reader.list(&fields, "groups"));
+            file.groups(nodes, &GROUP_FIELDS)
+        };
+        file.finish(Self { groups, has_more_documents: more && !has_resources })
     }
 }
 
@@ -85,7 +79,7 @@ impl RuleGroup {
         if more {
             file.refuse(Place::START, "something follows the group: give one group alone");
         }
-        let group = file.group(&root.unwrap_or_else(Node::empty));
+        let group = file.group(&root.unwrap_or_else(Node::empty), &GROUP_FIELDS);
         file.finish(group)
     }
 }
@@ -119,8 +113,40 @@ impl File {
         value
     }
 
-    fn group(&mut self, node: &Node) -> RuleGroup {
-        let fields = self.yaml(|reader| reader.fields(node, "a group", &GROUP_FIELDS));
+    /// Reads the groups of all `PrometheusRule` resources in `documents`.
+    fn resource_groups(&mut self, documents: &[Node]) -> Vec<RuleGroup> {
+        // The resource definition allows this Thanos field, and Prometheus ignores it.
+        let known = [GROUP_FIELDS.as_slice(), ["partial_response_strategy"].as_slice()].concat();
+        let (mut groups, mut names) = (Vec::new(), BTreeSet::new());
+        for resource in self.yaml(|reader| kubernetes::rule_resources(reader, documents)) {
+            for mut group in self.groups(resource.groups, &known) {
+                // Kubernetes requires unique group names per resource, but the ruler per file.
+                if names.contains(&group.name) {
+                    group.name = format!("{}/{}", resource.id, group.name);
+                }
+                if !names.insert(group.name.clone()) {
+                    self.refuse(resource.place, format!("duplicate group name {:?}", group.name));
+                }
+                groups.push(group);
+            }
+        }
+        groups
+    }
+
+    fn groups(&mut self, nodes: &[Node], known_fields: &[&str]) -> Vec<RuleGroup> {
+        let (mut groups, mut names) = (Vec::new(), BTreeSet::new());
+        for node in nodes {
+            let group = self.group(node, known_fields);
+            if !group.name.is_empty() && !names.insert(group.name.clone()) {
+                self.refuse(node.place, format!("the name {:?} stands twice among the groups", group.name));
+            }
+            groups.push(group);
+        }
+        groups
+    }
+
+    fn group(&mut self, node: &Node, known_fields: &[&str]) -> RuleGroup {
+        let fields = self.yaml(|reader| reader.fields(node, "a group", known_fields));
         let name = self.yaml(|reader| reader.text(&fields, "name")).unwrap_or_default();
         if name.is_empty() {
             self.refuse(node.place, "the group needs a name");

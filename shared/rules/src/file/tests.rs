@@ -136,3 +136,40 @@ fn a_group_may_stand_alone() {
     assert!(read("").is_err());
     assert!(read("name: a\n---\nname: b\n").is_err());
 }
+
+fn resource(name: &str) -> String {
+    format!(
+        "{{apiVersion: monitoring.coreos.com/v1, kind: PrometheusRule, \
+         metadata: {{name: {name}, namespace: prod, labels: {{a: b}}}}, \
+         spec: {{groups: [{{name: g, partial_response_strategy: warn, rules: [{{alert: A, expr: up}}]}}]}}}}"
+    )
+}
+
+#[test]
+fn prometheus_rule_resources_are_rule_files() {
+    let (shop, bank) = (resource("shop"), resource("bank"));
+    for (text, expected) in [
+        (shop.clone(), vec!["g"]),
+        (format!("---\n# header\n---\n{shop}\n---\n{bank}\n---\n"), vec!["g", "prod/bank/g"]),
+        (format!("apiVersion: v1\nkind: List\nitems:\n- {shop}\n- {bank}\n"), vec!["g", "prod/bank/g"]),
+    ] {
+        let file = RuleFile::read(&text, ReadOptions::default()).unwrap();
+        let names: Vec<&str> = file.groups.iter().map(|group| group.name.as_str()).collect();
+        assert_eq!(names, expected, "{text}");
+        assert!(!file.has_more_documents && file.groups.iter().all(|group| group.rules.len() == 1));
+    }
+}
+
+#[test]
+fn a_resource_without_readable_groups_is_an_error() {
+    let shop = resource("shop");
+    for (text, start) in [
+        ("kind: PrometheusRule\n".to_owned(), "1:1: the PrometheusRule has no spec"),
+        ("kind: PrometheusRule\nspec: {group: []}\n".to_owned(), "2:8: the spec of a PrometheusRule"),
+        (format!("{shop}\n---\nkind: ConfigMap\n"), "3:7: unsupported resource kind \"ConfigMap\""),
+        (format!("{shop}\n---\nkind: ]\n"), "3:7: "),
+    ] {
+        let found = errors(&text);
+        assert!(found[0].starts_with(start), "{found:?}");
+    }
+}
