@@ -1,7 +1,6 @@
 //! Which language a query is in, where that is certain.
 
 use clap::ValueEnum;
-use tricord_promql::parser::ParserOptions;
 
 /// A query language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -14,84 +13,20 @@ pub(super) enum Language {
     Traceql,
 }
 
-/// Functions that LogQL alone has, and that need no pipeline.
-const ONLY_LOGQL: [&str; 2] = ["bytes_rate", "bytes_over_time"];
-
 impl Language {
-    /// TraceQL where the text is nothing else, and LogQL where it cannot be PromQL: it has a pipeline, filters lines, or calls
-    /// a function of LogQL's own. Everything else is PromQL, a selector alone and the count of a range among it, though it may
-    /// be both.
+    /// Guesses the language. A query that is valid in both PromQL and LogQL is PromQL.
     pub(super) fn of(query: &str) -> Self {
-        if is_traceql(query) {
-            return Self::Traceql;
+        match tricord_rules::Language::guess(query) {
+            tricord_rules::Language::PromQl => Self::Promql,
+            tricord_rules::Language::LogQl => Self::Logql,
+            tricord_rules::Language::TraceQl => Self::Traceql,
         }
-        let skeleton = skeleton(query);
-        // PromQL has no such sign, and compares no texts outside of a selector.
-        let filters = ["|", "!=\"", "!~", "!>"].iter().any(|sign| skeleton.contains(sign));
-        let calls = ONLY_LOGQL.iter().any(|name| {
-            skeleton.match_indices(&format!("{name}(")).any(|(at, _)| {
-                !skeleton[..at].ends_with(|c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':'))
-            })
-        });
-        if filters || calls { Self::Logql } else { Self::Promql }
     }
-}
-
-/// Whether a text can only be TraceQL. Of one that is wrong in every language, its filters tell: no selector has what stands
-/// in them.
-fn is_traceql(query: &str) -> bool {
-    let is_other = || {
-        tricord_promql::parser::parse(query, &ParserOptions::default()).is_ok()
-            || tricord_logql::parse(query).is_ok()
-    };
-    let is_filter = || in_braces(query).contains(['.', ':', '&', '|', '<', '>', '(']);
-    query.contains('{') && !is_other() && (tricord_traceql::parse(query).is_ok() || is_filter())
 }
 
 /// Whether a LogQL query asks for lines and not for numbers: their selector is in no call.
 pub(super) fn wants_lines(query: &str) -> bool {
-    skeleton(query).trim_start_matches('(').starts_with('{')
-}
-
-/// The query without blanks, comments, what is in its selectors and what is in its texts, of which a quote is left.
-fn skeleton(query: &str) -> String {
-    bare(query).0
-}
-
-/// What is in its selectors or filters, without blanks and texts.
-fn in_braces(query: &str) -> String {
-    bare(query).1
-}
-
-/// What stands outside of braces, and what within.
-fn bare(query: &str) -> (String, String) {
-    let (mut out, mut inner_text, mut in_braces) = (String::with_capacity(query.len()), String::new(), false);
-    let mut rest = query.chars();
-    while let Some(c) = rest.next() {
-        match c {
-            '"' | '\'' | '`' => {
-                while let Some(inner) = rest.next().filter(|inner| *inner != c) {
-                    if inner == '\\' && c != '`' {
-                        rest.next();
-                    }
-                }
-                if !in_braces {
-                    out.push('"');
-                }
-            }
-            '#' => {
-                let _ = rest.by_ref().find(|c| *c == '\n');
-            }
-            '{' | '}' => {
-                in_braces = c == '{';
-                out.push(c);
-            }
-            _ if c.is_whitespace() => {}
-            _ if in_braces => inner_text.push(c),
-            _ => out.push(c),
-        }
-    }
-    (out, inner_text)
+    tricord_rules::starts_with_selector(query)
 }
 
 #[cfg(test)]

@@ -180,6 +180,10 @@ async fn put(
     if let Some(before) = api.all().await?.groups.get(&key) {
         group.keep_languages(before);
     }
+    // A group that also contains PromQL or TraceQL was parsed without a default language.
+    if api.of == ConfigurationOf::Loki {
+        group.prefer_logql();
+    }
     api.put(key, Some(group)).await
 }
 

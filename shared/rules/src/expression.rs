@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use tricord_model::METRIC_NAME;
 use tricord_promql::ast::Expr;
 use tricord_promql::parser::{ParseError, ParserOptions};
 use tricord_traceql::ast::Body;
@@ -51,7 +52,7 @@ impl Expression {
     /// own, so that `rate({app="a"}[5m])` is PromQL, and `rate({app="a"} |= "error" [5m])` is LogQL.
     ///
     /// # Errors
-    /// What the parser of its language says; without a language that of PromQL.
+    /// The parser's error. Without a language, [`Language::guess`] selects the parser.
     pub fn read(text: &str, language: Option<Language>) -> Result<Self, String> {
         let known = |language, tree| Self { text: text.to_owned(), language, tree };
         match language {
@@ -64,9 +65,30 @@ impl Expression {
                 Ok(tree) => Ok(known(Language::PromQl, Some(tree))),
                 Err(_) if logql(text).is_ok() => Ok(known(Language::LogQl, None)),
                 Err(_) if traceql(text).is_ok() => Ok(known(Language::TraceQl, None)),
-                Err(error) => Err(error.to_string()),
+                Err(error) => match Language::guess(text) {
+                    Language::PromQl => Err(error.to_string()),
+                    guessed => Self::read(text, Some(guessed))
+                        .map_err(|error| format!("as {}: {error}", guessed.as_str())),
+                },
             },
         }
+    }
+
+    /// Returns whether this is PromQL with a selector that names a metric, which no LogQL query has.
+    pub(crate) fn names_metric(&self) -> bool {
+        let selectors = self.promql().map(Expr::selectors).unwrap_or_default();
+        selectors.iter().flat_map(|selector| &selector.matchers).any(|matcher| matcher.name == METRIC_NAME)
+    }
+
+    /// Returns whether this was parsed as PromQL but could also select log streams, like `rate({app="a"}[5m])`.
+    pub(crate) fn is_ambiguous(&self) -> bool {
+        let has_selector = self.promql().is_some_and(|tree| !tree.selectors().is_empty());
+        has_selector && !self.names_metric() && logql(&self.text).is_ok()
+    }
+
+    /// Changes the language of an ambiguous expression to LogQL.
+    pub(crate) fn switch_to_logql(&mut self) {
+        (self.language, self.tree) = (Language::LogQl, None);
     }
 
     /// The text as it was written.
@@ -148,6 +170,19 @@ mod tests {
         assert!(lines.contains("count_over_time"), "{lines}");
         let error = Expression::read("rate(up)", None).unwrap_err();
         assert!(error.starts_with("1:6: parse error"), "{error}");
+    }
+
+    #[test]
+    fn errors_come_from_the_parser_of_the_likely_language() {
+        for (text, language, prefix) in [
+            (r#"{app="a"} |= "error""#, Language::LogQl, "as logql: "),
+            (r#"sum(rate({app="a"} |~ "(open" [5m])) > 1"#, Language::LogQl, "as logql: "),
+            (r#"{ span.x = "a" } | rat()"#, Language::TraceQl, "as traceql: "),
+            (r#"sum(rate(calls{app="a"[5m])) > 1"#, Language::PromQl, ""),
+        ] {
+            let expected = Expression::read(text, Some(language)).unwrap_err();
+            assert_eq!(Expression::read(text, None).unwrap_err(), format!("{prefix}{expected}"));
+        }
     }
 
     #[test]

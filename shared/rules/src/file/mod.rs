@@ -107,6 +107,11 @@ impl Rule {
         }
     }
 
+    /// Returns whether the rule has no `language` and its expression is valid in both PromQL and LogQL.
+    fn is_ambiguous(&self) -> bool {
+        self.language.is_none() && self.expression.is_ambiguous()
+    }
+
     /// The series of a recording rule from a series of its result.
     pub(crate) fn recorded(&self, labels: &Labels) -> Labels {
         let mut builder = labels.to_builder();
@@ -144,6 +149,17 @@ impl RuleGroup {
         group
     }
 
+    /// Switches to LogQL every rule that has no `language` and is valid in both PromQL and LogQL.
+    pub fn prefer_logql(&mut self) {
+        if self.language.is_some() {
+            return;
+        }
+        for rule in self.rules.iter_mut().filter(|rule| rule.is_ambiguous()) {
+            rule.language = Some(Language::LogQl);
+            rule.expression.switch_to_logql();
+        }
+    }
+
     /// Expressions that stand in the group before a change keep the language that they have there, unless the new group
     /// names one: what comes back from [`RuleGroup::for_clients`] says none.
     pub fn keep_languages(&mut self, before: &Self) {
@@ -151,7 +167,7 @@ impl RuleGroup {
         for rule in self.rules.iter_mut().filter(|rule| is_free && rule.language.is_none()) {
             let is_same = |known: &&Rule| known.expression.text() == rule.expression.text();
             let Some(known) = before.rules.iter().find(is_same) else { continue };
-            if known.expression.language() != rule.expression.language() {
+            if known.expression.language() != rule.expression.language() || rule.expression.is_ambiguous() {
                 rule.language = Some(known.expression.language());
                 rule.expression = known.expression.clone();
             }

@@ -32,6 +32,9 @@ const GROUP_FIELDS: [&str; 10] = [
 const RULE_FIELDS: [&str; 8] =
     ["record", "alert", "expr", "for", "keep_firing_for", "labels", "annotations", "language"];
 
+const AMBIGUOUS_LANGUAGE: &str = "the expression names no metric and is valid in both PromQL and LogQL; \
+    set `language: logql` or `language: promql` on the rule or its group";
+
 /// Names with values and the places of the values.
 type Pairs = BTreeMap<String, (String, Place)>;
 
@@ -45,13 +48,14 @@ impl RuleFile {
         let mut file = File::new(options);
         let root = root.unwrap_or_else(Node::empty);
         let has_resources = kubernetes::is_resource(&root);
-        let groups = if has_resources {
+        let mut groups = if has_resources {
             file.resource_groups(&tricord_yaml::read_all(text).map_err(|error| vec![error.into()])?)
         } else {
             let fields = file.yaml(|reader| reader.fields(&root, "a file of rules", &["groups"]));
             let nodes = file.yaml(|reader| reader.list(&fields, "groups"));
             file.groups(nodes, &GROUP_FIELDS)
         };
+        file.resolve_ambiguous_rules(&mut groups);
         file.finish(Self { groups, has_more_documents: more && !has_resources })
     }
 }
@@ -90,12 +94,14 @@ struct File {
     /// That of groups which name none.
     language: Option<Language>,
     errors: Vec<RuleError>,
+    /// One error per ambiguous rule, reported unless the other rules determine the language.
+    ambiguities: Vec<RuleError>,
 }
 
 impl File {
     fn new(options: ReadOptions) -> Self {
         let reader = Reader { ignore_unknown_fields: options.ignore_unknown_fields, ..Reader::default() };
-        Self { reader, language: None, errors: Vec::new() }
+        Self { reader, language: None, errors: Vec::new(), ambiguities: Vec::new() }
     }
 
     fn finish<T>(self, read: T) -> Result<T, Vec<RuleError>> {
@@ -111,6 +117,26 @@ impl File {
         let value = read(&mut self.reader);
         self.errors.extend(self.reader.errors.drain(..).map(RuleError::from));
         value
+    }
+
+    /// Determines the language of rules that are valid in both PromQL and LogQL from the other rules without a
+    /// `language`: a Loki file never names a metric, and a Prometheus file never contains LogQL. A file with
+    /// both or neither must set `language`, because a wrong guess makes alerts fire forever or never.
+    fn resolve_ambiguous_rules(&mut self, groups: &mut [RuleGroup]) {
+        // Invalid rules are missing from `groups`.
+        if !self.errors.is_empty() {
+            return;
+        }
+        let rules = groups.iter().filter(|group| group.language.is_none()).flat_map(|group| &group.rules);
+        let expressions: Vec<&Expression> =
+            rules.filter(|rule| rule.language.is_none()).map(|rule| &rule.expression).collect();
+        let has_promql = expressions.iter().any(|expression| expression.names_metric());
+        let has_logql = expressions.iter().any(|expression| expression.language() == Language::LogQl);
+        match (has_promql, has_logql) {
+            (true, false) => {}
+            (false, true) => groups.iter_mut().for_each(RuleGroup::prefer_logql),
+            _ => self.errors.append(&mut self.ambiguities),
+        }
     }
 
     /// Reads the groups of all `PrometheusRule` resources in `documents`.
@@ -180,6 +206,13 @@ impl File {
             for error in &mut self.errors[known..] {
                 error.group = Some(group.name.clone());
                 error.rule = Some((at + 1, name.clone()));
+            }
+            if language.is_none() && rule.as_ref().is_some_and(Rule::is_ambiguous) {
+                self.ambiguities.push(RuleError {
+                    group: Some(group.name.clone()),
+                    rule: Some((at + 1, name)),
+                    ..RuleError::new(node.place, AMBIGUOUS_LANGUAGE)
+                });
             }
             group.rules.extend(rule);
         }

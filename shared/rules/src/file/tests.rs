@@ -173,3 +173,43 @@ fn a_resource_without_readable_groups_is_an_error() {
         assert!(found[0].starts_with(start), "{found:?}");
     }
 }
+
+#[test]
+fn an_ambiguous_rule_takes_the_language_of_its_file() {
+    let file = |first_group_language: &str, others: &[&str]| {
+        let others: Vec<String> = others.iter().map(|expr| format!("{{alert: B, expr: '{expr}'}}")).collect();
+        let rule = r#"{alert: A, expr: 'absent_over_time({app="a"}[5m])'}"#;
+        format!(
+            "groups:\n- name: a\n  language: {first_group_language}\n  rules:\n  - {rule}\n\
+             - name: b\n  rules: [{}]\n",
+            others.join(", ")
+        )
+    };
+    let (logs, metrics) = (r#"rate({app="a"} |= "x" [5m])"#, "up == 0");
+    for (text, expected) in [
+        (file("", &[logs, "vector(1)"]), Language::LogQl),
+        (file("", &[metrics]), Language::PromQl),
+        (file("promql", &[logs]), Language::PromQl),
+        (file("logql", &[logs, metrics]), Language::LogQl),
+    ] {
+        let read = RuleFile::read(&text, ReadOptions::default()).unwrap();
+        assert_eq!(read.groups[0].rules[0].expression.language(), expected, "{text}");
+    }
+    for text in [file("", &[]), file("", &[logs, metrics])] {
+        let found = errors(&text);
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert!(found[0].starts_with("5:5: group \"a\", rule 1, ") && found[0].contains("language: logql"));
+    }
+}
+
+#[test]
+fn preferring_logql_changes_only_new_ambiguous_rules() {
+    let stored = "name: g\nrules:\n- {alert: A, expr: up}\n- {alert: B, expr: 'rate({app=\"b\"}[5m])'}\n";
+    let mut group =
+        RuleGroup::read(&format!("{stored}- {{alert: C, expr: 'rate({{app=\"c\"}}[5m])'}}\n")).unwrap();
+    group.keep_languages(&RuleGroup::read(stored).unwrap());
+    group.prefer_logql();
+    let languages: Vec<_> = group.rules.iter().map(|rule| rule.expression.language()).collect();
+    assert_eq!(languages, [Language::PromQl, Language::PromQl, Language::LogQl]);
+    assert_eq!(RuleGroup::read(&serde_yaml_ng::to_string(&group).unwrap()), Ok(group));
+}

@@ -1,0 +1,79 @@
+//! Guesses the language of a query that may be invalid, so that the right parser reports the error.
+
+use tricord_promql::parser::ParserOptions;
+
+use crate::expression::Language;
+
+/// Functions that only LogQL has and that need no pipeline.
+const LOGQL_FUNCTIONS: [&str; 2] = ["bytes_rate", "bytes_over_time"];
+
+impl Language {
+    /// Returns TraceQL if the query fits no other language, LogQL if it has a pipeline, a line filter or a
+    /// function that only LogQL has, and PromQL otherwise.
+    #[must_use]
+    pub fn guess(query: &str) -> Self {
+        if is_traceql(query) {
+            return Self::TraceQl;
+        }
+        let (outside, _) = split_at_braces(query);
+        // PromQL has no pipe and compares no strings outside a selector.
+        let filters = ["|", "!=\"", "!~", "!>"].iter().any(|operator| outside.contains(operator));
+        let calls = LOGQL_FUNCTIONS.iter().any(|name| {
+            outside.match_indices(&format!("{name}(")).any(|(at, _)| {
+                !outside[..at].ends_with(|c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':'))
+            })
+        });
+        if filters || calls { Self::LogQl } else { Self::PromQl }
+    }
+}
+
+/// Returns whether a query can only be TraceQL. An invalid query counts if it starts with braces that contain
+/// syntax that label selectors lack.
+fn is_traceql(query: &str) -> bool {
+    let is_other = || {
+        tricord_promql::parser::parse(query, &ParserOptions::default()).is_ok()
+            || tricord_logql::parse(query).is_ok()
+    };
+    let is_filter = || {
+        starts_with_selector(query) && split_at_braces(query).1.contains(['.', ':', '&', '|', '<', '>', '('])
+    };
+    query.contains('{') && !is_other() && (tricord_traceql::parse(query).is_ok() || is_filter())
+}
+
+/// Returns whether a query starts with `{`, ignoring comments and parentheses. Such a LogQL query returns lines.
+#[must_use]
+pub fn starts_with_selector(query: &str) -> bool {
+    split_at_braces(query).0.trim_start_matches('(').starts_with('{')
+}
+
+/// Returns the text outside braces and the text inside braces, without whitespace, comments and string
+/// literals. A literal outside braces is reduced to one `"`.
+fn split_at_braces(query: &str) -> (String, String) {
+    let (mut out, mut inner_text, mut in_braces) = (String::with_capacity(query.len()), String::new(), false);
+    let mut rest = query.chars();
+    while let Some(c) = rest.next() {
+        match c {
+            '"' | '\'' | '`' => {
+                while let Some(inner) = rest.next().filter(|inner| *inner != c) {
+                    if inner == '\\' && c != '`' {
+                        rest.next();
+                    }
+                }
+                if !in_braces {
+                    out.push('"');
+                }
+            }
+            '#' => {
+                let _ = rest.by_ref().find(|c| *c == '\n');
+            }
+            '{' | '}' => {
+                in_braces = c == '{';
+                out.push(c);
+            }
+            _ if c.is_whitespace() => {}
+            _ if in_braces => inner_text.push(c),
+            _ => out.push(c),
+        }
+    }
+    (out, inner_text)
+}
