@@ -3,16 +3,16 @@
 route:
   receiver: everybody
   # Alerts that come from elsewhere have no incident.
-  group_by: [alertname, job]
+  group_by: [tricord_tenant, alertname, job]
   routes:
   - matchers: ['incident=~".+"']
-    group_by: [incident]
+    group_by: [tricord_tenant, incident]
 
 # While an alert of the cause fires, those that follow from it need not be read. Critical ones are told all the same.
 inhibit_rules:
 - source_matchers: ['incident_role="cause"']
   target_matchers: ['incident_role="symptom"', 'severity!="critical"']
-  equal: [incident]
+  equal: [tricord_tenant, incident]
 
 receivers:
 - name: everybody

@@ -7,6 +7,7 @@ mod incidents;
 mod peer;
 mod random;
 mod stock;
+mod tenants;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

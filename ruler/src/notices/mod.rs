@@ -48,8 +48,11 @@ impl Evaluation {
         now_ms: i64,
     ) -> Vec<Notice> {
         let telling = &self.shared.telling;
-        let mut told: Vec<Told> =
-            state.notices(now_ms).into_iter().map(|notice| Told::new(notice, now_ms)).collect();
+        let mut told: Vec<Told> = state
+            .notices(now_ms)
+            .into_iter()
+            .map(|notice| Told::new(notice, &self.key.tenant, now_ms))
+            .collect();
         if told.is_empty() || !telling.labels && !telling.hints {
             return told.into_iter().map(|told| told.notice).collect();
         }

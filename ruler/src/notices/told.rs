@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tricord_alertmanager::Notice;
-use tricord_model::Labels;
+use tricord_model::{Labels, Tenant};
 
 use super::hints::Hints;
 use super::telling::Telling;
@@ -21,13 +21,14 @@ pub(super) struct Told {
 }
 
 impl Told {
-    pub(super) fn new(notice: tricord_rules::Notice, now_ms: i64) -> Self {
+    pub(super) fn new(notice: tricord_rules::Notice, tenant: &Tenant, now_ms: i64) -> Self {
         let labels = notice.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Self {
             place: Place::of(&notice.labels),
             cause: None,
             is_firing: notice.ends_ms > now_ms,
             notice: Notice {
+                tenant: tenant.clone(),
                 labels: labels.collect(),
                 annotations: notice.annotations,
                 starts_at_ms: notice.starts_ms,

@@ -10,7 +10,7 @@ use crate::discovery::Sources;
 use crate::entry::{Entry, Group, without_login};
 use crate::expand::expand;
 use crate::http::{Client, Http, Login, Secret, Text, Tls};
-use crate::notice::Notice;
+use crate::notice::{Notice, enforce_tenant_label};
 use crate::relabel::{LabelSet, Relabel, relabel};
 use crate::written::{File, TIMEOUT};
 
@@ -125,7 +125,11 @@ impl Config {
                 notice.labels.insert(name.clone(), value.clone());
             }
         }
-        (relabel(&self.relabel, &mut notice.labels) && !notice.labels.is_empty()).then_some(notice)
+        // Relabeling rules can match the tenant label, but cannot change it.
+        enforce_tenant_label(&mut notice.labels, &notice.tenant);
+        let is_kept = relabel(&self.relabel, &mut notice.labels) && !notice.labels.is_empty();
+        enforce_tenant_label(&mut notice.labels, &notice.tenant);
+        is_kept.then_some(notice)
     }
 }
 

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::discovery::Sources;
 use crate::http::Http;
-use crate::notice::Notice;
+use crate::notice::{Notice, enforce_tenant_label};
 use crate::relabel::{LabelSet, Relabel, relabel};
 
 const SCHEME: &str = "__scheme__";
@@ -87,6 +87,7 @@ impl Entry {
         let change = |notice: &Arc<Notice>| {
             let mut labels = notice.labels.clone();
             let is_kept = relabel(&self.alert_relabel, &mut labels) && !labels.is_empty();
+            enforce_tenant_label(&mut labels, &notice.tenant);
             is_kept.then(|| match labels == notice.labels {
                 true => Arc::clone(notice),
                 false => Arc::new(Notice { labels, ..Notice::clone(notice) }),

@@ -2,16 +2,21 @@
 
 use reqwest::Url;
 use serde::Serialize;
-use tricord_model::moment;
+use tricord_model::{Tenant, moment};
 
 use crate::relabel::LabelSet;
 
 /// The last time that can be written, at the end of the year 9999. Alertmanager refuses a whole batch for a wrong one.
 const LAST_MS: i64 = 253_402_207_200_000;
 
+/// Reserved label that separates tenants in Alertmanager, which identifies an alert by its labels alone.
+const TENANT_LABEL: &str = "tricord_tenant";
+
 /// An alert that fires, or has ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notice {
+    /// The tenant that owns the rule.
+    pub tenant: Tenant,
     /// What the alert is; with `alertname`. Two with the same labels are one alert.
     pub labels: LabelSet,
     /// What it says to people.
@@ -22,6 +27,24 @@ pub struct Notice {
     pub ends_at_ms: i64,
     /// Where people see the expression behind it; empty for none.
     pub generator_url: String,
+}
+
+/// Sets the tenant label, or removes it for the default tenant. Call this after every step that changes labels.
+///
+/// A conflicting value moves to `exported_tricord_tenant`, as in a Prometheus scrape, so that alerts that differ
+/// only in this label stay distinct.
+pub(crate) fn enforce_tenant_label(labels: &mut LabelSet, tenant: &Tenant) {
+    let expected = Some(tenant.as_str()).filter(|name| *name != Tenant::DEFAULT);
+    if let Some(value) = labels.remove(TENANT_LABEL).filter(|value| Some(value.as_str()) != expected) {
+        let mut name = format!("exported_{TENANT_LABEL}");
+        while labels.contains_key(&name) {
+            name.insert_str(0, "exported_");
+        }
+        labels.insert(name, value);
+    }
+    if let Some(expected) = expected {
+        labels.insert(TENANT_LABEL.to_owned(), expected.to_owned());
+    }
 }
 
 /// As `POST /api/v2/alerts` takes it.
@@ -67,6 +90,7 @@ mod tests {
     #[test]
     fn the_body_is_what_the_api_asks_for() {
         let notice = Notice {
+            tenant: Tenant::default(),
             labels: LabelSet::from([("alertname".to_owned(), "Down".to_owned())]),
             annotations: LabelSet::from([("summary".to_owned(), "it is \"down\"".to_owned())]),
             starts_at_ms: 1_700_000_000_000,

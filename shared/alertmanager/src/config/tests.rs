@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use tricord_model::Tenant;
+
 use super::*;
 
 fn parse(text: &str) -> Result<Config, ConfigError> {
@@ -64,6 +66,40 @@ fn a_file_as_prometheus_has_it() {
     assert_eq!(config.entries[0].relabelled(&notices), notices);
     let changed = alert(&[("route", "pager"), ("severity", "critical")]);
     assert_eq!(config.entries[1].relabelled(&notices), [Arc::new(changed)]);
+}
+
+#[test]
+fn labels_and_relabeling_cannot_change_the_tenant_label() {
+    let overwrite = "alert_relabel_configs: [{target_label: tricord_tenant, replacement: bank}]";
+    let remove = "alert_relabel_configs: [{action: labelkeep, regex: alertname}]";
+    for text in [
+        "alerting: {alertmanagers: [{}]}".to_owned(),
+        "global: {external_labels: {tricord_tenant: bank}}\nalerting: {alertmanagers: [{}]}".to_owned(),
+        format!("alerting: {{{overwrite}, alertmanagers: [{{}}]}}"),
+        format!("alerting: {{{remove}, alertmanagers: [{{}}]}}"),
+        format!("alerting: {{alertmanagers: [{{{overwrite}}}]}}"),
+        format!("alerting: {{alertmanagers: [{{{remove}}}]}}"),
+    ] {
+        let config = parse(&text).unwrap();
+        for (tenant, expected) in [(Tenant::DEFAULT, None), ("shop", Some("shop"))] {
+            for own_value in ["", "bank"] {
+                let mut notice = alert(&[("alertname", "Down"), ("tricord_tenant", own_value)]);
+                notice.tenant = Tenant::new(tenant).unwrap();
+                let sent = config.entries[0].relabelled(&[Arc::new(config.outgoing(notice).unwrap())]);
+                assert_eq!(sent[0].labels.get("tricord_tenant").map(String::as_str), expected, "{text}");
+            }
+        }
+    }
+}
+
+#[test]
+fn relabeling_sees_the_real_tenant_and_a_conflicting_value_is_exported() {
+    let keep = "{source_labels: [tricord_tenant], regex: shop, action: keep}";
+    let config = parse(&format!("alerting: {{alert_relabel_configs: [{keep}]}}")).unwrap();
+    assert!(config.outgoing(alert(&[("alertname", "Down"), ("tricord_tenant", "shop")])).is_none());
+    let notice = Notice { tenant: Tenant::new("shop").unwrap(), ..alert(&[("tricord_tenant", "bank")]) };
+    let expected = alert(&[("tricord_tenant", "shop"), ("exported_tricord_tenant", "bank")]);
+    assert_eq!(config.outgoing(notice).unwrap().labels, expected.labels);
 }
 
 #[test]
