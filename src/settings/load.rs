@@ -111,7 +111,7 @@ fn remove(fields: &mut Map<String, Value>, path: &str) -> Option<Value> {
     }
 }
 
-/// Reads the file and refuses names that no setting has: a misspelt one would be silently without effect.
+/// Parses the settings file. Rejects unknown names, because a misspelled setting would silently have no effect.
 fn parse_file(path: &Path, text: &str) -> Result<Value> {
     let shown = path.display();
     let value: Value =

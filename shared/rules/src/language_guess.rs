@@ -28,7 +28,7 @@ impl Language {
 }
 
 /// Returns whether a query can only be TraceQL. An invalid query counts if it starts with braces that contain
-/// syntax that label selectors lack.
+/// syntax that is invalid in a label selector.
 fn is_traceql(query: &str) -> bool {
     let is_other = || {
         tricord_promql::parser::parse(query, &ParserOptions::default()).is_ok()

@@ -24,7 +24,7 @@ pub use tree::{Document, Kind, Node, read, read_all};
 
 use std::fmt;
 
-/// A place in a text. Both count from 1, the column in characters.
+/// A position in a file. Lines and columns start at 1, and columns count characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// The line.
@@ -52,12 +52,12 @@ impl fmt::Display for Place {
     }
 }
 
-/// What is wrong with a text, and where.
+/// A syntax or validation error, displayed as `line:column: message`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{place}: {message}")]
 pub struct YamlError {
-    /// Where.
+    /// Position of the error.
     pub place: Place,
-    /// What.
+    /// Description of the error.
     pub message: String,
 }

@@ -99,7 +99,7 @@ impl Node {
     }
 }
 
-/// The first non-empty document of a text.
+/// The first non-empty document of a file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Document {
     /// What it holds; `None` where the text is empty.

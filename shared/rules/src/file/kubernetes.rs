@@ -42,7 +42,7 @@ pub(super) fn rule_resources<'a>(reader: &mut Reader, nodes: &'a [Node]) -> Vec<
 fn rule_resource<'a>(reader: &mut Reader, node: &'a Node) -> RuleResource<'a> {
     let fields =
         reader.fields(node, "a PrometheusRule", &["apiVersion", "kind", "metadata", "spec", "status"]);
-    let mut id_parts = Vec::new();
+    let mut id_parts: Vec<String> = Vec::new();
     if let Some(metadata) = fields.get("metadata") {
         let keys = ["namespace", "name"];
         let metadata = peek(metadata, &keys);
