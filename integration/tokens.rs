@@ -108,8 +108,18 @@ async fn an_identity_providers_tokens_are_taken() -> Result<()> {
     };
     let (status, text) = ask(tricord.http(), &token("shop")?, IMPORT, Some("orders 7\n")).await?;
     ensure!(status < 300, "{status} {text}");
-    let (status, text) = ask(tricord.http(), &token("guests")?, IMPORT, Some("orders 7\n")).await?;
+    // The first rejection is logged with its reason and without the token. Further ones are rate limited.
+    let (valid, guest) = (token("shop")?, token("guests")?);
+    let (payload, _) = valid.rsplit_once('.').context("no signature")?;
+    let (_, signature) = guest.rsplit_once('.').context("no signature")?;
+    let (status, text) =
+        ask(tricord.http(), &format!("{payload}.{signature}"), IMPORT, Some("orders 7\n")).await?;
+    ensure!(status == 401, "{status} {text}");
+    let (status, text) = ask(tricord.http(), &guest, IMPORT, Some("orders 7\n")).await?;
     ensure!(status == 403, "{status} {text}");
+    let log = tricord.log();
+    ensure!(log.matches("OIDC token rejected").count() == 1 && log.contains("invalid signature"), "{log}");
+    ensure!(!log.contains(payload) && !log.contains(signature), "{log}");
     server.abort();
     Ok(())
 }

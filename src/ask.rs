@@ -19,7 +19,7 @@ const MAX_REDIRECTS: usize = 5;
 #[derive(Debug, Args)]
 pub(crate) struct Whom {
     /// Whom to ask: HOST:PORT or a URL [default: http://127.0.0.1:7300]
-    #[arg(long, env = "TRICORD_URL")]
+    #[arg(long, env = "TRICORD_URL", hide_env_values = true)]
     url: Option<String>,
     /// Tenant (header X-Scope-OrgID)
     #[arg(long)]

@@ -7,7 +7,7 @@ use reqwest::Client;
 use reqwest::redirect::{Action, Attempt, Policy};
 use serde_json::Value;
 use tricord_metadata_client::{Cluster, convert};
-use tricord_runtime::{KeySource, Web};
+use tricord_runtime::{KeySource, Web, redact_url};
 
 use crate::process::Process;
 
@@ -87,8 +87,8 @@ async fn get(client: &Client, url: &str) -> Result<String, String> {
     while let Some(chunk) = answer.chunk().await.map_err(failed)? {
         bytes.extend_from_slice(&chunk);
         if bytes.len() > MAX_ANSWER {
-            return Err(format!("{url} answers more than {MAX_ANSWER} bytes"));
+            return Err(format!("{} answers more than {MAX_ANSWER} bytes", redact_url(url)));
         }
     }
-    String::from_utf8(bytes).map_err(|_| format!("{url} answers no text"))
+    String::from_utf8(bytes).map_err(|_| format!("{} answers no text", redact_url(url)))
 }

@@ -117,9 +117,14 @@ async fn dispatch(command: Command, given: &Given) -> Result<ExitCode> {
         }
         Command::Config { page: true } => table::print(&settings::page())?,
         Command::Config { page: false } => {
-            let settings = load(given)?;
+            let mut settings = load(given)?;
             tricord_runtime::init_logging(settings.log_format, &settings.log, None)?;
             warn_of_unknown_variables();
+            if settings.redact_passwords() {
+                tracing::warn!(
+                    "passwords in URLs are redacted; restore them before you use this output as a settings file"
+                );
+            }
             table::print(&settings.to_yaml()?)?;
         }
         Command::Cluster(arguments) => {

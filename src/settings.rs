@@ -18,7 +18,7 @@ use anyhow::Result;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tricord_model::{ByteSize, HumanDuration, LogRetention, SizeError, read_scalar};
-use tricord_runtime::LogFormat;
+use tricord_runtime::{LogFormat, redact_url};
 
 pub(crate) use self::from_types::{Setting, all, flag};
 pub(crate) use self::load::{Sources, load, unknown_variables};
@@ -177,6 +177,17 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// Replaces the passwords in all settings that hold URLs. Returns whether there were any.
+    pub(crate) fn redact_passwords(&mut self) -> bool {
+        let mut has_passwords = false;
+        for url in self.alertmanager.iter_mut().chain([&mut self.external_url]) {
+            let redacted = redact_url(url);
+            has_passwords |= redacted != *url;
+            *url = redacted;
+        }
+        has_passwords
+    }
+
     /// The settings as a file that gives the same ones again.
     pub(crate) fn to_yaml(&self) -> Result<String> {
         Ok(serde_yaml_ng::to_string(self)?)

@@ -130,6 +130,19 @@ fn a_setting_is_given_by_one_of_its_names() {
 }
 
 #[test]
+fn passwords_in_urls_are_not_printed() {
+    let flags =
+        ["--alertmanager=http://a:9093,http://ops:hunter2@b:9093", "--external-url=https://ops:hunter2@c"];
+    let printed = config(&flags.map(str::to_owned), &[]);
+    assert!(printed.contains("http://ops:xxxxx@b:9093") && !printed.contains("hunter2"), "{printed}");
+
+    let variables = [("TRICORD_URL".to_owned(), "http://ops:hunter2@c".to_owned())];
+    let help = tricord(&["query", "--help"].map(str::to_owned), &variables);
+    let help = String::from_utf8_lossy(&help.stdout);
+    assert!(help.contains("TRICORD_URL") && !help.contains("hunter2"), "{help}");
+}
+
+#[test]
 fn every_released_flag_of_a_command_is_known() {
     for line in COMMANDS {
         let args: Vec<String> = line.split_whitespace().chain(["--help"]).map(str::to_owned).collect();

@@ -16,6 +16,7 @@ mod metrics;
 mod pool;
 mod process;
 mod rates;
+mod redact;
 mod request_line;
 mod seldom;
 mod server;
@@ -36,6 +37,7 @@ pub use metrics::{LATENCY_BUCKETS, Metrics, SIZE_BUCKETS, latency_histogram, siz
 pub use pool::{Pool, blocking, blocking_when};
 pub use process::{observe_process, resident_bytes};
 pub use rates::{Rate, Rates};
+pub use redact::redact_url;
 pub use seldom::Seldom;
 pub use server::{
     ServerLimits, bind, grpc_only, grpc_unimplemented, is_grpc, panic_text, serve_changing, serve_grpc,

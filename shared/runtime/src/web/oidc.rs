@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use axum::http::Uri;
+use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use parking_lot::RwLock;
@@ -19,11 +20,16 @@ use super::access::Allowed;
 use super::config::{WebConfigError, wrong};
 use super::renewal::{Renewal, meanwhile};
 use super::{Fetch, Refusal};
+use crate::{Seldom, redact_url};
 
 /// How long keys are used before they are asked for again.
 const KEYS_FOR: Duration = Duration::from_secs(300);
 /// By how much clocks may differ, in seconds.
 const LEEWAY_S: u64 = 60;
+/// Minimum time between two log lines about rejected tokens.
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// Claims that OAuth defines as space-separated lists. In any other claim a space is part of the value.
+const SPACE_SEPARATED_CLAIMS: [&str; 2] = ["scope", "scp"];
 /// Those with two keys, of which only one is secret.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RS256,
@@ -70,6 +76,7 @@ pub(super) struct Oidc {
     /// What each grant allows, in their order.
     allowed: Vec<Allowed>,
     keys: Arc<Keys>,
+    rejection_log: Seldom,
 }
 
 #[derive(Debug, Default)]
@@ -93,12 +100,13 @@ impl KeySource {
     /// # Errors
     /// The reason, for people.
     pub fn check(address: &str) -> Result<(), String> {
-        let uri: Uri = address.parse().map_err(|error| format!("{address:?} is no address: {error}"))?;
+        let shown = redact_url(address);
+        let uri: Uri = address.parse().map_err(|error| format!("{shown:?} is no address: {error}"))?;
         let is_near = matches!(uri.host(), Some("127.0.0.1" | "localhost" | "[::1]"));
         match uri.scheme_str() {
             Some("https") => Ok(()),
             Some("http") if is_near => Ok(()),
-            _ => Err(format!("{address:?} does not begin with https://")),
+            _ => Err(format!("{shown:?} does not begin with https://")),
         }
     }
 }
@@ -113,7 +121,8 @@ impl Oidc {
         }
         let allowed = |grant: &Grant| Allowed::new(grant.tenants.clone(), grant.rights.clone());
         let allowed = config.grants.iter().map(allowed).collect();
-        Ok(Self { config: Arc::new(config), allowed, keys: Arc::default() })
+        let rejection_log = Seldom::every(REJECTION_LOG_INTERVAL);
+        Ok(Self { config: Arc::new(config), allowed, keys: Arc::default(), rejection_log })
     }
 
     pub(super) fn allowed(&self) -> impl Iterator<Item = &Allowed> {
@@ -145,27 +154,40 @@ impl Oidc {
                 Err(why) => refused = refused.or(Some(why)),
             }
         }
+        self.log_rejection(refused.as_deref().unwrap_or("no grant matches the claims"));
         Err(Refusal::Forbidden(
             refused.unwrap_or_else(|| "no grant of this server is for your token".to_owned()),
         ))
     }
 
+    /// Logs why a token was rejected, at a limited rate. `reason` must not contain any part of the token.
+    fn log_rejection(&self, reason: &str) {
+        if let Some(suppressed) = self.rejection_log.happened() {
+            tracing::warn!(reason, suppressed, "OIDC token rejected");
+        }
+    }
+
     /// What a token says, if it is right.
     async fn claims(&self, token: &str, fetch: Option<&Fetch>) -> Result<Value, Refusal> {
-        let header = decode_header(token).map_err(|_| Refusal::Unknown)?;
+        let reject = |reason: &str| {
+            self.log_rejection(reason);
+            Refusal::Unknown
+        };
+        let header = decode_header(token).map_err(|_| reject("malformed header"))?;
         if !ALGORITHMS.contains(&header.alg) {
-            return Err(Refusal::Unknown);
+            return Err(reject("unsupported signature algorithm (alg)"));
         }
         let keys = self.keys_with(header.kid.as_deref(), fetch).await?;
-        let key = find(&keys, header.kid.as_deref()).ok_or(Refusal::Unknown)?;
-        let key = DecodingKey::from_jwk(key).map_err(|_| Refusal::Unknown)?;
+        let key = find(&keys, header.kid.as_deref()).ok_or_else(|| reject("unknown key ID (kid)"))?;
+        let key = DecodingKey::from_jwk(key).map_err(|_| reject("the issuer's key is invalid"))?;
         let mut validation = Validation::new(header.alg);
         validation.set_issuer(&[&self.config.issuer]);
         validation.set_audience(&[&self.config.audience]);
         validation.set_required_spec_claims(&["exp", "iss", "aud"]);
         validation.leeway = LEEWAY_S;
         validation.validate_nbf = true;
-        decode::<Value>(token, &key, &validation).map(|token| token.claims).map_err(|_| Refusal::Unknown)
+        let decoded = decode::<Value>(token, &key, &validation);
+        decoded.map(|token| token.claims).map_err(|error| reject(rejection_reason(error.kind())))
     }
 
     /// The issuer's keys, asked for anew where the wanted one is not there: it may have been made just now.
@@ -195,6 +217,20 @@ impl Oidc {
     }
 }
 
+/// Describes a validation error. The library's own messages can quote parts of the token.
+fn rejection_reason(error: &ErrorKind) -> &'static str {
+    match error {
+        ErrorKind::ExpiredSignature => "expired (exp)",
+        ErrorKind::ImmatureSignature => "not valid yet (nbf)",
+        ErrorKind::InvalidIssuer => "wrong issuer (iss)",
+        ErrorKind::InvalidAudience => "wrong audience (aud)",
+        ErrorKind::MissingRequiredClaim(_) => "missing exp, iss or aud claim",
+        ErrorKind::InvalidSignature => "invalid signature",
+        ErrorKind::InvalidAlgorithm => "the signature algorithm (alg) does not match the key",
+        _ => "malformed token",
+    }
+}
+
 /// Asks for the keys, unless somebody has done so since, or the wanted one is there.
 async fn renew(
     (config, keys): &(Arc<OidcConfig>, Arc<Keys>),
@@ -211,7 +247,8 @@ async fn renew(
                 true
             }
             Err(error) => {
-                tracing::warn!(issuer = config.issuer, error, "the identity provider gives no keys");
+                let issuer = redact_url(&config.issuer);
+                tracing::warn!(issuer, error, "the identity provider gives no keys");
                 false
             }
         }
@@ -246,7 +283,8 @@ impl Grant {
         let within = || self.claim.split('.').try_fold(claims, |inner, name| inner.get(name));
         match direct.or_else(within) {
             Some(Value::String(text)) => {
-                *text == self.value || text.split(' ').any(|word| word == self.value)
+                let is_list = SPACE_SEPARATED_CLAIMS.contains(&self.claim.as_str());
+                *text == self.value || is_list && text.split(' ').any(|word| word == self.value)
             }
             Some(Value::Array(all)) => all.iter().any(|one| one.as_str() == Some(&self.value)),
             _ => false,
@@ -323,6 +361,29 @@ mod tests {
             ["http://id.example", "http://localhost.example", "http://127.0.0.1@id.example/", "id.example"]
         {
             assert!(KeySource::check(address).is_err(), "{address}");
+        }
+    }
+
+    #[test]
+    fn errors_do_not_show_the_password_of_a_url() {
+        for address in ["http://ops:secret@id.example", "https://ops:secret@id example"] {
+            assert!(!KeySource::check(address).unwrap_err().contains("secret"), "{address}");
+        }
+    }
+
+    #[test]
+    fn only_scope_claims_are_split_at_spaces() {
+        for (claim, value, text, expected) in [
+            ("groups", "sre", "former sre staff", false),
+            ("groups", "sre", "sre", true),
+            ("groups", "site reliability", "site reliability", true),
+            ("scope", "metrics", "openid metrics", true),
+            ("scp", "metrics", "metrics openid", true),
+            ("scope", "metrics", "openid metrics:read", false),
+        ] {
+            let (tenants, rights) = (BTreeSet::new(), BTreeSet::new());
+            let grant = Grant { claim: claim.to_owned(), value: value.to_owned(), tenants, rights };
+            assert_eq!(grant.fits(&json!({ claim: text })), expected, "{claim}: {text}");
         }
     }
 
