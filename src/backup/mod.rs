@@ -11,6 +11,7 @@ mod parts;
 mod place;
 mod progress;
 mod restore;
+mod retry;
 mod schedule;
 mod take;
 

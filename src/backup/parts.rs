@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use futures::{StreamExt, TryStreamExt};
 use sha2::{Digest, Sha256};
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::{JoinHandle, spawn_blocking};
-use tokio_stream::wrappers::ReceiverStream;
+use tokio::time::timeout;
 use tricord_runtime::Throttle;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
@@ -25,6 +25,8 @@ use super::progress::Progress;
 
 /// Chunks read ahead.
 const AHEAD: usize = 4;
+/// Interval of empty chunks while a read is retried. A data node aborts a restore after a minute without a chunk.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Blocks of data are compressed already, but keys and labels are not.
 const LEVEL: i32 = 1;
 
@@ -179,17 +181,15 @@ pub(super) fn read(
 ) -> (ResponseStream<pb::SnapshotChunk>, JoinHandle<Result<()>>) {
     let (sender, receiver) = mpsc::channel(AHEAD);
     let reading = tokio::spawn(async move {
-        let mut header = Some(header);
         let mut sent = Ok(());
         for part in &copy.files {
             sent = read_part(&place, part, |data| {
-                let header = header.take();
                 let (sender, throttle, progress) = (&sender, &throttle, &progress);
                 async move {
                     tokio::time::sleep(throttle.take(Instant::now(), data.len())).await;
                     progress.add_bytes(data.len());
                     let crc = crc32c::crc32c(&data);
-                    let chunk = pb::SnapshotChunk { header, data, crc, last: false };
+                    let chunk = pb::SnapshotChunk { header: None, data, crc, last: false };
                     sender.send(Ok(chunk)).await.is_ok()
                 }
             })
@@ -199,14 +199,27 @@ pub(super) fn read(
             }
         }
         let last = match &sent {
-            Ok(()) => Ok(pb::SnapshotChunk { header: header.take(), last: true, ..Default::default() }),
+            Ok(()) => Ok(pb::SnapshotChunk { last: true, ..Default::default() }),
             Err(error) => Err(Error::new(ErrorKind::Corrupt, format!("{error:#}"))),
         };
         // A node that does not want it says why itself.
         let _ = sender.send(last).await;
         sent
     });
-    (ReceiverStream::new(receiver).boxed(), reading)
+    (with_keepalive(header, receiver), reading)
+}
+
+/// Streams the chunks of `receiver`, with empty chunks during pauses and with `header` in the first chunk.
+fn with_keepalive(
+    header: pb::SnapshotHeader,
+    receiver: mpsc::Receiver<Result<pb::SnapshotChunk, Error>>,
+) -> ResponseStream<pb::SnapshotChunk> {
+    let chunks = futures::stream::unfold((Some(header), receiver), |(header, mut receiver)| async move {
+        let received = timeout(KEEPALIVE_INTERVAL, receiver.recv()).await;
+        let chunk = received.unwrap_or_else(|_| Some(Ok(pb::SnapshotChunk::default())))?;
+        Some((chunk.map(|chunk| pb::SnapshotChunk { header, ..chunk }), (None, receiver)))
+    });
+    chunks.fuse().boxed()
 }
 
 #[cfg(test)]

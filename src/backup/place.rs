@@ -13,10 +13,11 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path as Key;
-use object_store::{ObjectStore, ObjectStoreExt};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use reqwest::Url;
 
 use super::CHUNK_BYTES;
+use super::retry::Retrier;
 
 /// A backup has all tenants' data: only its owner may read it.
 const FILE_MODE: u32 = 0o600;
@@ -38,7 +39,7 @@ pub(super) struct Place {
 #[derive(Clone, Debug)]
 enum At {
     Dir(PathBuf),
-    Storage { store: Arc<dyn ObjectStore>, prefix: Key },
+    Storage { store: Arc<dyn ObjectStore>, prefix: Key, retrier: Arc<Retrier> },
 }
 
 /// A file that lies there.
@@ -90,7 +91,7 @@ impl Place {
         );
         let opened = object_store::parse_url_opts(&url, options(std::env::vars_os()));
         let (store, prefix) = opened.with_context(|| format!("cannot use {shown}"))?;
-        Ok(Self { shown, at: At::Storage { store: store.into(), prefix } })
+        Ok(Self { shown, at: At::Storage { store: store.into(), prefix, retrier: Arc::default() } })
     }
 
     /// The place that has this one, and the name of this one in it; `None` for a root.
@@ -103,9 +104,10 @@ impl Place {
                 let shown = parent.display().to_string();
                 Some((Self { shown, at: At::Dir(parent.to_owned()) }, name))
             }
-            At::Storage { store, prefix } => {
+            At::Storage { store, prefix, retrier } => {
                 let (shown, name) = self.shown.rsplit_once('/')?;
-                let at = At::Storage { store: store.clone(), prefix: prefix.parent()? };
+                let at =
+                    At::Storage { store: store.clone(), prefix: prefix.parent()?, retrier: retrier.clone() };
                 Some((Self { shown: shown.to_owned(), at }, name.to_owned()))
             }
         }
@@ -128,10 +130,11 @@ impl Place {
                 let dir = dir.clone();
                 blocking(move || names_in(&dir)).await
             }
-            At::Storage { store, prefix } => {
-                let listed = store.list_with_delimiter(Some(prefix)).await;
+            At::Storage { store, prefix, retrier } => {
+                let listed = retrier.run(&self.shown, 0, || store.list_with_delimiter(Some(prefix))).await;
                 listed.map_err(anyhow::Error::new).map(|listed| {
-                    let objects = listed.objects.iter().map(|object| &object.location);
+                    let objects = listed.objects.iter().filter(|object| !is_directory_marker(object, prefix));
+                    let objects = objects.map(|object| &object.location);
                     let names = listed.common_prefixes.iter().chain(objects).filter_map(Key::filename);
                     names.map(str::to_owned).collect()
                 })
@@ -147,16 +150,24 @@ impl Place {
                 let dir = dir.join(folder);
                 blocking(move || files_in(&dir)).await
             }
-            At::Storage { store, prefix } => {
-                let objects = store.list(Some(&prefix.clone().join(folder)));
-                let found = objects.map_ok(|object| Found {
+            At::Storage { store, prefix, retrier } => {
+                let (prefix, shown) = (prefix.clone().join(folder), self.shown_file(folder));
+                let list = || store.list(Some(&prefix)).try_collect::<Vec<ObjectMeta>>();
+                let listed = retrier.run(&shown, 0, list).await;
+                let found = |object: ObjectMeta| Found {
                     name: object.location.filename().unwrap_or_default().to_owned(),
                     bytes: object.size,
                     written: Duration::from_millis(
                         u64::try_from(object.last_modified.timestamp_millis()).unwrap_or(0),
                     ),
-                });
-                found.try_collect().await.map_err(anyhow::Error::new)
+                };
+                listed.map_err(anyhow::Error::new).map(|objects| {
+                    objects
+                        .into_iter()
+                        .filter(|object| !is_directory_marker(object, &prefix))
+                        .map(found)
+                        .collect()
+                })
             }
         };
         listed.with_context(|| format!("cannot look at {}", self.shown_file(folder)))
@@ -171,27 +182,34 @@ impl Place {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
                 Err(error) => Err(error).with_context(|| format!("cannot read {shown}")),
             },
-            At::Storage { store, prefix } => match store.get(&key(prefix, name)).await {
-                Ok(found) => {
-                    let failed =
-                        move |error| anyhow::Error::new(error).context(format!("cannot read {shown}"));
-                    Ok(Some(found.into_stream().map_err(failed).boxed()))
-                }
-                Err(object_store::Error::NotFound { .. }) => Ok(None),
-                Err(error) => Err(error).with_context(|| format!("cannot read {shown}")),
-            },
+            At::Storage { store, prefix, retrier } => {
+                let key = key(prefix, name);
+                let found = retrier.run(&shown, 0, || store.get(&key)).await;
+                let Some(found) = if_found(found, &shown)? else { return Ok(None) };
+                let failed = move |error| anyhow::Error::new(error).context(format!("cannot read {shown}"));
+                Ok(Some(found.into_stream().map_err(failed).boxed()))
+            }
         }
     }
 
     /// All that a file has, as long as that is no more than `most` bytes; `None` where it is not there.
     pub(super) async fn read_all(&self, name: &str, most: u64) -> Result<Option<Vec<u8>>> {
-        let Some(mut content) = self.read(name).await? else { return Ok(None) };
-        let mut all = Vec::new();
-        while let Some(data) = content.try_next().await? {
-            all.extend_from_slice(&data);
-            ensure!(all.len() as u64 <= most, "{} is damaged: it is too long", self.shown_file(name));
-        }
-        Ok(Some(all))
+        let shown = self.shown_file(name);
+        let all = match &self.at {
+            At::Dir(_) => match self.read(name).await? {
+                Some(content) => Some(collect(content, most).await?),
+                None => None,
+            },
+            At::Storage { store, prefix, retrier } => {
+                let key = key(prefix, name);
+                if_found(retrier.run(&shown, most, || download(store, &key, most)).await, &shown)?
+            }
+        };
+        ensure!(
+            all.as_ref().is_none_or(|all| all.len() as u64 <= most),
+            "{shown} is damaged: it is too long"
+        );
+        Ok(all)
     }
 
     /// Writes a file durably; one of the same name is replaced.
@@ -201,8 +219,11 @@ impl Place {
                 let (dir, name) = (dir.clone(), name.to_owned());
                 blocking(move || write_in(&dir, &name, &data)).await
             }
-            At::Storage { store, prefix } => {
-                store.put(&key(prefix, name), data.into()).await.map(|_| ()).map_err(anyhow::Error::new)
+            At::Storage { store, prefix, retrier } => {
+                let (key, shown) = (key(prefix, name), self.shown_file(name));
+                let written =
+                    retrier.run(&shown, data.len() as u64, || store.put(&key, data.clone().into())).await;
+                written.map(|_| ()).map_err(anyhow::Error::new)
             }
         };
         written.with_context(|| format!("cannot write {}", self.shown_file(name)))
@@ -215,10 +236,14 @@ impl Place {
                 let path = dir.join(name);
                 blocking(move || remove_file(&path)).await
             }
-            At::Storage { store, prefix } => match store.delete(&key(prefix, name)).await {
-                Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-                Err(error) => Err(error.into()),
-            },
+            At::Storage { store, prefix, retrier } => {
+                let (key, shown) = (key(prefix, name), self.shown_file(name));
+                let deleted = retrier.run(&shown, 0, || store.delete(&key)).await;
+                match deleted {
+                    Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+                    Err(error) => Err(error.into()),
+                }
+            }
         };
         removed.with_context(|| format!("cannot remove {}", self.shown_file(name)))
     }
@@ -245,6 +270,37 @@ fn options(
 
 fn key(prefix: &Key, name: &str) -> Key {
     name.split('/').fold(prefix.clone(), |key, part| key.join(part))
+}
+
+/// Whether `object` is the empty object `prefix/`, which storage consoles create to represent a directory. The client
+/// removes the trailing slash from its key.
+fn is_directory_marker(object: &ObjectMeta, prefix: &Key) -> bool {
+    object.location == *prefix
+}
+
+/// Converts the result of a read, with `None` for a missing object.
+fn if_found<T>(result: object_store::Result<T>, shown: &str) -> Result<Option<T>> {
+    match result {
+        Ok(found) => Ok(Some(found)),
+        Err(object_store::Error::NotFound { .. }) => Ok(None),
+        Err(error) => Err(error).with_context(|| format!("cannot read {shown}")),
+    }
+}
+
+/// Reads an object, and stops as soon as it has more than `max_bytes`.
+async fn download(store: &Arc<dyn ObjectStore>, key: &Key, max_bytes: u64) -> object_store::Result<Vec<u8>> {
+    let content = store.get(key).await?.into_stream();
+    collect(content, max_bytes).await
+}
+
+/// Concatenates a stream, and stops as soon as it has more than `max_bytes`.
+async fn collect<E>(mut content: BoxStream<'static, Result<Bytes, E>>, max_bytes: u64) -> Result<Vec<u8>, E> {
+    let mut all = Vec::new();
+    while all.len() as u64 <= max_bytes {
+        let Some(data) = content.try_next().await? else { break };
+        all.extend_from_slice(&data);
+    }
+    Ok(all)
 }
 
 async fn blocking<T: Send + 'static>(

@@ -1,0 +1,174 @@
+//! Backup and restore against an S3 mock that returns errors and stalls requests.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+
+use anyhow::{Result, ensure};
+use axum::Router;
+use axum::extract::{Query, State};
+use axum::http::{Method, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tricord_testkit::{RemoteSeries, Single};
+
+use super::{BINARY, command, run, text};
+use crate::faults::oracle::now_ms;
+
+/// Consecutive errors that exhaust the storage client's own retries.
+const OUTAGE_REQUESTS: usize = 11;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Operation {
+    List,
+    Delete,
+    PutPart,
+    /// A restore reads each part twice: first to verify it, then to send it to a data node.
+    VerifyPart,
+    SendPart,
+    Other,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Unavailable,
+    Stall,
+}
+
+/// The state of a mock with one bucket.
+#[derive(Default)]
+struct MockBucket {
+    objects: BTreeMap<String, Bytes>,
+    downloaded: BTreeSet<String>,
+    /// The faults for the next requests of each operation.
+    faults: HashMap<Operation, VecDeque<Fault>>,
+}
+
+impl MockBucket {
+    fn next_fault(&mut self, method: &Method, key: &str) -> Option<Fault> {
+        let operation = match method.as_str() {
+            "GET" if key.is_empty() => Operation::List,
+            "POST" => Operation::Delete,
+            _ if !key.ends_with(".part") => Operation::Other,
+            "PUT" => Operation::PutPart,
+            _ if self.downloaded.contains(key) => Operation::SendPart,
+            _ => Operation::VerifyPart,
+        };
+        self.faults.get_mut(&operation)?.pop_front()
+    }
+
+    fn respond(
+        &mut self,
+        method: &Method,
+        key: &str,
+        query: &HashMap<String, String>,
+        body: Bytes,
+    ) -> Response {
+        match method.as_str() {
+            "GET" if key.is_empty() => {
+                self.list(&query["prefix"], query.contains_key("delimiter")).into_response()
+            }
+            "PUT" => {
+                self.objects.insert(key.to_owned(), body);
+                ([("etag", "\"1\"")], "").into_response()
+            }
+            "POST" => {
+                let request = String::from_utf8_lossy(&body);
+                self.objects.retain(|key, _| !request.contains(&format!("<Key>{key}</Key>")));
+                "<DeleteResult><Deleted><Key>any</Key></Deleted></DeleteResult>".into_response()
+            }
+            _ => {
+                self.downloaded.insert(key.to_owned());
+                self.objects.get(key).cloned().ok_or(StatusCode::NOT_FOUND).into_response()
+            }
+        }
+    }
+
+    fn list(&self, prefix: &str, has_delimiter: bool) -> String {
+        let now = jiff::Timestamp::now();
+        let mut entries = BTreeSet::new();
+        for (key, data) in &self.objects {
+            let Some(rest) = key.strip_prefix(prefix) else { continue };
+            entries.insert(match rest.split_once('/').filter(|_| has_delimiter) {
+                Some((folder, _)) => {
+                    format!("<CommonPrefixes><Prefix>{prefix}{folder}/</Prefix></CommonPrefixes>")
+                }
+                None => format!(
+                    "<Contents><Key>{key}</Key><Size>{}</Size><LastModified>{now}</LastModified></Contents>",
+                    data.len()
+                ),
+            });
+        }
+        format!("<ListBucketResult>{}</ListBucketResult>", entries.into_iter().collect::<String>())
+    }
+}
+
+async fn handle(
+    State(bucket): State<Arc<Mutex<MockBucket>>>,
+    Query(query): Query<HashMap<String, String>>,
+    method: Method,
+    uri: Uri,
+    body: Bytes,
+) -> Response {
+    let key = uri.path().trim_start_matches("/bucket").trim_start_matches('/');
+    let fault = bucket.lock().next_fault(&method, key);
+    match fault {
+        Some(Fault::Unavailable) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
+        Some(Fault::Stall) => std::future::pending::<Response>().await,
+        None => bucket.lock().respond(&method, key, &query, body),
+    }
+}
+
+async fn succeeds(mut command: Command, endpoint: &str) -> Result<()> {
+    command
+        .env("AWS_ENDPOINT", endpoint)
+        .env("AWS_REGION", "us-east-1")
+        .env("AWS_ACCESS_KEY_ID", "user")
+        .env("AWS_SECRET_ACCESS_KEY", "secret")
+        .env("NO_PROXY", "127.0.0.1");
+    let output = run(command).await?;
+    ensure!(output.status.success() && text(&output).contains("retrying"), "{}", text(&output));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_and_restore_survive_errors_stalls_and_a_directory_marker() -> Result<()> {
+    let outage = VecDeque::from([Fault::Unavailable; OUTAGE_REQUESTS]);
+    let stall = VecDeque::from([Fault::Stall]);
+    let bucket = Arc::new(Mutex::new(MockBucket {
+        // The S3 console creates this object for a new folder.
+        objects: BTreeMap::from([("prefix/".to_owned(), Bytes::new())]),
+        faults: HashMap::from([
+            (Operation::List, outage.clone()),
+            (Operation::PutPart, stall.clone()),
+            (Operation::Delete, outage.clone()),
+            (Operation::VerifyPart, outage),
+            (Operation::SendPart, stall),
+        ]),
+        ..MockBucket::default()
+    }));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let endpoint = format!("http://{}", listener.local_addr()?);
+    let router = Router::new().fallback(handle).with_state(bucket.clone());
+    tokio::spawn(async move { axum::serve(listener, router).await });
+
+    let place = Path::new("s3://bucket/prefix");
+    let source = Single::builder(BINARY).flags(["--shards=1"]).start().await?;
+    let written_ms = now_ms();
+    source
+        .client()
+        .remote_write(&[RemoteSeries::new("orders", &[("shop", "a")]).at(written_ms, 7.0)])
+        .await?;
+    succeeds(command("backup", source.rpc(), "--into", place, &[]), &endpoint).await?;
+
+    let target = Single::builder(BINARY).flags(["--shards=1"]).start().await?;
+    succeeds(command("restore", target.rpc(), "--from", place, &[]), &endpoint).await?;
+    ensure!(target.client().query("orders", Some(written_ms as f64 / 1000.0 + 1.0)).await?.len() == 1);
+
+    let bucket = bucket.lock();
+    ensure!(bucket.faults.values().all(VecDeque::is_empty), "unused faults: {:?}", bucket.faults);
+    ensure!(!bucket.objects.keys().any(|key| key.ends_with("/running")), "a marker was not deleted");
+    Ok(())
+}
