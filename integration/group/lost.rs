@@ -133,6 +133,50 @@ async fn a_local_cluster_that_lost_its_metadata_while_it_was_off_stays_the_same(
     eventually(LIMIT, || before.check_kept(&proxy)).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn recovery_replaces_the_cluster_that_members_created_on_empty_disks() -> Result<()> {
+    let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
+    let metadata = cluster.metadata_addresses();
+    let node = cluster.member("querier-2")?.rpc.clone().context("no address")?;
+    let cluster_id = async || -> Result<String> {
+        let status = succeeds(&["status", "--json", "--metadata", &metadata]).await?;
+        let status: serde_json::Value = serde_json::from_str(&status)?;
+        Ok(status["cluster_id"].as_str().context("no id")?.to_owned())
+    };
+    let proxy = cluster.proxy()?;
+    let writer = Writer::start(cluster.ingester()?);
+    eventually(LIMIT, || written(proxy.clone())).await?;
+    let before = writer.finish().await?;
+    let original = cluster_id().await?;
+    cluster.terminate().await?;
+
+    // The members start first, so nothing indicates that a cluster exists.
+    for name in MEMBERS {
+        change_disk(&cluster, name, "", ".old")?;
+        cluster.start_again(name, &[], &["--create-cluster"])?;
+    }
+    let second = eventually(LIMIT, cluster_id).await?;
+    ensure!(second != original, "the members kept the cluster ID");
+    for name in ["querier-1", "querier-2", "querier-3"] {
+        cluster.start_again(name, &[], &[])?;
+    }
+    let recover = ["recover", "--metadata", &metadata, "--data-nodes", &node, "--confirm", &original];
+    let output = eventually(LIMIT, || succeeds(&recover)).await?;
+    ensure!(output.contains(&format!("cluster {second} is discarded")), "{output}");
+    cluster.restart("proxy-1").await?;
+    eventually(LIMIT, || before.check_kept(&proxy)).await?;
+
+    // The recovered cluster survives a restart, and has data, so it is never discarded.
+    for name in MEMBERS {
+        cluster.kill(name).await?;
+        cluster.start_again(name, &[], &["--create-cluster"])?;
+    }
+    ensure!(eventually(LIMIT, cluster_id).await? == original, "the cluster ID changed");
+    let refused = fails(&recover).await?;
+    ensure!(refused.contains("has the directory of member 1001"), "{refused}");
+    Ok(())
+}
+
 /// A backup, restored into a single process, has what was acknowledged before it was taken.
 async fn comes_back(from: &str, written: &Written) -> Result<()> {
     let checked = std::process::Command::new(BINARY).arg("check").arg(Path::new(from)).output()?;

@@ -7,6 +7,7 @@ mod level;
 mod members;
 mod rules;
 mod superseded;
+mod unused;
 mod watch;
 mod who;
 

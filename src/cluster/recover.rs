@@ -17,7 +17,8 @@ For a cluster whose metadata members have lost their disks, all or so many that 
 run, fewer than min_insync of them may be away, and none may have heard of the old group for 10 s. Start `tricord metadata` on \
 empty directories, best at the old addresses, and name these members with --metadata. Without --confirm nothing is changed: \
 the command says what it found. No data that was acknowledged is lost, and the cluster keeps its id. Groups of rules that were \
-set through the API were in the old group alone: set them again.
+set through the API were in the old group alone: set them again. If members with --create-cluster have created a new cluster \
+on their empty directories, it is discarded, provided that it never had data.
 
 Example:
   tricord cluster recover --metadata 10.0.0.1:7301,10.0.0.2:7301,10.0.0.3:7301 --data-nodes 10.0.1.1:7301";
@@ -42,14 +43,20 @@ const FIRST_LEADER_LIMIT: Duration = Duration::from_secs(60);
 /// Runs the command.
 pub(super) async fn run(cluster: &Cluster, members: Vec<String>, arguments: &Arguments) -> Result<()> {
     let (nodes, limit) = (&arguments.data_nodes, arguments.patience.timeout);
+    let mut unused_cluster = None;
     for member in &members {
-        check_member(member).await?;
+        unused_cluster = check_member(member).await?.or(unused_cluster);
     }
     let found = survey(&Tcp, nodes, "").await?;
     found.check_lost()?;
     let id = &found.map.cluster_id;
     let Some(confirmed) = &arguments.confirm else {
         table::print(&describe(&found, &members))?;
+        if let Some(unused) = &unused_cluster {
+            table::print(&format!(
+                "cluster {unused}, which these members created and which has no data, would be discarded\n"
+            ))?;
+        }
         bail!(
             "nothing is changed yet. If the old metadata group is lost for good, stop what is left of it and run this again \
              with --confirm {id}"
@@ -75,16 +82,23 @@ pub(super) async fn run(cluster: &Cluster, members: Vec<String>, arguments: &Arg
          before\n",
         formed.cluster_id,
         members::render(&status.members)
-    ))
+    ))?;
+    if let Some(unused) = unused_cluster {
+        table::print(&format!(
+            "the empty cluster {unused} is discarded; restart the ingesters and proxies that started while it existed\n"
+        ))?;
+    }
+    Ok(())
 }
 
 /// Fails unless a process waits there on an empty directory, of a build that knows what it is asked for.
-async fn check_member(address: &str) -> Result<()> {
+/// A member of an unused cluster is accepted too; the ID of that cluster is returned.
+async fn check_member(address: &str) -> Result<Option<String>> {
     let who = pb::RaftRequest { kind: pb::raft_request::Kind::Who.into(), ..Default::default() };
     let asked = tokio::time::timeout(super::CONNECT_LIMIT, Tcp.metadata(address)?.raft(who)).await;
     let answer = asked.with_context(|| format!("no metadata member answers at {address}"))?;
     let answer = answer.with_context(|| format!("{address} cannot be a member of the new group"))?;
-    if answer.born {
+    if answer.born && !answer.unused {
         bail!(
             "{address} has the directory of member {} of cluster {}: a new group is formed of members on empty ones. Stop it, \
              move its directory away, and start it again",
@@ -92,7 +106,7 @@ async fn check_member(address: &str) -> Result<()> {
             answer.cluster_id
         );
     }
-    Ok(())
+    Ok(answer.unused.then_some(answer.cluster_id))
 }
 
 fn describe(found: &Survey, members: &[String]) -> String {

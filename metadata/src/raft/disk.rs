@@ -139,6 +139,14 @@ impl Disk {
         self.rocks.write(batch, sync).map_err(|error| rocks_error(&error))
     }
 
+    /// Replaces the whole content with `identity`, atomically and durably.
+    pub(crate) fn reset(&self, identity: &Identity) -> Result<(), Error> {
+        let mut batch = self.rocks.batch();
+        batch.delete_range(FAMILY, &[0], &[0xff]);
+        batch.put(FAMILY, Key::Identity.bytes(), &print(identity)?);
+        self.rocks.write(batch, true).map_err(|error| rocks_error(&error))
+    }
+
     /// Appends log entries, durably.
     pub(crate) fn append(&self, entries: &[(u64, Vec<u8>)]) -> Result<(), Error> {
         let mut batch = self.rocks.batch();

@@ -51,12 +51,16 @@ impl Member {
         Ok(group)
     }
 
-    /// Takes an identity for good, or confirms the one it has.
+    /// Takes an identity for good, or confirms the one it has. The identity of a recovery replaces an unused cluster.
     pub(super) async fn adopt(&self, identity: Identity) -> Result<Arc<Group>, Error> {
         if let Some(group) = self.group() {
             let own = group.identity();
             if (own.member, &own.bootstrap.cluster_id) == (identity.member, &identity.bootstrap.cluster_id) {
                 return Ok(group);
+            }
+            if identity.recovery.is_some() && self.is_cluster_unused() {
+                self.discard_cluster(&group, &identity).await?;
+                return self.open_group(identity).await;
             }
             let text = format!(
                 "{} is member {} of cluster {} already",
@@ -132,7 +136,8 @@ impl Member {
                 format!("the members {:?} lack the asked one, {}", bootstrap.members, self.config.advertise);
             return Err(Error::new(ErrorKind::Invalid, text));
         };
-        if let Some(group) = self.group() {
+        let replaces_cluster = recovery.is_some() && self.is_cluster_unused();
+        if let Some(group) = self.group().filter(|_| !replaces_cluster) {
             let known = group.identity();
             self.check_not_bootstrapped(&group, &bootstrap, recovery.as_ref())?;
             (bootstrap, recovery) = (known.bootstrap.clone(), known.recovery.clone());
@@ -165,7 +170,8 @@ impl Member {
                 {
                     continue;
                 }
-                Ok(Who::Member { member, cluster_id, born: true }) => {
+                Ok(Who::Member { unused: true, .. }) if recovery.is_some() => continue,
+                Ok(Who::Member { member, cluster_id, born: true, .. }) => {
                     let lost = self.lost().map(|lost| format!("; {lost}")).unwrap_or_default();
                     format!("cluster {cluster_id} exists already: {address} is member {member} of it{lost}")
                 }

@@ -35,8 +35,8 @@ pub(super) enum Who {
     Nobody,
     /// Nobody, though this cluster counts on the member that was at its address.
     Lost(String),
-    /// A member.
-    Member { member: u64, cluster_id: String, born: bool },
+    /// A member. If `unused` is set, a recovery may discard its cluster.
+    Member { member: u64, cluster_id: String, born: bool, unused: bool },
 }
 
 impl Member {
@@ -114,8 +114,15 @@ impl Member {
                 let own = group.identity();
                 let born = self.state().is_bootstrapped() || !group.members().is_empty();
                 let cluster_id = own.bootstrap.cluster_id.clone();
-                let format_level = FORMAT_LEVEL;
-                RaftResponse { member: own.member, cluster_id, born, format_level, ..Default::default() }
+                let (format_level, unused) = (FORMAT_LEVEL, self.is_cluster_unused());
+                RaftResponse {
+                    member: own.member,
+                    cluster_id,
+                    born,
+                    unused,
+                    format_level,
+                    ..Default::default()
+                }
             }
             None => RaftResponse {
                 wanted_by: self.wanted_by().unwrap_or_default(),
@@ -132,8 +139,8 @@ impl Member {
     pub(super) async fn who(&self, address: &str) -> Result<Who, Error> {
         match self.ask_who(address, Kind::Who).await {
             Ok(answer) if answer.member > 0 => {
-                let RaftResponse { member, cluster_id, born, .. } = answer;
-                Ok(Who::Member { member, cluster_id, born })
+                let RaftResponse { member, cluster_id, born, unused, .. } = answer;
+                Ok(Who::Member { member, cluster_id, born, unused })
             }
             Ok(answer) if answer.wanted_by.is_empty() => Ok(Who::Nobody),
             Ok(answer) => Ok(Who::Lost(answer.wanted_by)),
