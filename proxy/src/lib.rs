@@ -25,7 +25,7 @@ mod status;
 mod tenants;
 
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -73,6 +73,8 @@ struct Inner {
     started_ms: i64,
     /// Room for those who follow logs.
     tails: Arc<Semaphore>,
+    /// Reports whether the data node in this process has replayed its WAL. Unset if the process has no data node.
+    replay_check: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
 impl Proxy {
@@ -95,7 +97,14 @@ impl Proxy {
         let admission = AdmissionLimit::new(running, waiting, metrics.clone());
         let engine = Engine { scatter, settings, admission, memory, metrics };
         let tails = Arc::new(Semaphore::new(MAX_TAILS));
-        Ok(Self(Arc::new(Inner { engine, status, started_ms: tricord_runtime::now_ms(), tails })))
+        let replay_check = OnceLock::new();
+        Ok(Self(Arc::new(Inner {
+            engine,
+            status,
+            started_ms: tricord_runtime::now_ms(),
+            tails,
+            replay_check,
+        })))
     }
 
     /// All routes, with compression and with panics caught. Unknown paths outside of the proxy's prefixes are for the
@@ -120,6 +129,15 @@ impl Proxy {
             }
             false => Ok(()),
         }
+    }
+
+    /// Makes `status/walreplay` report the WAL replay of the data node in this process. Only the first call has an effect.
+    pub fn set_replay_check(&self, is_replayed: impl Fn() -> bool + Send + Sync + 'static) {
+        let _ = self.0.replay_check.set(Box::new(is_replayed));
+    }
+
+    pub(crate) fn is_replaying(&self) -> bool {
+        self.0.replay_check.get().is_some_and(|is_replayed| !is_replayed())
     }
 
     /// Sends fragments to data nodes.

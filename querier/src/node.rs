@@ -146,6 +146,12 @@ impl Querier {
         self.service.clone()
     }
 
+    /// Returns a function that reports whether the WAL replay has finished. It does not keep the store open.
+    pub fn replay_check(&self) -> impl Fn() -> bool + Send + Sync + use<> {
+        let store = Arc::downgrade(&self.replicas.store);
+        move || store.upgrade().is_none_or(|store| store.is_replayed())
+    }
+
     /// Who this node is.
     #[must_use]
     pub fn identity(&self) -> &Identity {

@@ -1,5 +1,8 @@
 //! Requests as Grafana and other clients send them.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use serde_json::json;
@@ -336,4 +339,17 @@ async fn lists_without_content_are_empty_and_flush_reaches_every_node() {
     let (_, body) = cluster.post("/api/v1/admin/merge", "").await;
     let expected = json!({"nodes": 3, "windows": 6, "bytes": 30, "merged": 3, "mergedBytes": 21});
     assert_eq!(body["data"], expected);
+}
+
+#[tokio::test]
+async fn walreplay_is_in_progress_until_the_local_data_node_has_replayed() {
+    let cluster = cluster();
+    let replayed = Arc::new(AtomicBool::new(false));
+    let shared = replayed.clone();
+    cluster.proxy.set_replay_check(move || shared.load(Ordering::Relaxed));
+    for (is_replayed, state) in [(false, "in progress"), (true, "done")] {
+        replayed.store(is_replayed, Ordering::Relaxed);
+        let (_, body) = cluster.get("/api/v1/status/walreplay").await;
+        assert_eq!(body["data"]["state"], state);
+    }
 }

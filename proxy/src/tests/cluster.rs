@@ -303,6 +303,7 @@ fn spread(tenant: &Tenant, data: &Memory, shards: u32) -> HashMap<ShardId, Memor
 pub(super) struct FakeCluster {
     pub(super) nodes: Vec<Arc<FakeNode>>,
     pub(super) cluster: Cluster,
+    pub(super) proxy: Proxy,
     router: Router,
     metrics: Metrics,
     /// The process' bound.
@@ -370,7 +371,14 @@ impl FakeCluster {
         let (metrics, memory) = (tricord_runtime::Metrics::new(), MemoryBudget::new(memory));
         let deps = Deps { cluster: cluster.clone(), metrics, memory: memory.clone() };
         let proxy = Proxy::new(config, deps).unwrap();
-        Self { nodes: fakes, cluster, router: proxy.router(), metrics: proxy.metrics().clone(), memory }
+        Self {
+            nodes: fakes,
+            cluster,
+            router: proxy.router(),
+            metrics: proxy.metrics().clone(),
+            memory,
+            proxy,
+        }
     }
 
     /// Gives a tenant data of its own.

@@ -134,9 +134,11 @@ fn rfc3339(t_ms: i64) -> String {
     jiff::Timestamp::from_millisecond(t_ms).map_or_else(|_| t_ms.to_string(), |time| format!("{time:.3}"))
 }
 
-/// `GET /status/walreplay`: a proxy is up only when there is nothing left to replay for it.
-pub(super) async fn walreplay() -> Reply {
-    Reply::json(&json!({ "min": 0, "max": 0, "current": 0, "state": "done" }))
+/// `GET /status/walreplay`: the WAL replay of the data node in this process, which serves requests while it replays.
+/// Shards are replayed in parallel, so there is no current segment: the replay is reported as a single step.
+pub(super) async fn walreplay(State(proxy): State<Proxy>) -> Reply {
+    let (remaining, state) = if proxy.is_replaying() { (1, "in progress") } else { (0, "done") };
+    Reply::json(&json!({ "min": 0, "max": remaining, "current": 0, "state": state }))
 }
 
 /// `GET /status/tsdb`
