@@ -14,6 +14,10 @@ validate() {
   kubectl kustomize "$2" > "$folder/built"
   # It warns of kinds that are not Kubernetes' own.
   kubernetes-validate --strict --quiet --no-warn "$folder/built"
+  if grep -qE '^kind: (Namespace|PersistentVolumeClaim)$' "$folder/built"; then
+    echo "$1 includes a namespace or a volume claim, so kubectl delete -k would delete data" >&2
+    exit 1
+  fi
   echo "$1: $(grep -c '^kind:' "$folder/built") resources are valid"
 }
 

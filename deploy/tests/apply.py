@@ -27,6 +27,7 @@ def main():
     with tempfile.TemporaryDirectory() as folder, control_plane(pathlib.Path(folder)) as config:
         test = Test(pathlib.Path(folder).resolve(), config)
         test.define_custom_kinds()
+        test.apply("the namespace", "-f", KUBERNETES / "namespace.yaml")
         test.apply("the last release", "-f", HERE / "released.yaml")
         test.apply("the base over it", "-k", KUBERNETES / "base")
         test.apply("the base with another image and setting", "-k", test.kustomization(
@@ -35,6 +36,7 @@ def main():
             images=[{"name": "tricord", "newTag": "0.2.0"}],
             configMapGenerator=[{"name": "tricord-cluster", "behavior": "merge", "literals": ["TRICORD_RETENTION=90d"]}],
         ))  # fmt: skip
+        test.check_uninstall_keeps_namespace()
         overlays = sorted(f"overlays/{path.name}" for path in (KUBERNETES / "overlays").iterdir())
         components = sorted(f"components/{path.name}" for path in (KUBERNETES / "components").iterdir())
         for overlay in overlays:
@@ -62,11 +64,23 @@ class Test:
 
     def apply_apart(self, what, **kustomization):
         namespace = what.replace("/", "-").replace(" ", "-")
+        self.create_namespace(namespace)
         self.apply(what, "-k", self.kustomization(namespace, namespace=namespace, **kustomization))
 
+    def create_namespace(self, name):
+        space = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": RESTRICTED}}
+        self.kubectl("create", "-f", "-", input=json.dumps(space), check=True)
+
+    def check_uninstall_keeps_namespace(self):
+        """Deleting the namespace would delete the volume claims in it."""
+        self.kubectl("delete", "--wait=false", "--ignore-not-found", "-k", KUBERNETES / "base", check=True)
+        phase = self.kubectl("get", "namespace", "tricord", "--output=jsonpath={.status.phase}").stdout
+        if phase != "Active":
+            raise SystemExit(f"kubectl delete -k left the namespace in phase {phase!r}")
+        self.apply("the base after deleting it", "-k", KUBERNETES / "base")
+
     def apply_chart(self):
-        space = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "chart", "labels": RESTRICTED}}
-        self.apply("a namespace for the chart", "-f", "-", input=json.dumps(space))
+        self.create_namespace("chart")
         chart = ["helm", "template", "tricord", HERE.parent / "helm" / "tricord", "--namespace=chart"]
         for values in ([], ["--values", HERE / "values.yaml"]):
             made = subprocess.run(chart + values, check=True, capture_output=True, text=True).stdout

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""The chart with its defaults makes the objects of the base, apart from labels that Helm needs and the namespace."""
+"""The chart with its defaults makes the objects of the base, apart from labels that Helm needs and the namespace. It
+also renders every setting as given and rejects values that cannot start."""
 
 import difflib
 import pathlib
@@ -11,15 +12,35 @@ import yaml
 
 DEPLOY = pathlib.Path(__file__).resolve().parent.parent
 HELMS = {"app.kubernetes.io/instance", "app.kubernetes.io/managed-by", "helm.sh/chart", "checksum/settings"}
+TEMPLATE = ["helm", "template", "tricord", DEPLOY / "helm" / "tricord"]
 
 
 def main():
     base = objects("kubectl", "kustomize", DEPLOY / "kubernetes" / "base")
-    chart = objects("helm", "template", "tricord", DEPLOY / "helm" / "tricord")
+    chart = objects(*TEMPLATE)
     difference = list(difflib.unified_diff(base, chart, "base", "chart", lineterm=""))
     if difference:
         sys.exit("\n".join(difference))
     print("the chart makes the objects of the base")
+    check_settings()
+    check_single_member_is_rejected()
+
+
+def check_settings():
+    """Values that Helm treats as empty override the chart's defaults too."""
+    given = {"TRICORD_CREATE_CLUSTER": "false", "TRICORD_OWN_TELEMETRY": "false", "TRICORD_RETENTION": "0", "TRICORD_LOG_FORMAT": ""}
+    flags = [f"--set=settings.{name}={value}" for name, value in given.items()]
+    command = [*TEMPLATE, "--show-only=templates/settings.yaml", *flags]
+    rendered = yaml.safe_load(subprocess.run(command, check=True, capture_output=True, text=True).stdout)["data"]
+    if not given.items() <= rendered.items():
+        sys.exit(f"the chart renders {given} as {rendered}")
+
+
+def check_single_member_is_rejected():
+    """A single metadata member refuses to start with TRICORD_CREATE_CLUSTER."""
+    result = subprocess.run([*TEMPLATE, "--set=metadata.replicas=1"], capture_output=True, text=True)
+    if result.returncode == 0 or "replicas" not in result.stderr:
+        sys.exit(f"the chart does not reject metadata.replicas=1: {result.stderr}")
 
 
 def objects(*command):
@@ -27,7 +48,7 @@ def objects(*command):
     printed = subprocess.run(command, check=True, capture_output=True, text=True).stdout
     # Kustomize puts a hash of its content into the name of a ConfigMap.
     printed = re.sub(r"tricord-cluster-[a-z0-9]{10}\b", "tricord-cluster", printed)
-    found = [plain(of) for of in yaml.safe_load_all(printed) if of and of["kind"] != "Namespace"]
+    found = [plain(of) for of in yaml.safe_load_all(printed) if of]
     found.sort(key=lambda of: (of["kind"], of["metadata"]["name"]))
     return yaml.safe_dump_all(found).splitlines()
 

@@ -2,7 +2,6 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: tricord
 resources:
-  - namespace.yaml
   - metadata.yaml
   - querier.yaml
   - ingester.yaml

@@ -27,11 +27,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- range $i := until (int .Values.metadata.replicas) -}}
 {{- $members = append $members (printf "%s-metadata-%d.%s-metadata:7301" $name $i $name) -}}
 {{- end -}}
-{{- $own := dict "TRICORD_METADATA" (join "," $members) "TRICORD_CREATE_CLUSTER" "true"
+{{- $all := dict "TRICORD_METADATA" (join "," $members) "TRICORD_CREATE_CLUSTER" "true"
   "TRICORD_HTTP_LISTEN" "0.0.0.0:7300" "TRICORD_RPC_LISTEN" "0.0.0.0:7301"
   "TRICORD_DATA_DIR" "/var/lib/tricord" "TRICORD_LOG_FORMAT" "json" -}}
-{{- $all := dict -}}
-{{- range $key, $value := merge (deepCopy .Values.settings) $own -}}
+{{- /* Not `merge`, which treats false, 0 and "" as unset. */ -}}
+{{- range $key, $value := .Values.settings -}}
 {{- $_ := set $all $key (kindIs "float64" $value | ternary (int64 $value) $value | toString) -}}
 {{- end -}}
 {{ toYaml $all }}
