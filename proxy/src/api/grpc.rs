@@ -24,7 +24,7 @@ use tower::Service;
 use tracing::Instrument;
 
 use super::reply::{name_left_out, name_missing};
-use super::{RequestContext, missing};
+use super::{RequestContext, guard_task, missing};
 use crate::Proxy;
 use crate::error::{Error, ErrorKind};
 use crate::outgoing::PATIENCE;
@@ -130,6 +130,7 @@ where
     let (sender, receiver) = mpsc::channel(1);
     let left_out = Arc::new(AtomicU64::new(0));
     let outbox = Outbox { sender: sender.clone(), left_out: Arc::clone(&left_out) };
+    let panics = proxy.metrics().panics.clone();
     let (proxy, work, started) = (proxy.clone(), work(outbox), Instant::now());
     let answering = async move {
         let result = tokio::select! {
@@ -146,7 +147,7 @@ where
         };
         let _ = tokio::time::timeout(PATIENCE, sender.send(Err(end))).await;
     };
-    tokio::spawn(answering.in_current_span());
+    tokio::spawn(guard_task(answering, panics).in_current_span());
     let messages = stream::unfold(Some(receiver), |receiver| async {
         let mut receiver = receiver?;
         match receiver.recv().await {

@@ -7,6 +7,7 @@ mod form;
 mod grpc;
 mod jaeger;
 mod loki;
+mod panics;
 pub mod params;
 mod pin;
 mod prometheus;
@@ -30,6 +31,7 @@ use crate::error::Error;
 
 pub use context::{Origin, RequestContext};
 pub use examples::FoundTrace;
+pub(crate) use panics::guard_task;
 pub(crate) use reply::{Reply, missing_text, respond};
 pub use rules::RuleRoutes;
 

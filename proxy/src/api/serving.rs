@@ -1,6 +1,5 @@
 //! What all routes of the proxy have around them, as one layer: each further one costs every request some microseconds.
 
-use std::any::Any;
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -14,31 +13,40 @@ use axum::response::Response;
 use axum::routing::Route;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
+use http_body_util::combinators::Fuse;
 use prometheus_client::metrics::counter::Counter;
 use tower::layer::layer_fn;
+use tower::util::MapResponse;
 use tower::{Layer, Service};
 use tower_http::compression::Compression;
 use tower_http::cors::CorsLayer;
 use tricord_model::Tenant;
-use tricord_runtime::{Cors, fair, panic_text};
+use tricord_runtime::{Cors, fair};
 
+use super::panics::{guard_body, record_panic};
 use super::respond;
-use crate::error::Error;
 
 /// Has what requests compute count for their tenant, so that no other one waits for that; turns panics into answers, and counts
 /// them; compresses answers for those who take that; and tells browsers which pages may read them.
 pub(super) fn around(routes: Router, cors: Option<CorsLayer>, panics: Counter) -> Router {
     let cors = cors.map(Arc::new);
     routes.layer(layer_fn(move |route| Serving {
-        route: Compression::new(route).gzip(true),
+        route: Compression::new(MapResponse::new(route, fuse_body as FuseBodyFn)).gzip(true),
         cors: cors.clone(),
         panics: panics.clone(),
     }))
 }
 
+type FuseBodyFn = fn(Response) -> Response<Fuse<Body>>;
+
+/// Makes a body safe to poll after its end. The compressor does so to look for trailers, and many streams panic then.
+fn fuse_body(response: Response) -> Response<Fuse<Body>> {
+    response.map(Fuse::new)
+}
+
 #[derive(Clone)]
 struct Serving {
-    route: Compression<Route>,
+    route: Compression<MapResponse<Route, FuseBodyFn>>,
     cors: Option<Arc<CorsLayer>>,
     panics: Counter,
 }
@@ -61,22 +69,56 @@ impl Service<Request> for Serving {
         let (varies, tenant) =
             (self.cors.is_some(), request.headers().get(Tenant::HEADER).and_then(|name| name.to_str().ok()));
         let (asker, panics) = (fair::asker_of(tenant.unwrap_or(Tenant::DEFAULT)), self.panics.clone());
+        let body_panics = panics.clone();
         let answer = self.route.call(request).map_ok(move |mut answer| {
             if varies {
                 answer.headers_mut().append(header::VARY, Cors::VARY);
             }
-            answer.map(Body::new)
+            answer.map(|body| guard_body(Body::new(body), body_panics))
         });
-        let answer = AssertUnwindSafe(answer).catch_unwind().unwrap_or_else(move |panic| {
-            panics.inc();
-            Ok(panicked(&*panic))
-        });
+        let answer = AssertUnwindSafe(answer)
+            .catch_unwind()
+            .unwrap_or_else(move |panic| Ok(respond(&record_panic(&*panic, &panics))));
         Box::pin(fair::working_on(asker, answer))
     }
 }
 
-fn panicked(panic: &(dyn Any + Send)) -> Response {
-    let text = panic_text(panic);
-    tracing::error!(panic = text, "a request panicked: this is a bug");
-    respond(&Error::Internal(format!("unexpected error: {text}")))
+#[cfg(test)]
+mod tests {
+    use axum::body::to_bytes;
+    use axum::routing::get;
+    use futures::{StreamExt, stream};
+    use tower::ServiceExt;
+
+    use super::*;
+
+    /// Streams one chunk and then ends or panics. Checks the result for the client and the panic counter.
+    async fn check(encoding: &str, should_panic: bool) {
+        let handler = move || async move {
+            let chunks = stream::unfold(true, move |is_first| async move {
+                assert!(is_first || !should_panic, "the stream failed");
+                is_first.then_some(("chunk", false))
+            });
+            Body::from_stream(chunks.map(Ok::<_, Infallible>))
+        };
+        let panics: Counter = Counter::default();
+        let router = around(Router::new().route("/", get(handler)), None, panics.clone());
+        let request = Request::builder().uri("/").header(header::ACCEPT_ENCODING, encoding);
+        let response = router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
+        assert_eq!(response.headers().contains_key(header::CONTENT_ENCODING), encoding == "gzip");
+        let body = to_bytes(response.into_body(), usize::MAX).await;
+        assert_eq!((body.is_err(), panics.get()), (should_panic, u64::from(should_panic)), "{encoding}");
+    }
+
+    #[tokio::test]
+    async fn a_streamed_body_is_not_polled_after_its_end() {
+        check("identity", false).await;
+        check("gzip", false).await;
+    }
+
+    #[tokio::test]
+    async fn a_panic_in_a_streamed_body_is_counted_and_fails_the_body() {
+        check("identity", true).await;
+        check("gzip", true).await;
+    }
 }

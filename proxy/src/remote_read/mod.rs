@@ -21,7 +21,7 @@ use tricord_model::{Labels, Points};
 use tricord_runtime::now_ms;
 
 use crate::Proxy;
-use crate::api::missing_text;
+use crate::api::{guard_task, missing_text};
 use crate::error::Error;
 use crate::merge::lists;
 use crate::outgoing::{self, TURN_ENDS_AFTER};
@@ -243,7 +243,7 @@ pub(crate) async fn chunks(
         }
     };
     let (sender, receiver) = mpsc::channel(BATCHES_AHEAD);
-    tokio::spawn(async move {
+    let sending = async move {
         let result = tokio::select! {
             result = send_all(&mut reading, first, &sender) => result,
             // The reader has gone: what runs for it is dropped, and so cancelled.
@@ -260,7 +260,8 @@ pub(crate) async fn chunks(
         let patience = reading.proxy.settings().query_timeout;
         drop(reading);
         let _ = tokio::time::timeout(patience, sender.send(Ok(Bytes::new()))).await;
-    });
+    };
+    tokio::spawn(guard_task(sending, proxy.metrics().panics.clone()));
     Ok(body(receiver))
 }
 

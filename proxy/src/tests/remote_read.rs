@@ -69,6 +69,18 @@ async fn both_kinds_of_answers_hold_the_same_samples() {
 }
 
 #[tokio::test]
+async fn a_streamed_response_can_be_compressed() {
+    let cluster = FakeCluster::new(&example(), 7, 3, 2);
+    let queries = [ReadQuery::named("up", 0, 600_000)];
+    let (_, _, plain) = read(&cluster, &queries, &[STREAMED_XOR_CHUNKS]).await;
+    let mut compressed = request(&queries, &[STREAMED_XOR_CHUNKS]);
+    compressed.headers_mut().insert("accept-encoding", "gzip".parse().unwrap());
+    let (status, headers, body) = cluster.send(compressed).await;
+    assert_eq!((status, headers["content-encoding"].to_str().unwrap()), (StatusCode::OK, "gzip"));
+    assert!(body.ends_with(&(plain.len() as u32).to_le_bytes()), "gzip ends with the uncompressed size");
+}
+
+#[tokio::test]
 async fn a_list_of_series_is_asked_for_by_a_hint() {
     let cluster = FakeCluster::new(&example(), 7, 3, 2);
     let hints = Some(ReadHints { func: "series".into(), start_ms: 0, end_ms: 600_000 });

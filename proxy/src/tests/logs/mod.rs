@@ -3,6 +3,7 @@
 mod explain;
 mod export;
 mod fields;
+mod gzip;
 mod lists;
 mod node;
 mod queries;
