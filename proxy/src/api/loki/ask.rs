@@ -17,8 +17,10 @@ use crate::api::turn::{Answer, Turn};
 use crate::api::{RequestContext, missing_text};
 use crate::error::Error;
 use crate::merge::logql as merge;
+use crate::outgoing::{Parts, chain, whole};
 use crate::plan::logql as plan;
 use crate::query::{Held, LIGHT_PARTIAL_BYTES, LINE_BYTES, SERIES_BYTES};
+use crate::render::Envelope;
 use crate::scatter::{CallReport, MissingShard, Shards, Spread, timed_out};
 
 /// A request's turn to ask for logs.
@@ -156,6 +158,27 @@ impl Logs<'_> {
     /// The shards that answers have lacked so far, ascending.
     fn missing(&self) -> Vec<MissingShard> {
         self.missing.lock().iter().copied().collect()
+    }
+
+    /// Returns the warning about missing shards, if there are any.
+    pub(super) fn warning(&self) -> Option<String> {
+        let missing = self.missing();
+        (!missing.is_empty()).then(|| missing_text(&missing))
+    }
+
+    /// Returns a response with `status`, `data` and, if shards are missing, `warnings`.
+    pub(super) fn data_response(self, data: Parts) -> Answer {
+        let envelope = Envelope { warnings: self.warning().into_iter().collect(), ..Envelope::default() };
+        let body = chain(whole(Envelope::BEGIN.to_vec()), chain(data, whole(envelope.end())));
+        self.answer(Answer::parts("application/json", body))
+    }
+
+    /// Returns a JSON object without an envelope, and adds `warnings` to it if shards are missing.
+    pub(super) fn object_response(self, mut object: serde_json::Value) -> Answer {
+        if let Some(warning) = self.warning() {
+            object["warnings"] = serde_json::json!([warning]);
+        }
+        self.answer(Answer::json(&object))
     }
 
     /// An answer that names what it lacks, and keeps what was loaded for it until it has gone out.

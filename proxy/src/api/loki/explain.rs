@@ -12,7 +12,6 @@ use tricord_logql::metric::Steps;
 use tricord_logql::{ParseError, parse};
 
 use super::ask::Logs;
-use super::render::enveloped;
 use super::{Failure, params};
 use crate::Proxy;
 use crate::api::RequestContext;
@@ -123,8 +122,7 @@ pub(super) async fn explain(State(proxy): State<Proxy>, context: RequestContext)
         if let Some(ran) = &ran {
             ran.write(&tree, &mut data, costs);
         }
-        let body = enveloped(whole(data.to_string().into_bytes()));
-        Ok(logs.answer(Answer::parts("application/json", body)))
+        Ok(logs.data_response(whole(data.to_string().into_bytes())))
     };
     proxy.observe_answer("explain", answer).await
 }

@@ -46,7 +46,7 @@ pub(super) async fn fields(State(proxy): State<Proxy>, context: RequestContext) 
         let fields: Vec<_> =
             detector.fields().take(limit as usize).map(|(name, field)| field.json(name)).collect();
         let found = if fields.is_empty() { json!({}) } else { json!({ "fields": fields, "limit": limit }) };
-        Ok(logs.answer(Answer::json(&found)))
+        Ok(logs.object_response(found))
     };
     proxy.observe_answer("logs", answer).await
 }
@@ -69,7 +69,7 @@ pub(super) async fn values(
             }
             None => json!({}),
         };
-        Ok(logs.answer(Answer::json(&found)))
+        Ok(logs.object_response(found))
     };
     proxy.observe_answer("logs", answer).await
 }

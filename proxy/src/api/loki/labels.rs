@@ -8,7 +8,6 @@ use tricord_fragment::log::StreamDetail;
 use tricord_logql::parse_selector;
 use tricord_model::{Labels, Matcher};
 
-use super::render::enveloped;
 use super::{Failure, params};
 use crate::Proxy;
 use crate::api::RequestContext;
@@ -37,7 +36,7 @@ async fn texts(proxy: &Proxy, context: &RequestContext, detail: StreamDetail) ->
         let logs = proxy.logs(context).await?;
         let texts = logs.streams(query, |partials| lists::names(partials, 0)).await?.items;
         let texts = list(texts, |out, text| write_string(out, &text));
-        Ok(logs.answer(Answer::parts("application/json", enveloped(texts))))
+        Ok(logs.data_response(texts))
     };
     proxy.observe_answer("logs", answer).await
 }
@@ -65,7 +64,7 @@ pub(super) async fn series(State(proxy): State<Proxy>, context: RequestContext) 
         let logs = proxy.logs(&context).await?;
         let streams = logs.streams(query, |partials| lists::series(partials, 0)).await?.items;
         let streams = list(streams, |out, labels| write_labels(out, &labels));
-        Ok(logs.answer(Answer::parts("application/json", enveloped(streams))))
+        Ok(logs.data_response(streams))
     };
     proxy.observe_answer("logs", answer).await
 }
@@ -86,7 +85,7 @@ pub(super) async fn detected(State(proxy): State<Proxy>, context: RequestContext
             .map(|(name, values)| json!({ "label": name, "cardinality": values.len() }))
             .collect();
         let found = if labels.is_empty() { json!({}) } else { json!({ "detectedLabels": labels }) };
-        Ok(logs.answer(Answer::json(&found)))
+        Ok(logs.object_response(found))
     };
     proxy.observe_answer("logs", answer).await
 }

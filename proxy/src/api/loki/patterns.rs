@@ -14,7 +14,6 @@ use tricord_model::logs::{DETECTED_LEVEL, PATTERN};
 
 use self::mine::Miner;
 use super::ask::Logs;
-use super::render::enveloped;
 use super::{Failure, params};
 use crate::Proxy;
 use crate::api::RequestContext;
@@ -49,7 +48,7 @@ pub(super) async fn patterns(State(proxy): State<Proxy>, context: RequestContext
             .into_iter()
             .map(|found| json!({ "pattern": found.text, "level": found.level, "samples": found.samples }));
         let text = serde_json::Value::from_iter(json).to_string();
-        Ok(logs.answer(Answer::parts("application/json", enveloped(whole(text.into_bytes())))))
+        Ok(logs.data_response(whole(text.into_bytes())))
     };
     proxy.observe_answer("logs", answer).await
 }

@@ -55,7 +55,7 @@ pub(super) async fn instant(State(proxy): State<Proxy>, context: RequestContext)
         let logs = proxy.logs(&context).await?;
         let value = logs.evaluate(expr, Steps::instant(time_ns)).await?;
         logs.settle(&value)?;
-        Ok(logs.answer(Answer::parts("application/json", render::instant(value, time_ns))))
+        Ok(logs.data_response(render::instant(value, time_ns)))
     };
     proxy.observe_answer("logs", answer).await
 }
@@ -124,7 +124,7 @@ async fn lines(
     let form = Form::read(headers);
     let (is_heavy, categorize) = (lines.lines.len() > LIGHT_LINES, form.categorizes());
     let streams = tricord_runtime::blocking_when(is_heavy, move || by_stream(lines, categorize)).await;
-    Ok(logs.answer(Answer::parts("application/json", render::streams(streams, &form))))
+    Ok(logs.data_response(render::streams(streams, &form)))
 }
 
 async fn numbers(
@@ -137,5 +137,5 @@ async fn numbers(
     let logs = proxy.logs(context).await?;
     let value = logs.evaluate(expr, steps).await?;
     logs.settle(&value)?;
-    Ok(logs.answer(Answer::parts("application/json", render::range(value, steps))))
+    Ok(logs.data_response(render::range(value, steps)))
 }

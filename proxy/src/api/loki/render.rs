@@ -8,14 +8,9 @@ use tricord_logql::metric::{Series, Steps, Value};
 use super::query::Form;
 use crate::merge::logql::{Stream, StreamLine};
 use crate::outgoing::{Parts, chain, list, lists, whole};
-use crate::render::{Envelope, write_pairs, write_point, write_string};
+use crate::render::{write_pairs, write_point, write_string};
 
 const NANOS_PER_MS: i64 = 1_000_000;
-
-/// Data within the usual envelope.
-pub(super) fn enveloped(data: Parts) -> Parts {
-    chain(whole(Envelope::BEGIN.to_vec()), chain(data, whole(b"}".to_vec())))
-}
 
 /// The data of a query.
 fn result(kind: &str, form: Option<&Form>, result: Parts) -> Parts {
@@ -23,7 +18,7 @@ fn result(kind: &str, form: Option<&Form>, result: Parts) -> Parts {
     // Before the result, since Grafana reads the answer as a stream.
     write_flags(&mut head, form);
     head.extend_from_slice(b"\"result\":");
-    enveloped(chain(whole(head), chain(result, whole(b",\"stats\":{}}".to_vec()))))
+    chain(whole(head), chain(result, whole(b",\"stats\":{}}".to_vec())))
 }
 
 fn write_flags(out: &mut Vec<u8>, form: Option<&Form>) {

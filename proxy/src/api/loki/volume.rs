@@ -35,7 +35,7 @@ pub(super) async fn stats(State(proxy): State<Proxy>, context: RequestContext) -
         let streams = streams.len();
         // Streams are not kept in chunks of their own; clients only ask whether there are any.
         let stats = json!({ "streams": streams, "chunks": streams, "entries": lines, "bytes": bytes });
-        Ok(logs.answer(Answer::json(&stats)))
+        Ok(logs.object_response(stats))
     };
     proxy.observe_answer("logs", answer).await
 }
@@ -117,7 +117,7 @@ pub(super) async fn volume(State(proxy): State<Proxy>, context: RequestContext) 
         let series = |(labels, bytes)| Series { labels, points: vec![(time_ns, bytes as f64)] };
         let series = greatest(sums.into_iter().map(series).collect(), asking.limit);
         let body = render::instant(Value::Series(series), time_ns);
-        Ok(logs.answer(Answer::parts("application/json", body)))
+        Ok(logs.data_response(body))
     };
     proxy.observe_answer("logs", answer).await
 }
@@ -151,7 +151,7 @@ pub(super) async fn volume_range(
         };
         let value = Value::Series(greatest(series, asking.limit));
         logs.settle(&value)?;
-        Ok(logs.answer(Answer::parts("application/json", render::range(value, steps))))
+        Ok(logs.data_response(render::range(value, steps)))
     };
     proxy.observe_answer("logs", answer).await
 }

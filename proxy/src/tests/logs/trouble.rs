@@ -67,6 +67,7 @@ async fn missing_shards_are_named_or_refused() {
         format!("detected_fields?query={log}&start=0&end=200"),
         format!("detected_field/x/values?query={log}&start=0&end=200"),
         format!("patterns?query={log}&start=0&end=200"),
+        format!("explain?query={log}&start=0&end=200"),
     ] {
         let (status, headers, text) = ask(&cluster, &format!("/api/v1/{path}")).await;
         assert_eq!(status, StatusCode::OK, "{path}: {text}");
@@ -75,6 +76,8 @@ async fn missing_shards_are_named_or_refused() {
             Some(&b"1"[..]),
             "{path}"
         );
+        let body: Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(body["warnings"], json!(["partial answer: shard 1 has no live replica"]), "{path}");
         let (status, _, text) = ask(&cluster, &format!("/api/v1/{path}&partial_response=deny")).await;
         assert!(
             status == StatusCode::SERVICE_UNAVAILABLE && text.contains("shard 1"),
