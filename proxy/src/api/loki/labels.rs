@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::extract::{Path, State};
 use serde_json::json;
 use tricord_fragment::log::StreamDetail;
-use tricord_logql::parse_selector;
+use tricord_logql::{ParseError, parse_selector};
 use tricord_model::{Labels, Matcher};
 
 use super::{Failure, params};
@@ -26,6 +26,15 @@ pub(super) fn selector(context: &RequestContext) -> Result<Vec<Vec<Matcher>>, Er
     match context.params.get("query") {
         "" => Ok(vec![]),
         text => Ok(vec![parse_selector(text)?]),
+    }
+}
+
+/// Parses a selector for the routes on which Loki also accepts `{}`. That selects all streams and has no matchers.
+pub(super) fn parse_selector_or_all(text: &str) -> Result<Vec<Matcher>, ParseError> {
+    if text.chars().filter(|c| !c.is_whitespace()).eq("{}".chars()) {
+        Ok(vec![])
+    } else {
+        parse_selector(text)
     }
 }
 
@@ -59,7 +68,7 @@ pub(super) async fn values(
 pub(super) async fn series(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
     let answer = async {
         let selectors = context.params.all("match[]").chain(context.params.all("match"));
-        let matchers = selectors.map(parse_selector).collect::<Result<_, _>>()?;
+        let matchers = selectors.map(parse_selector_or_all).collect::<Result<_, _>>()?;
         let query = plan::streams(matchers, params::range(&context)?, StreamDetail::Labels);
         let logs = proxy.logs(&context).await?;
         let streams = logs.streams(query, |partials| lists::series(partials, 0)).await?.items;

@@ -8,15 +8,15 @@ use serde_json::json;
 use tricord_fragment::log::{LogStreamSummary, LogTotals, StreamDetail};
 use tricord_logql::ast::MetricExpr;
 use tricord_logql::metric::{Series, Value};
-use tricord_logql::parse_selector;
 use tricord_model::Matcher;
 
+use super::ask::Logs;
 use super::{Failure, labels, params, render};
 use crate::Proxy;
 use crate::api::RequestContext;
 use crate::api::turn::Answer;
 use crate::error::Error;
-use crate::merge::logql as merge;
+use crate::merge::{lists, logql as merge};
 use crate::plan::logql::{self as plan, LogRange};
 use crate::plan::tenants::TENANT_LABEL;
 
@@ -55,7 +55,7 @@ struct Asking {
 
 impl Asking {
     fn read(context: &RequestContext) -> Result<Self, Error> {
-        let mut matchers = parse_selector(context.params.get("query"))?;
+        let mut matchers = labels::parse_selector_or_all(context.params.get("query"))?;
         let by_name = match context.params.get("aggregateBy") {
             "" | "series" => false,
             "labels" => true,
@@ -81,6 +81,15 @@ impl Asking {
         Ok(Self { matchers, labels, is_named, by_name, range, limit })
     }
 
+    /// Groups by all stream labels if the selector is `{}` and the request names no labels, as Loki does.
+    async fn with_default_labels(mut self, logs: &Logs<'_>) -> Result<Self, Error> {
+        if self.labels.is_empty() && !self.by_name {
+            let query = plan::streams(vec![], self.range, StreamDetail::Names);
+            self.labels = logs.streams(query, |partials| lists::names(partials, 0)).await?.items;
+        }
+        Ok(self)
+    }
+
     /// Whether a label has a sum of its own.
     fn wants(&self, name: &str) -> bool {
         !self.is_named || self.labels.iter().any(|label| label == name)
@@ -102,6 +111,7 @@ pub(super) async fn volume(State(proxy): State<Proxy>, context: RequestContext) 
     let answer = async {
         let asking = Asking::read(&context)?;
         let logs = proxy.logs(&context).await?;
+        let asking = asking.with_default_labels(&logs).await?;
         let mut sums: BTreeMap<Pairs, u64> = BTreeMap::new();
         let detail = match asking.by_name {
             true => StreamDetail::Counts,
@@ -132,6 +142,7 @@ pub(super) async fn volume_range(
         let step_ns = params::step(&context, asking.range)?;
         let steps = plan::volume_steps(asking.range, step_ns);
         let logs = proxy.logs(&context).await?;
+        let asking = asking.with_default_labels(&logs).await?;
         let series = if asking.by_name {
             let part = plan::volume_by_names(asking.matchers.clone(), step_ns);
             let expr = MetricExpr::Range(part.range.clone());

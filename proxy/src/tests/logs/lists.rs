@@ -68,6 +68,31 @@ async fn volumes_are_summed_up_by_labels() {
 }
 
 #[tokio::test]
+async fn an_empty_selector_selects_all_streams() {
+    let cluster = cluster();
+    let all = get(&cluster, "/api/v1/series?start=0&end=200").await;
+    assert_eq!(all["data"].as_array().map(Vec::len), Some(3));
+    for selector in ["{}", "{ }"] {
+        let path = format!("/api/v1/series?start=0&end=200&match[]={}", escaped(selector));
+        assert_eq!(get(&cluster, &path).await, all);
+    }
+    let shop = |city: &str| json!({"app": "shop", "city": city, "code": "200"});
+    for (parameters, expected) in [
+        ("", vec![json!({"app": "gate", "pod": "123"}), shop("oslo"), shop("rome")]),
+        ("&targetLabels=city", vec![json!({"city": "oslo"}), json!({"city": "rome"})]),
+        ("&aggregateBy=labels", Vec::from(["app", "city", "code", "pod"].map(|name| json!({name: ""})))),
+    ] {
+        for route in ["index/volume", "index/volume_range"] {
+            let found = result(&cluster, route, "{}", &format!("&start=0&end=200{parameters}")).await;
+            let mut groups: Vec<Value> =
+                found.as_array().unwrap().iter().map(|series| series["metric"].clone()).collect();
+            groups.sort_by_key(Value::to_string);
+            assert_eq!(groups, expected, "{route} {parameters}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn clients_find_what_they_look_for_at_the_start() {
     let cluster = cluster();
     let (status, _, text) = ask(&cluster, "/ready").await;

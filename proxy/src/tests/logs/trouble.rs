@@ -26,7 +26,7 @@ async fn what_is_wrong_with_a_question_is_told_in_plain_text() {
         (format!("query?{log}"), "query_range"),
         (format!("query?{bytes}&time=x"), "time"),
         (format!("labels?{}", query("{app=\"shop\"} |= \"x\"")), "only label matchers"),
-        (format!("series?match[]={}", escaped("{}")), "matcher"),
+        (format!("series?match[]={}", escaped("{app=\"\"}")), "matcher"),
         (format!("index/volume?{log}&aggregateBy=x"), "aggregateBy"),
         (format!("index/volume_range?{log}&targetLabels=a&step=x"), "step"),
         (format!("detected_fields?{bytes}"), "lines"),
