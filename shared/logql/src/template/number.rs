@@ -41,7 +41,7 @@ pub(super) static TABLE: &[Function] = &[
     Function { name: "round", kinds: &[Kind::Any, Kind::Int], more: Some(Kind::Float), call: round },
 ];
 
-/// A number without its fraction; a text may have a fraction of zeros only.
+/// Converts a value to an integer, truncating a decimal fraction toward zero.
 fn whole(value: &Value<'_>) -> i64 {
     match value {
         Value::Bool(value) => (*value).into(),
@@ -49,9 +49,7 @@ fn whole(value: &Value<'_>) -> i64 {
         Value::Text(text) => {
             let text = characters(text);
             let digits = match text.split_once('.') {
-                Some((digits, zeros)) if !zeros.is_empty() && zeros.bytes().all(|zero| zero == b'0') => {
-                    digits
-                }
+                Some((digits, fraction)) if fraction.bytes().all(|byte| byte.is_ascii_digit()) => digits,
                 _ => &text,
             };
             literal::integer(digits).unwrap_or_default()

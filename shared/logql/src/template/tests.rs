@@ -62,6 +62,27 @@ fn answers_as_go() {
 }
 
 #[test]
+fn integer_functions_truncate_decimal_strings() {
+    for (call, expected) in [
+        (r#"int "7.9""#, "7"),
+        (r#"int "-7.9""#, "-7"),
+        (r#"int "10.""#, "10"),
+        (r#"int ".9""#, "0"),
+        (r#"int "1.5s""#, "0"),
+        (r#"int "1.2.3""#, "0"),
+        (r#"add "1.0" "2.5""#, "3"),
+        (r#"sub "7.9" 1"#, "6"),
+        (r#"mul "7.9" 2"#, "14"),
+        (r#"div "7.9" "2.5""#, "3"),
+        (r#"mod "7.9" 4"#, "3"),
+        (r#"max "7.9" 1"#, "7"),
+        (r#"min "7.9" 9"#, "7"),
+    ] {
+        assert_eq!(render(&format!("{{{{ {call} }}}}")), ("renders", expected.into()), "{call}");
+    }
+}
+
+#[test]
 fn loops_over_numbers() {
     assert_eq!(render("{{ range 3 }}{{ . }}{{ end }}"), ("renders", "012".into()));
     assert_eq!(render("{{ range $i := 2 }}{{ $i }},{{ end }}"), ("renders", "0,1,".into()));
