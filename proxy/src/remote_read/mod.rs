@@ -17,7 +17,7 @@ use futures::Stream;
 use prost::Message;
 use tokio::sync::mpsc;
 use tricord_fragment::FragmentBody;
-use tricord_model::{Labels, Points};
+use tricord_model::{Labels, Points, with_regex_budget};
 use tricord_runtime::now_ms;
 
 use crate::Proxy;
@@ -81,7 +81,10 @@ impl ReadRequest {
             return Err(bad("queries", &text));
         }
         let form = form(&request.accepted_response_types)?;
-        let selections = request.queries.into_iter().map(Selection::of).collect::<Result<_, _>>()?;
+        let selections = with_regex_budget(|| {
+            request.queries.into_iter().map(Selection::of).collect::<Result<Vec<_>, _>>()
+        });
+        let selections = selections.map_err(|error| bad("matchers", &error))??;
         Ok(Self { tenants, selections, form })
     }
 }

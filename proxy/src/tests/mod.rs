@@ -9,6 +9,7 @@ mod grpc;
 mod held;
 mod limits;
 mod logs;
+mod regex_budget;
 mod remote_read;
 mod stats;
 mod tenants;

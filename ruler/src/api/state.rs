@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use tricord_model::{Labels, Matcher, Tenant, moment};
+use tricord_model::{Labels, Matcher, Tenant, moment, with_regex_budget};
 use tricord_promql::parser::parse_selector;
 use tricord_rules::{Alert, AlertState, Health, Rule, RuleGroup, RuleState, Schedule};
 
@@ -91,6 +91,10 @@ pub(super) struct Asked {
 impl Asked {
     /// Reads parameters. Those that may be given several times are known with and without `[]`.
     pub(super) fn read(parameters: &[(String, String)]) -> Result<Self, String> {
+        with_regex_budget(|| Self::parse(parameters)).map_err(|error| format!("match[]: {error}"))?
+    }
+
+    fn parse(parameters: &[(String, String)]) -> Result<Self, String> {
         let mut asked = Self::default();
         for (name, value) in parameters {
             let set = match name.strip_suffix("[]").unwrap_or(name) {

@@ -1,7 +1,7 @@
 //! What the proxy asks of a data node.
 
 use serde::{Deserialize, Serialize};
-use tricord_model::{Matcher, PastLogs};
+use tricord_model::{Matcher, PastLogs, with_regex_budget};
 use tricord_promql::ast::{AggregateOp, Grouping};
 use tricord_promql::value::Grid;
 
@@ -184,7 +184,10 @@ impl Fragment {
     /// [`Error`] when the bytes are malformed or of a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         match bytes.split_first() {
-            Some((&FRAGMENT_VERSION, body)) => rmp_serde::from_slice(body).map_err(|error| encoding(&error)),
+            Some((&FRAGMENT_VERSION, body)) => {
+                let decoded = with_regex_budget(|| rmp_serde::from_slice::<Self>(body));
+                decoded.map_err(|error| encoding(&error))?.map_err(|error| encoding(&error))
+            }
             Some((&found, _)) => Err(Error::Version { what: "fragment", found, known: FRAGMENT_VERSION }),
             None => Err(Error::Encoding { what: "fragment", why: "it is empty".to_owned() }),
         }

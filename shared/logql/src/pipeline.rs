@@ -28,7 +28,7 @@ mod unpack;
 use tricord_model::Labels;
 
 use crate::ast::{LogExpr, RangeAggregation, RangeOp, Stage, Unwrap};
-use crate::parser::ParseError;
+use crate::parser::{ParseError, within_budget};
 pub use amount::{Amount, AmountText, Weighed};
 use filter::each_label;
 use labels::Wanted;
@@ -170,8 +170,8 @@ impl Pipeline {
         text_matters: Text,
     ) -> Result<Self, ParseError> {
         let plan = plan(log, unwrap, needs, text_matters != Text::Nothing);
-        let steps = plan.stages.iter().map(|stage| Step::new(stage)).collect::<Result<Vec<_>, _>>();
-        let steps = steps.map_err(ParseError)?;
+        let steps: Vec<Step> =
+            within_budget(|| plan.stages.iter().map(|stage| Step::new(stage).map_err(ParseError)).collect())?;
         let filters = steps.iter().take_while(|step| matches!(step, Step::Line(_))).count();
         let is_label_filter = |step: &&Step| matches!(step, Step::Label(_));
         let filtered = plan.stages[filters..].iter().map_while(|stage| match stage {

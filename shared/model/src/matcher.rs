@@ -6,7 +6,7 @@ use std::sync::Arc;
 use regex_automata::meta::Regex;
 use serde::{Deserialize, Serialize};
 
-use crate::regexp::compile_anchored;
+use crate::regexp::compile_anchored_shared;
 
 /// How a matcher compares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ impl Matcher {
     pub fn new(name: &str, op: MatchOp, value: &str) -> Result<Self, MatcherError> {
         let regex = match op {
             MatchOp::Equal | MatchOp::NotEqual => None,
-            MatchOp::Regex | MatchOp::NotRegex => Some(Arc::new(compile_anchored(value)?)),
+            MatchOp::Regex | MatchOp::NotRegex => Some(compile_anchored_shared(value)?),
         };
         Ok(Self { name: name.to_owned(), op, value: value.to_owned(), regex })
     }

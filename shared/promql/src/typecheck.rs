@@ -4,6 +4,7 @@
 //! with a scalar side has no matching at all.
 
 use crate::ast::{AggregateOp, Binary, Call, Cardinality, Expr, ExprKind, Pos, ValueType, VectorSelector};
+use crate::eval::string_arg;
 use crate::format::text::quote;
 use crate::functions::Function;
 use crate::parser::ParseError;
@@ -181,6 +182,12 @@ impl Checker<'_> {
             if let Some(wanted) = signature.args.get(at).or(signature.args.last()) {
                 self.expect(arg, *wanted, &context)?;
             }
+        }
+        if call.func == Function::LabelReplace
+            && let Ok(pattern) = string_arg(call.args.get(4))
+        {
+            // Charges the query's regex budget. An invalid pattern fails only in evaluation, as in Prometheus.
+            let _ = tricord_model::compile_anchored(pattern);
         }
         if is_seasonal(call.func) {
             Seasons::of(call).map_err(|(pos, text)| ParseError::new(self.input, pos, text))?;

@@ -6,7 +6,7 @@
 mod constants;
 mod words;
 
-use tricord_model::compile_search;
+use tricord_model::{compile_search, with_regex_budget};
 use tricord_traceql::ast::{Attribute, Expr, Intrinsic, Op, Scope, Spans, Stage};
 use tricord_traceql::spans::service_name;
 use tricord_traceql::value::Value;
@@ -45,7 +45,8 @@ fn wrong(why: impl std::fmt::Display) -> Error {
 /// # Errors
 /// [`Error::BadData`] where it makes no sense, or asks for what is not kept as such.
 pub(super) fn query(filter: &pb::Call) -> Result<String, Error> {
-    let stage = Stage::Spans(Spans::Filter(Reader { within: None }.call(filter)?));
+    let condition = with_regex_budget(|| Reader { within: None }.call(filter)).map_err(wrong)??;
+    let stage = Stage::Spans(Spans::Filter(condition));
     let text = stage.to_string();
     // Types that do not go together are found here, and too many operators.
     tricord_traceql::parse(&text).map_err(|error| {

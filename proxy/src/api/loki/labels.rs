@@ -6,7 +6,7 @@ use axum::extract::{Path, State};
 use serde_json::json;
 use tricord_fragment::log::StreamDetail;
 use tricord_logql::{ParseError, parse_selector};
-use tricord_model::{Labels, Matcher};
+use tricord_model::{Labels, Matcher, with_regex_budget};
 
 use super::{Failure, params};
 use crate::Proxy;
@@ -68,7 +68,9 @@ pub(super) async fn values(
 pub(super) async fn series(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
     let answer = async {
         let selectors = context.params.all("match[]").chain(context.params.all("match"));
-        let matchers = selectors.map(parse_selector_or_all).collect::<Result<_, _>>()?;
+        let matchers =
+            with_regex_budget(|| selectors.map(parse_selector_or_all).collect::<Result<Vec<_>, _>>());
+        let matchers = matchers.map_err(|error| Error::BadData(error.to_string()))??;
         let query = plan::streams(matchers, params::range(&context)?, StreamDetail::Labels);
         let logs = proxy.logs(&context).await?;
         let streams = logs.streams(query, |partials| lists::series(partials, 0)).await?.items;

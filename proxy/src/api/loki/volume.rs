@@ -8,7 +8,7 @@ use serde_json::json;
 use tricord_fragment::log::{LogStreamSummary, LogTotals, StreamDetail};
 use tricord_logql::ast::MetricExpr;
 use tricord_logql::metric::{Series, Value};
-use tricord_model::Matcher;
+use tricord_model::{Matcher, with_regex_budget};
 
 use super::ask::Logs;
 use super::{Failure, labels, params, render};
@@ -55,6 +55,10 @@ struct Asking {
 
 impl Asking {
     fn read(context: &RequestContext) -> Result<Self, Error> {
+        with_regex_budget(|| Self::parse(context)).map_err(|error| Error::BadData(error.to_string()))?
+    }
+
+    fn parse(context: &RequestContext) -> Result<Self, Error> {
         let mut matchers = labels::parse_selector_or_all(context.params.get("query"))?;
         let by_name = match context.params.get("aggregateBy") {
             "" | "series" => false,

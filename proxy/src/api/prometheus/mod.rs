@@ -15,7 +15,7 @@ use axum::extract::OriginalUri;
 use axum::response::Response;
 use axum::routing::{get, post};
 use tricord_fragment::FragmentBody;
-use tricord_model::Matcher;
+use tricord_model::{Matcher, with_regex_budget};
 use tricord_promql::parser::{ParserOptions, parse_selector};
 
 use super::{RequestContext, RuleRoutes};
@@ -115,15 +115,15 @@ impl Proxy {
 
 /// The matchers of all `match[]`; the error is the reason, in Prometheus' words.
 fn match_sets(context: &RequestContext) -> Result<Vec<Vec<Matcher>>, String> {
-    let mut sets = Vec::new();
-    for text in context.params.all("match[]") {
+    let read = |text: &str| -> Result<Vec<Matcher>, String> {
         let matchers = parse_selector(text).map_err(|error| error.to_string())?;
         if matchers.iter().all(Matcher::matches_empty) {
             return Err("match[] must contain at least one non-empty matcher".to_owned());
         }
-        sets.push(matchers);
-    }
-    Ok(sets)
+        Ok(matchers)
+    };
+    let sets = with_regex_budget(|| context.params.all("match[]").map(read).collect::<Result<Vec<_>, _>>());
+    sets.map_err(|error| error.to_string())?
 }
 
 /// `start` and `end`, unbounded where not given, in milliseconds.

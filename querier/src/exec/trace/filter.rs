@@ -2,10 +2,10 @@
 //! spans for `search`.
 
 use tricord_fragment::trace::{Condition, Field, TraceSummary};
-use tricord_model::SpanRecord;
+use tricord_model::{SpanRecord, with_regex_budget};
 use tricord_traceql::value::duration_text;
 
-use super::super::Error;
+use super::super::{Error, invalid};
 use super::compare::Test;
 use super::view::{
     self, Attribute, EVENT_ATTRIBUTES, LINK_ATTRIBUTES, RESOURCE_ATTRIBUTES, SCOPE_ATTRIBUTES, Scalar,
@@ -31,7 +31,8 @@ impl Filter {
     /// # Errors
     /// `Invalid` where an expression is malformed or a text is missing.
     pub(super) fn new(conditions: &[Condition], select: &[Field]) -> Result<Self, Error> {
-        let tests = conditions.iter().map(Test::new).collect::<Result<Vec<_>, Error>>()?;
+        let tests = with_regex_budget(|| conditions.iter().map(Test::new).collect::<Result<Vec<_>, Error>>());
+        let tests = tests.map_err(|error| invalid(error.to_string()))??;
         let (of_trace, of_span) = tests.into_iter().partition(|test| is_of_trace(&test.condition.field));
         let mut shown = Vec::new();
         for field in conditions.iter().map(|condition| &condition.field).chain(select) {

@@ -13,7 +13,7 @@ mod pattern;
 mod range;
 mod stage;
 
-use tricord_model::{MatchOp, Matcher};
+use tricord_model::{MatchOp, Matcher, with_regex_budget};
 
 use crate::ast::Expr;
 use lexer::{Kind, Token};
@@ -45,9 +45,16 @@ impl ParseError {
 /// # Errors
 /// [`ParseError`]
 pub fn parse(query: &str) -> Result<Expr, ParseError> {
-    let (expr, regexes) = read(query)?;
-    check::check(&expr, regexes)?;
-    Ok(expr)
+    within_budget(|| {
+        let (expr, regexes) = read(query)?;
+        check::check(&expr, regexes)?;
+        Ok(expr)
+    })
+}
+
+/// Runs `work` with one memory budget for all regular expressions that it compiles.
+pub(crate) fn within_budget<T>(work: impl FnOnce() -> Result<T, ParseError>) -> Result<T, ParseError> {
+    with_regex_budget(work).map_err(ParseError::anywhere)?
 }
 
 /// Reads a query that [`parse`] has checked where it came in. Whoever runs it prepares what the check would prepare as well:
@@ -56,7 +63,7 @@ pub fn parse(query: &str) -> Result<Expr, ParseError> {
 /// # Errors
 /// [`ParseError`] where its syntax is wrong.
 pub fn parse_checked(query: &str) -> Result<Expr, ParseError> {
-    read(query).map(|(expr, _)| expr)
+    within_budget(|| read(query)).map(|(expr, _)| expr)
 }
 
 /// The tree of a query, and how many regular expressions were compiled for it.

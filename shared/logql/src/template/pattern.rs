@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use regex_automata::meta::Regex;
 use regex_automata::util::captures::Captures;
-use tricord_model::compile_search;
+use tricord_model::{compile_search, with_regex_budget};
 
 use super::budget::{Builder, COMPILE};
 use super::functions::{Args, Env, Function, Kind};
@@ -23,7 +23,9 @@ pub(super) static TABLE: &[Function] = &[
 
 /// Compiles an expression as Go's `regexp` does by default: `.` ends at a newline.
 pub(super) fn compile(pattern: &[u8]) -> Result<Arc<Regex>, String> {
-    compile_search(&characters(pattern)).map(Arc::new).map_err(|error| error.to_string())
+    // A pattern that is computed from a line has its own budget, because it is dropped after the call.
+    let regex = with_regex_budget(|| compile_search(&characters(pattern)));
+    regex.and_then(|regex| regex).map(Arc::new).map_err(|error| error.to_string())
 }
 
 fn regex(env: &Env<'_>, args: &Args<'_>) -> Result<Arc<Regex>, String> {

@@ -3,11 +3,12 @@
 //! A pattern is translated, not passed on: `\d` and its kin mean ASCII, `x{` and `[a--b]` are literal where Go takes
 //! them so, and what Go refuses (`a**`, `\1`, a repeat count above 1000) is refused in its words.
 
+mod budget;
 mod class;
 mod escape;
 mod translate;
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -15,6 +16,7 @@ use regex_automata::meta::Regex;
 use regex_automata::util::syntax;
 
 use crate::MatcherError;
+pub use budget::with_regex_budget;
 
 /// The memory that one compiled expression may take; beyond it the expression is refused.
 const SIZE_LIMIT_BYTES: usize = 4 << 20;
@@ -36,10 +38,16 @@ impl Weighter<String, Regex> for Memory {
 /// Compiles a pattern in Go's syntax, anchored at both ends; `.` matches newlines.
 ///
 /// # Errors
-/// [`MatcherError`] when the pattern does not parse or compiles to more than 4 MiB.
+/// [`MatcherError`] when the pattern does not parse, compiles to more than 4 MiB, or exceeds the budget of
+/// [`with_regex_budget`].
 pub fn compile_anchored(pattern: &str) -> Result<Regex, MatcherError> {
     // Translated alone, so that an unbalanced parenthesis cannot close the anchoring group.
     compile(&format!("^(?:{})$", translate::translate(pattern)?))
+}
+
+/// As [`compile_anchored`], but equal patterns of one request share the expression and its search state.
+pub(crate) fn compile_anchored_shared(pattern: &str) -> Result<Arc<Regex>, MatcherError> {
+    budget::share(pattern, || compile_anchored(pattern))
 }
 
 /// As [`compile_anchored`], for a match anywhere in a text. `.` does not match newlines unless the pattern asks for that.
@@ -63,7 +71,15 @@ pub fn escape_regexp(text: &str) -> String {
     escaped
 }
 
+/// Compiles within the current budget. A cache hit costs the same as a miss, so that every node accepts the same queries.
 fn compile(translated: &str) -> Result<Regex, MatcherError> {
+    budget::check_compilation(translated)?;
+    let regex = compile_cached(translated)?;
+    budget::charge(&regex)?;
+    Ok(regex)
+}
+
+fn compile_cached(translated: &str) -> Result<Regex, MatcherError> {
     if let Some(known) = COMPILED.get(translated) {
         return Ok(known);
     }

@@ -473,7 +473,7 @@ fn unwrap_parens(mut expr: &Expr) -> &Expr {
 }
 
 /// The text of a string argument.
-fn string_arg(expr: Option<&Expr>) -> Result<&str> {
+pub(crate) fn string_arg(expr: Option<&Expr>) -> Result<&str> {
     match expr.map(|expr| &unwrap_parens(expr).kind) {
         Some(ExprKind::String(text)) => Ok(text),
         _ => Err(EvalError::BadData("expected a string literal".to_owned())),

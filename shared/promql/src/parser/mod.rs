@@ -15,7 +15,7 @@ pub(crate) use selector::NAME_LABEL;
 
 use crate::ast::{Expr, ExprKind, Pos};
 use crate::lexer::{self, Kind, Token, Tokens};
-use tricord_model::Matcher;
+use tricord_model::{Matcher, with_regex_budget};
 
 /// The longest query that is read, in bytes.
 pub const MAX_QUERY_BYTES: usize = 1 << 20;
@@ -58,6 +58,15 @@ impl Default for ParserOptions {
 /// # Errors
 /// The first [`ParseError`] in the order in which Prometheus finds them.
 pub fn parse(input: &str, options: &ParserOptions) -> Result<Expr, ParseError> {
+    within_budget(input, || read_query(input, options))
+}
+
+/// Runs `read` with one memory budget for all regular expressions of the input.
+fn within_budget<T>(input: &str, read: impl FnOnce() -> Result<T, ParseError>) -> Result<T, ParseError> {
+    with_regex_budget(read).map_err(|error| ParseError::new(input, Pos::default(), error.to_string()))?
+}
+
+fn read_query(input: &str, options: &ParserOptions) -> Result<Expr, ParseError> {
     let tokens = tokens(input)?;
     let mut parser = Parser::new(input, &tokens, options);
     if parser.peek() == Kind::Eof {
@@ -78,6 +87,10 @@ pub fn parse(input: &str, options: &ParserOptions) -> Result<Expr, ParseError> {
 /// # Errors
 /// The first [`ParseError`].
 pub fn parse_selector(input: &str) -> Result<Vec<Matcher>, ParseError> {
+    within_budget(input, || read_selector(input))
+}
+
+fn read_selector(input: &str) -> Result<Vec<Matcher>, ParseError> {
     let tokens = tokens(input)?;
     let options = ParserOptions::default();
     let mut parser = Parser::new(input, &tokens, &options);

@@ -10,6 +10,8 @@ mod series;
 #[cfg(test)]
 mod tests;
 
+use tricord_model::with_regex_budget;
+
 use crate::ast::{
     Aggregate, Attribute, Body, Form, Function, Intrinsic, Op, Query, Relation, Spans, SpansOp, Stage,
 };
@@ -45,6 +47,10 @@ type Parsed<T> = Result<T, ParseError>;
 /// # Errors
 /// [`ParseError`]
 pub fn parse(text: &str) -> Parsed<Query> {
+    with_regex_budget(|| read_query(text)).map_err(|error| ParseError(error.to_string()))?
+}
+
+fn read_query(text: &str) -> Parsed<Query> {
     if text.len() > MAX_QUERY_BYTES {
         return Err(ParseError(format!("the query is longer than {MAX_QUERY_BYTES} bytes")));
     }

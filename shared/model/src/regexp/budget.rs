@@ -1,0 +1,151 @@
+//! The memory budget that all regular expressions of a request share.
+//!
+//! Expressions are compiled deep inside parsers and deserializers, so the budget is a thread-local that
+//! [`with_regex_budget`] sets for the duration of a synchronous call. Outside such a call, as for configuration files, only
+//! the size limit of each expression applies.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use regex_automata::meta::Regex;
+
+use super::SIZE_LIMIT_BYTES;
+use crate::MatcherError;
+
+/// Memory for all regular expressions of one request.
+const BUDGET_BYTES: usize = 64 << 20;
+/// Estimated size of the syntax trees per byte of a pattern.
+const SYNTAX_BYTES_PER_BYTE: usize = 128;
+/// Estimated size of a Unicode class in the syntax tree, after case folding.
+const UNICODE_CLASS_BYTES: usize = 32 << 10;
+
+thread_local! {
+    static CURRENT: RefCell<Option<RegexBudget>> = const { RefCell::new(None) };
+}
+
+#[derive(Default)]
+struct RegexBudget {
+    used_bytes: usize,
+    /// Stays set after the first rejection, because some callers discard the error.
+    is_exceeded: bool,
+    /// Expressions by pattern, so that a repeated matcher is compiled and charged once.
+    shared: HashMap<String, Arc<Regex>>,
+}
+
+/// Ends the budget when the outermost [`with_regex_budget`] returns or panics.
+struct BudgetGuard;
+
+impl Drop for BudgetGuard {
+    fn drop(&mut self) {
+        CURRENT.set(None);
+    }
+}
+
+/// Runs `work` with one memory budget for all regular expressions that it compiles. Nested calls share the budget of the
+/// outermost call.
+///
+/// # Errors
+/// [`MatcherError`] if the budget is exceeded. The result of `work` is dropped then.
+pub fn with_regex_budget<T>(work: impl FnOnce() -> T) -> Result<T, MatcherError> {
+    let _guard = CURRENT.with_borrow(Option::is_none).then(|| {
+        CURRENT.set(Some(RegexBudget::default()));
+        BudgetGuard
+    });
+    let result = work();
+    check_available(0).map(|()| result)
+}
+
+/// Calls `access` if there is a current budget.
+fn with_current<T>(access: impl FnOnce(&mut RegexBudget) -> T) -> Option<T> {
+    CURRENT.with_borrow_mut(|current| current.as_mut().map(access))
+}
+
+/// Fails if `bytes` more do not fit in the budget.
+fn check_available(bytes: usize) -> Result<(), MatcherError> {
+    let is_exceeded = with_current(|budget| {
+        budget.is_exceeded |= budget.used_bytes.saturating_add(bytes) > BUDGET_BYTES;
+        budget.is_exceeded
+    });
+    if is_exceeded != Some(true) {
+        return Ok(());
+    }
+    let message = format!(
+        "the regular expressions of this request exceed the memory limit of {} MiB; use fewer or simpler expressions",
+        BUDGET_BYTES >> 20
+    );
+    Err(MatcherError { message })
+}
+
+/// Fails unless the budget has room to compile a translated pattern: its syntax trees, and a forward and a reverse
+/// automaton of the maximum size.
+pub(super) fn check_compilation(translated: &str) -> Result<(), MatcherError> {
+    let is_unicode_class = |bytes: &&[u8]| match **bytes {
+        [b'\\', b'p' | b'P', b'{'] => true,
+        // A range that ends beyond ASCII.
+        [before, b'-', end] => before != b'\\' && !end.is_ascii(),
+        _ => false,
+    };
+    let classes = translated.as_bytes().windows(3).filter(is_unicode_class).count();
+    check_available(
+        translated.len() * SYNTAX_BYTES_PER_BYTE + classes * UNICODE_CLASS_BYTES + 2 * SIZE_LIMIT_BYTES,
+    )
+}
+
+/// Charges a compiled expression, and the state that its first search allocates.
+pub(super) fn charge(regex: &Regex) -> Result<(), MatcherError> {
+    // A search takes up to 32 bytes per capture group and state. A state takes about 48 bytes in the two automata.
+    let search_bytes = regex.memory_usage().saturating_mul(regex.captures_len()) / 3 * 2;
+    with_current(|budget| budget.used_bytes += regex.memory_usage() + search_bytes);
+    check_available(0)
+}
+
+/// Returns the expression that the current request already has for `pattern`, or else the result of `compile`.
+pub(super) fn share(
+    pattern: &str,
+    compile: impl FnOnce() -> Result<Regex, MatcherError>,
+) -> Result<Arc<Regex>, MatcherError> {
+    if let Some(regex) = with_current(|budget| budget.shared.get(pattern).cloned()).flatten() {
+        return Ok(regex);
+    }
+    let regex = Arc::new(compile()?);
+    with_current(|budget| budget.shared.insert(pattern.to_owned(), Arc::clone(&regex)));
+    Ok(regex)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{MatchOp, Matcher, compile_search};
+
+    /// Returns whether matchers with these patterns fit in one budget.
+    fn fits(patterns: impl IntoIterator<Item = String>) -> bool {
+        let compile = |pattern: String| Matcher::new("a", MatchOp::Regex, &pattern);
+        let matchers = with_regex_budget(|| patterns.into_iter().map(compile).collect::<Result<Vec<_>, _>>());
+        matchers.map(Result::unwrap).is_ok()
+    }
+
+    #[test]
+    fn ordinary_expressions_fit() {
+        assert!(fits((0..300).map(|at| format!(r"(api|web)-{at}-\w+\.example\..*"))));
+        let pods: Vec<String> =
+            (0..2000_u32).map(|at| format!("checkout-{:08x}", at.wrapping_mul(2_654_435_761))).collect();
+        assert!(fits(vec![format!("({})", pods.join("|")); 50]), "a repeated dashboard variable");
+    }
+
+    #[test]
+    fn expensive_expressions_are_rejected() {
+        assert!(!fits((0..100).map(|at| format!(r"\pL{{60}}x{at}"))), "large automata");
+        assert!(!fits([r"\pL".repeat(5000)]), "a large syntax tree");
+        assert!(!fits(["(a?)".repeat(3000)]), "a large search state");
+        assert!(fits(["a.*".to_owned()]), "the next request has a new budget");
+    }
+
+    #[test]
+    fn nested_calls_and_cached_expressions_are_charged() {
+        let compile = || with_regex_budget(|| compile_search(r"\pL{20}").is_ok());
+        assert_eq!(compile(), Ok(true));
+        let result = with_regex_budget(|| (0..1000).all(|_| compile().is_ok()));
+        assert!(result.unwrap_err().message.contains("memory limit of 64 MiB"));
+    }
+}
