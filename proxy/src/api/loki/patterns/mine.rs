@@ -1,15 +1,21 @@
-//! Finds patterns: lines of a level with as many words and the same first one are alike where enough other words are
-//! equal. What differs between them becomes `<_>`.
+//! Clusters log lines into patterns that are valid `|>` filters and match all lines that they count.
+//!
+//! A line is split into words and separators. Lines can share a pattern if they have the same level, separators and first
+//! word; the words that differ become `<_>`. The input is raw lines, or templates from data nodes that already contain `<_>`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
-/// Stands for whatever differs.
+/// The wildcard of a pattern. It matches one or more characters.
 const ANY: &str = "<_>";
-/// Longer lines are data rather than messages.
-const MAX_WORDS: usize = 200;
-/// Lines with so many shapes in common hardly have any.
-const MAX_SHAPES: usize = 100;
+/// Punctuation that separates words, as whitespace does.
+const DELIMITERS: &str = "\"',:;=|()[]{}";
+/// Words and separators in a pattern. One wildcard stands for the rest of a longer line.
+const MAX_TOKENS: usize = 400;
+/// The same limit in bytes, so that a pattern fits in a query.
+const MAX_PATTERN_BYTES: usize = 8 << 10;
+/// How many clusters a line is compared with. Further clusters are combined only if their patterns are equal.
+const MAX_CANDIDATES: usize = 100;
 
 /// A pattern, as it is answered.
 #[derive(Debug, PartialEq)]
@@ -20,156 +26,198 @@ pub(super) struct Pattern {
     pub(super) samples: Vec<(i64, u64)>,
 }
 
-/// Lines that are alike.
-struct Shape {
-    /// A word, or none where it differs.
-    words: Vec<Word>,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TokenKind {
+    Separator,
+    /// A word that is probably text of the log statement.
+    Constant,
+    /// A word that is probably an argument: a number, an identifier, a wildcard, or the value in `key=value`.
+    Variable,
+}
+
+/// A word or a separator.
+struct Token {
+    text: String,
+    kind: TokenKind,
+}
+
+/// How the lines of a cluster differ in one token, in ascending order of significance.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Difference {
+    Equal,
+    /// The token is variable in all lines.
+    Variable,
+    /// The token is constant in at least one line.
+    Constant,
+}
+
+/// Lines that probably come from one log statement.
+struct LineCluster {
+    /// The tokens of the first line.
+    tokens: Vec<Token>,
+    /// One entry per token.
+    differences: Vec<Difference>,
+    /// Line counts by the start of their step, in seconds.
     samples: BTreeMap<i64, u64>,
-    count: u64,
 }
 
-/// A word: `key=value` has a part that mostly stays.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Word {
-    key: String,
-    value: Option<String>,
-}
-
-impl Word {
-    fn of(text: &str) -> Self {
-        match text.split_once('=') {
-            Some((key, value)) => Self { key: format!("{key}="), value: Some(value.to_owned()) },
-            None => Self { key: String::new(), value: Some(text.to_owned()) },
-        }
-    }
-
-    /// Forgets what differs.
-    fn join(&mut self, other: &Self) {
-        if self.key != other.key {
-            *self = Self { key: String::new(), value: None };
-        } else if self.value != other.value {
-            self.value = None;
-        }
-    }
-
-    fn text(&self) -> String {
-        format!("{}{}", self.key, self.value.as_deref().unwrap_or(ANY))
-    }
-}
-
-impl Shape {
-    /// Whether at least half of the words are the same. A key with another value is half a word.
-    fn is_like(&self, words: &[Word]) -> bool {
-        let of = |(one, other): (&Word, &Word)| match () {
-            () if one == other => 2,
-            () if !one.key.is_empty() && one.key == other.key => 1,
-            () => 0,
+impl LineCluster {
+    /// Generalizes the pattern to a line with the same separators. Returns false and changes nothing if the line looks like
+    /// another statement: two adjacent constants would differ, or no more constants would stay than differ.
+    fn try_merge(&mut self, line: &[Token]) -> bool {
+        let compare = |(own, other): (&Token, &Token)| match (own.kind, other.kind) {
+            _ if own.text == other.text => Difference::Equal,
+            (TokenKind::Variable, TokenKind::Variable) => Difference::Variable,
+            _ => Difference::Constant,
         };
-        self.words.iter().zip(words).map(of).sum::<usize>() >= words.len()
+        let added = self.tokens.iter().zip(line).map(compare);
+        let merged: Vec<Difference> = added.zip(&self.differences).map(|(new, old)| new.max(*old)).collect();
+        let (mut equal, mut changed, mut follows_change) = (0, 0, false);
+        for (token, difference) in self.tokens.iter().zip(&merged) {
+            match (token.kind, *difference) {
+                (TokenKind::Separator, _) => follows_change &= token.text.trim().is_empty(),
+                (_, Difference::Constant) if follows_change => return false,
+                (_, Difference::Constant) => (changed, follows_change) = (changed + 1, true),
+                (TokenKind::Constant, _) => (equal, follows_change) = (equal + 1, false),
+                (TokenKind::Variable, _) => follows_change = false,
+            }
+        }
+        if changed < equal {
+            self.differences = merged;
+        }
+        changed < equal
+    }
+
+    fn pattern(&self) -> String {
+        let mut text = String::new();
+        for (token, difference) in self.tokens.iter().zip(&self.differences) {
+            text.push_str(if *difference == Difference::Equal { token.text.as_str() } else { ANY });
+        }
+        escape_captures(&text)
     }
 }
 
-/// Collects the shapes of lines.
+/// Collects lines into clusters.
 pub(super) struct Miner {
     step_ns: i64,
-    /// By level, number of words, and the first word.
-    shapes: HashMap<(String, usize, String), Vec<Shape>>,
+    /// By level and [`cluster_key`].
+    clusters: HashMap<(String, String), Vec<LineCluster>>,
 }
 
 impl Miner {
     pub(super) fn new(step_ns: i64) -> Self {
-        Self { step_ns, shapes: HashMap::new() }
+        Self { step_ns, clusters: HashMap::new() }
     }
 
     /// Takes lines that are equal, or have the same pattern: how many came at which times.
     pub(super) fn take(&mut self, level: &str, line: &str, samples: impl IntoIterator<Item = (i64, u64)>) {
-        let words: Vec<Word> = line.split_whitespace().take(MAX_WORDS + 1).map(Word::of).collect();
-        if words.is_empty() || words.len() > MAX_WORDS {
-            return;
-        }
-        let shapes = self.shapes.entry((level.to_owned(), words.len(), first(&words[0]))).or_default();
-        let at = match shapes.iter().position(|shape| shape.is_like(&words)) {
-            Some(at) => {
-                shapes[at].words.iter_mut().zip(&words).for_each(|(known, word)| known.join(word));
-                at
-            }
-            None if shapes.len() >= MAX_SHAPES => return,
-            None => {
-                shapes.push(Shape { words, samples: BTreeMap::new(), count: 0 });
-                shapes.len() - 1
-            }
-        };
+        let tokens = tokenize(line);
+        let clusters = self.clusters.entry((level.to_owned(), cluster_key(&tokens))).or_default();
+        let found = clusters.iter_mut().take(MAX_CANDIDATES).position(|cluster| cluster.try_merge(&tokens));
+        let at = found.unwrap_or_else(|| {
+            let differences = vec![Difference::Equal; tokens.len()];
+            clusters.push(LineCluster { tokens, differences, samples: BTreeMap::new() });
+            clusters.len() - 1
+        });
         for (time_ns, lines) in samples {
             let step = time_ns.div_euclid(self.step_ns) * self.step_ns / 1_000_000_000;
-            shapes[at].count += lines;
-            *shapes[at].samples.entry(step).or_default() += lines;
+            *clusters[at].samples.entry(step).or_default() += lines;
         }
     }
 
     /// Whether putting the patterns in order is worth a thread of its own.
     pub(super) fn is_heavy(&self) -> bool {
-        self.shapes.len() > 100
+        self.clusters.values().map(Vec::len).sum::<usize>() > 100
     }
 
-    /// The patterns of more than one line, the commonest first.
+    /// Returns the patterns that have more than one line and more than wildcards, the most frequent first.
     pub(super) fn patterns(self, limit: usize) -> Vec<Pattern> {
-        let shapes = self
-            .shapes
+        let mut by_text: BTreeMap<(String, String), BTreeMap<i64, u64>> = BTreeMap::new();
+        for ((level, _), clusters) in self.clusters {
+            for cluster in clusters {
+                let samples = by_text.entry((cluster.pattern(), level.clone())).or_default();
+                for (step, lines) in cluster.samples {
+                    *samples.entry(step).or_default() += lines;
+                }
+            }
+        }
+        let count = |pattern: &Pattern| pattern.samples.iter().map(|(_, lines)| *lines).sum::<u64>();
+        let mut found: Vec<Pattern> = by_text
             .into_iter()
-            .flat_map(|((level, ..), shapes)| shapes.into_iter().map(move |shape| (level.clone(), shape)));
-        let says_something = |shape: &Shape| shape.words.iter().any(|word| word.text() != ANY);
-        let mut found: Vec<(u64, Pattern)> = shapes
-            .filter(|(_, shape)| shape.count > 1 && says_something(shape))
-            .map(|(level, shape)| {
-                let words: Vec<String> = shape.words.iter().map(Word::text).collect();
-                let samples = shape.samples.into_iter().collect();
-                (shape.count, Pattern { level, text: words.join(" "), samples })
-            })
+            .map(|((text, level), samples)| Pattern { level, text, samples: samples.into_iter().collect() })
+            .filter(|pattern| count(pattern) > 1 && pattern.text.split_whitespace().any(|word| word != ANY))
             .collect();
-        found.sort_by(|(a, one), (b, other)| {
-            (Reverse(a), &one.text, &one.level).cmp(&(Reverse(b), &other.text, &other.level))
-        });
-        found.into_iter().map(|(_, pattern)| pattern).take(limit).collect()
+        // The sort is stable, so equal counts stay ordered by text and level.
+        found.sort_by_cached_key(|pattern| Reverse(count(pattern)));
+        found.truncate(limit);
+        found
     }
 }
 
-/// What the first word tells of a line: nothing where it is a key, or holds digits, which tend to change.
-fn first(word: &Word) -> String {
-    match &word.value {
-        _ if !word.key.is_empty() => word.key.clone(),
-        Some(value) if !value.bytes().any(|byte| byte.is_ascii_digit()) => value.clone(),
-        _ => String::new(),
+/// Splits a line into alternating words and separators.
+fn tokenize(line: &str) -> Vec<Token> {
+    let is_separator = |c: char| c.is_whitespace() || DELIMITERS.contains(c);
+    let (mut tokens, mut rest) = (Vec::new(), line);
+    while !rest.is_empty() {
+        let in_separator = rest.starts_with(is_separator);
+        let (text, after) =
+            rest.split_at(rest.find(|c: char| is_separator(c) != in_separator).unwrap_or(rest.len()));
+        if tokens.len() == MAX_TOKENS || line.len() - after.len() > MAX_PATTERN_BYTES {
+            tokens.push(Token { text: ANY.to_owned(), kind: TokenKind::Variable });
+            break;
+        }
+        let kind = if in_separator {
+            TokenKind::Separator
+        } else if has_plain_word(text) && !line[..line.len() - rest.len()].ends_with('=') {
+            TokenKind::Constant
+        } else {
+            TokenKind::Variable
+        };
+        tokens.push(Token { text: text.to_owned(), kind });
+        rest = after;
     }
+    tokens
+}
+
+/// Returns whether `text` contains a word of letters without digits, or any non-ASCII character.
+fn has_plain_word(text: &str) -> bool {
+    let is_plain = |word: &str| {
+        word.contains(|c: char| c.is_ascii_alphabetic()) && !word.contains(|c: char| c.is_ascii_digit())
+    };
+    !text.is_ascii() || text.split(|c: char| !is_name_char(c)).any(is_plain)
+}
+
+fn is_name_char(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
+}
+
+/// Returns the text that all lines of a cluster share: the separators, and the first token if it is a constant.
+fn cluster_key(tokens: &[Token]) -> String {
+    let mut key = String::new();
+    for token in tokens {
+        let is_shared =
+            token.kind == TokenKind::Separator || (key.is_empty() && token.kind == TokenKind::Constant);
+        key.push_str(if is_shared { token.text.as_str() } else { ANY });
+    }
+    key
+}
+
+/// Removes what `|>` rejects. The syntax has no escapes, so text that reads as a named capture gets a wildcard in place of
+/// its closing bracket: `<div>` becomes `<div<_>`. Consecutive wildcards become one.
+fn escape_captures(text: &str) -> String {
+    let is_name =
+        |name: &str| name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(is_name_char);
+    let mut pieces = text.split('<');
+    let mut escaped = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        match piece.split_once('>') {
+            Some(("_", rest)) if escaped.ends_with(ANY) => escaped.push_str(rest),
+            Some((name, rest)) if name != "_" && is_name(name) => escaped.extend(["<", name, ANY, rest]),
+            _ => escaped.extend(["<", piece]),
+        }
+    }
+    escaped
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_differs_between_lines_is_left_out() {
-        let mut miner = Miner::new(10_000_000_000);
-        for (time, line) in [
-            (1, "level=info method=GET took=15ms msg=done"),
-            (2, "level=info method=GET took=7ms msg=done"),
-            (21, "level=info method=GET took=8ms msg=done"),
-            (22, "user 17 has logged in"),
-            (23, "user 4 has logged in"),
-            (24, "something else altogether"),
-            (25, ""),
-        ] {
-            miner.take("info", line, [(time * 1_000_000_000, 1)]);
-        }
-        miner.take("warn", "user 4 has logged in", [(0, 1)]);
-        let pattern = |text: &str, samples: &[(i64, u64)]| Pattern {
-            level: "info".to_owned(),
-            text: text.to_owned(),
-            samples: samples.to_vec(),
-        };
-        let expected = [
-            pattern("level=info method=GET took=<_> msg=done", &[(0, 2), (20, 1)]),
-            pattern("user <_> has logged in", &[(20, 2)]),
-        ];
-        assert_eq!(miner.patterns(10), expected);
-    }
-}
+mod tests;
