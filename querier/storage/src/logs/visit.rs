@@ -152,7 +152,8 @@ impl Rows<'_> {
         };
         let kind = match kind {
             Some(kind) if self.patterns.is_some() => {
-                Patterns::kind(&self.lines, at, kind).filter(|_| reads.text != Text::Whole)
+                let is_shared = self.template_pattern(at, time_ns)?.is_some();
+                Patterns::kind(&self.lines, at, kind).filter(|_| is_shared && reads.text != Text::Whole)
             }
             Some(kind) if reads.text == Text::Whole => {
                 self.shorts.kind(shorts, &mut self.lines, at, (kind, weighed.is_some()))?
@@ -197,10 +198,20 @@ impl Rows<'_> {
         )
     }
 
+    /// Returns the pattern that a row shares with all rows of its template, if there is one.
+    fn template_pattern(&mut self, at: usize, time_ns: i64) -> Result<Option<&str>, Error> {
+        match &mut self.patterns {
+            Some(patterns) => patterns.of(&mut self.lines, at, time_ns),
+            None => Ok(None),
+        }
+    }
+
     /// What a line has in common with others, where somebody asks for it.
     fn pattern(&mut self, at: usize, time_ns: i64) -> Result<Option<String>, Error> {
-        let Some(patterns) = &mut self.patterns else { return Ok(None) };
-        if let Some(known) = patterns.of(&self.lines, at) {
+        if self.patterns.is_none() {
+            return Ok(None);
+        }
+        if let Some(known) = self.template_pattern(at, time_ns)? {
             return Ok(Some(known.to_owned()));
         }
         let mut line = Vec::new();
