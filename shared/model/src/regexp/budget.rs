@@ -77,7 +77,7 @@ fn check_available(bytes: usize) -> Result<(), MatcherError> {
     Err(MatcherError { message })
 }
 
-/// Fails unless the budget has room to compile a translated pattern: its syntax trees, and a forward and a reverse
+/// Fails unless the remaining budget covers compiling a translated pattern: its syntax trees, and a forward and a reverse
 /// automaton of the maximum size.
 pub(super) fn check_compilation(translated: &str) -> Result<(), MatcherError> {
     let is_unicode_class = |bytes: &&[u8]| match **bytes {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 const ANY: &str = "<_>";
 /// Punctuation that separates words, as whitespace does.
 const DELIMITERS: &str = "\"',:;=|()[]{}";
-/// Words and separators in a pattern. One wildcard stands for the rest of a longer line.
+/// Words and separators in a pattern. One wildcard replaces the rest of a longer line.
 const MAX_TOKENS: usize = 400;
 /// The same limit in bytes, so that a pattern fits in a query.
 const MAX_PATTERN_BYTES: usize = 8 << 10;
