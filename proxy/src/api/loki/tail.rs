@@ -22,7 +22,7 @@ use self::seen::Seen;
 use super::query::Form;
 use super::{Failure, params, render};
 use crate::Proxy;
-use crate::api::RequestContext;
+use crate::api::{RequestContext, guard_task};
 use crate::error::Error;
 use crate::merge::logql::by_stream;
 use crate::outgoing::Parts;
@@ -52,6 +52,8 @@ struct Tail {
     from_ns: i64,
     page: u32,
     seen: Seen,
+    /// The warning about shards that the last poll could not read.
+    warning: Option<String>,
     _room: OwnedSemaphorePermit,
 }
 
@@ -75,14 +77,24 @@ pub(super) async fn tail(
     let room = proxy.room_to_tail()?;
     let (form, delay_ns) = (Form::read(&headers), delay_ms * 1_000_000);
     let (from_ns, seen) = (range.start_ns, Seen::default());
-    let tail = Tail { proxy, context, log, form, delay_ns, from_ns, page: PAGE, seen, _room: room };
-    Ok(upgrade.on_upgrade(move |socket| tail.run(socket, limit)).into_response())
+    let panics = proxy.metrics().panics.clone();
+    let tail =
+        Tail { proxy, context, log, form, delay_ns, from_ns, page: PAGE, seen, warning: None, _room: room };
+    Ok(upgrade.on_upgrade(move |socket| guard_task(tail.run(socket, limit), panics)).into_response())
 }
 
 impl Tail {
     async fn run(mut self, mut socket: WebSocket, limit: u32) {
         let mut lines = self.first(limit).await;
+        let mut reported: Option<String> = None;
         loop {
+            if reported != self.warning {
+                reported.clone_from(&self.warning);
+                let message = serde_json::json!({ "streams": [], "warnings": reported.as_slice() });
+                if !send(&mut socket, Message::text(message.to_string())).await {
+                    return;
+                }
+            }
             let is_full = match lines {
                 Ok((lines, is_full)) => {
                     let streams = by_stream(lines, self.form.categorizes());
@@ -151,10 +163,12 @@ impl Tail {
         now_ms().saturating_mul(1_000_000).saturating_sub(self.delay_ns)
     }
 
-    async fn ask(&self, range: LogRange, limit: u32, forward: bool) -> Result<LogLines, Error> {
+    async fn ask(&mut self, range: LogRange, limit: u32, forward: bool) -> Result<LogLines, Error> {
         let context = RequestContext { now_ms: now_ms(), ..self.context.clone() };
         let logs = self.proxy.logs(&context).await?;
-        logs.lines(plan::lines(&self.log, range, limit, forward)).await
+        let lines = logs.lines(plan::lines(&self.log, range, limit, forward)).await?;
+        self.warning = logs.warning();
+        Ok(lines)
     }
 }
 

@@ -8,6 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async};
+use tricord_wire::{Error as WireError, ErrorKind};
 
 use super::*;
 
@@ -79,6 +80,18 @@ async fn tail_advances_past_a_timestamp_with_more_lines_than_the_largest_page() 
         received.extend(lines(&next(&mut socket).await));
     }
     assert_eq!(received.iter().filter(|text| *text == "equal").count(), 50_000);
+}
+
+#[tokio::test]
+async fn a_missing_shard_is_reported_until_it_is_back() {
+    let cluster = cluster_of(&example(), (2, 2, 1), Config::default());
+    *cluster.nodes[1].refusals.lock() = vec![WireError::new(ErrorKind::Unavailable, "it is gone"); 10_000];
+    let mut socket = follow(&cluster, &format!("query={}", escaped("{app=\"x\"}"))).await;
+    for warnings in [json!(["partial answer: shard 1 has no live replica"]), json!([])] {
+        let body: Value = serde_json::from_str(next(&mut socket).await.to_text().unwrap()).unwrap();
+        assert_eq!(body, json!({"streams": [], "warnings": warnings}));
+        cluster.nodes[1].refusals.lock().clear();
+    }
 }
 
 #[tokio::test]
