@@ -11,6 +11,13 @@ const NO_END_OF_ARRAY: &str = "Value is array, but can't find closing ']' symbol
 const NO_END_OF_TEXT: &str = "Value is string, but can't find closing '\"' symbol";
 const UNKNOWN_VALUE: &str = "Unknown value type";
 const MALFORMED: &str = "Malformed JSON error";
+const NAMES_TOO_LONG: &str =
+    "flattened field names are too long; extract single fields with | json name=\"path\"";
+
+/// Flattening repeats an outer key in every nested name. The names of a line may take this many bytes, plus
+/// [`NAME_BYTES_PER_LINE_BYTE`] for each byte of the line.
+const BASE_NAME_BYTES: usize = 64 << 10;
+const NAME_BYTES_PER_LINE_BYTE: usize = 16;
 
 /// A value as it stands in a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,6 +202,7 @@ impl Fields {
             return Err(NO_END_OF_OBJECT);
         }
         at += 1;
+        let mut name_budget = BASE_NAME_BYTES + NAME_BYTES_PER_LINE_BYTE * line.len();
         loop {
             at = after_space(bytes, at);
             match bytes.get(at) {
@@ -216,6 +224,7 @@ impl Fields {
             let (found, end) = value(line, at)?;
             let is_label = !self.name.is_empty() && !matches!(found, Value::Null | Value::Array(_));
             if is_label && sink.wants(&self.name) {
+                name_budget = name_budget.checked_sub(self.name.len()).ok_or(NAMES_TOO_LONG)?;
                 sink.put(&self.name, found.text(&mut self.text));
                 if sink.is_full() {
                     return Ok(());

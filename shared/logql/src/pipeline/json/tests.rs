@@ -30,6 +30,15 @@ fn fields_of_all_kinds() {
 }
 
 #[test]
+fn a_long_key_over_many_fields_is_a_parser_error() {
+    let fields: Vec<String> = (0..2000).map(|at| format!("\"f{at}\":1")).collect();
+    let line = |key_bytes: usize| format!("{{\"{}\":{{{}}}}}", "k".repeat(key_bytes), fields.join(","));
+    assert!(!read(&line(100), None).contains('!'));
+    let labels = read(&line(10_000), None);
+    assert!(labels.ends_with(NAMES_TOO_LONG) && labels.len() < 1 << 20, "{} bytes", labels.len());
+}
+
+#[test]
 fn broken_lines_give_what_stands_before_the_break() {
     check(r#"{"a":1,"b":7"#, &format!("a=1 b=7 ! {NO_END_OF_ARRAY}"));
     check(r#"{"a":1 "b":2}"#, &format!("a=1 ! {NO_END_OF_OBJECT}"));
