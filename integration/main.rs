@@ -55,3 +55,4 @@ mod trace_filters;
 mod trace_grpc;
 mod trace_sampling;
 mod web_config;
+mod yaml_files;

@@ -237,10 +237,11 @@ async fn start(
     // Members wait for `cluster init`, and a data node may wait for a metadata group that is formed anew from what it knows:
     // both need this listener, and it cannot wait for them.
     serve_rpc(process, rpc, grpc);
-    let mut local = None;
+    let (mut local, mut replay_check) = (None, None);
     if matches!(role, Role::All | Role::Querier) {
         let querier = start_querier(process, &door, &cluster, address).await?;
         local = Some((querier.identity().node_id, querier.local()));
+        replay_check = Some(querier.replay_check());
         // Nothing is sampled after no time, as nothing is past retention then.
         let full_for = process.settings.traces_full_retention;
         if let Some(rules) = trace_rules.as_ref().filter(|_| full_for.as_millis() > 0) {
@@ -255,6 +256,9 @@ async fn start(
     };
     if matches!(role, Role::All | Role::Proxy) {
         let proxy = start_proxy(process, &cluster)?;
+        if let Some(is_replayed) = replay_check {
+            proxy.set_replay_check(is_replayed);
+        }
         local.into_iter().for_each(|(node, service)| proxy.scatter().set_local(node, service));
         let queries = match rules {
             Some(rules) => ruler::start(rules, process, &cluster, address, proxy)?,

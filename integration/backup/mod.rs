@@ -4,6 +4,7 @@ mod live;
 mod older;
 mod repeated;
 mod storage;
+mod storage_faults;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};

@@ -140,6 +140,12 @@ fn passwords_in_urls_are_not_printed() {
     let help = tricord(&["query", "--help"].map(str::to_owned), &variables);
     let help = String::from_utf8_lossy(&help.stdout);
     assert!(help.contains("TRICORD_URL") && !help.contains("hunter2"), "{help}");
+
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("tricord.yaml");
+    std::fs::write(&file, "alertmanager: http://ops:hunter2@b:9093").unwrap();
+    let output = tricord(&["config".to_owned(), format!("--config={}", file.display())], &[]);
+    assert!(!String::from_utf8_lossy(&output.stderr).contains("hunter2"), "{output:?}");
 }
 
 #[test]

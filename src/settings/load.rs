@@ -60,6 +60,9 @@ fn explain(error: figment::Error) -> anyhow::Error {
     let reason = match &error.kind {
         Kind::UnknownVariant(given, known) => format!("{given:?} is none of {}", known.join(", ")),
         Kind::InvalidType(Actual::Unit, _) => "it has no value: give one, or leave the line out".to_owned(),
+        Kind::InvalidType(Actual::Str(text), expected) => {
+            format!("invalid type: found string {:?}, expected {expected}", tricord_runtime::redact_url(text))
+        }
         kind => kind.to_string(),
     };
     match error.path.as_slice() {

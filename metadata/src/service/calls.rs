@@ -286,6 +286,9 @@ impl Member {
         if cluster_id.is_empty() || cluster_id == state.cluster_id {
             return Ok(());
         }
+        if self.is_cluster_unused() {
+            return Err(self.unused_cluster_error(cluster_id));
+        }
         let text = format!("the caller belongs to cluster {cluster_id}, this is {}", state.cluster_id);
         Err(Error::new(ErrorKind::Invalid, text))
     }

@@ -28,7 +28,7 @@ pub(super) use query::{newest as newest_lines, value as numbers};
 
 use super::prometheus::state_of_rules;
 use super::reply::respond_trace;
-use super::{RequestContext, RuleRoutes};
+use super::{RequestContext, RuleRoutes, otlp_hint};
 use crate::Proxy;
 use crate::error::{Error, ErrorKind};
 
@@ -82,7 +82,8 @@ fn queries() -> Router<Proxy> {
 }
 
 async fn unknown(OriginalUri(uri): OriginalUri) -> Failure {
-    Error::NotFound(format!("there is no {}", uri.path())).into()
+    let path = uri.path();
+    Error::NotFound(format!("there is no {path}{}", otlp_hint(path))).into()
 }
 
 /// An error as Loki tells it: a line of text, and its own choice of statuses.

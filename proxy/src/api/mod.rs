@@ -75,7 +75,7 @@ pub async fn not_found(OriginalUri(uri): OriginalUri) -> Response {
         Some("write" | "push" | "receive") => {
             " here: remote write goes to /api/v1/write of an ingester, or of a process with all roles"
         }
-        _ => "",
+        _ => otlp_hint(path),
     };
     missing(format!("there is no {path}{meant}"))
 }
@@ -92,4 +92,14 @@ pub async fn wrong_method(method: Method, OriginalUri(uri): OriginalUri) -> Resp
     let mut response = respond(&Error::BadData(text));
     *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
     response
+}
+
+/// Returns a suffix for a 404 message if the path ends like an OTLP path, otherwise an empty string. OTLP exporters
+/// append their path to the configured endpoint, which may be that of another protocol.
+fn otlp_hint(path: &str) -> &'static str {
+    if ["/v1/metrics", "/v1/traces", "/v1/logs"].iter().any(|suffix| path.ends_with(*suffix)) {
+        "; to send OTLP, use /v1/metrics, /v1/traces and /v1/logs on an ingester, without a prefix"
+    } else {
+        ""
+    }
 }
