@@ -56,10 +56,14 @@ fn is_consistent(before: &ClusterProgress, point: &ClusterProgress, after: &Clus
 
 async fn read_progress(cluster: &Cluster) -> ClusterProgress {
     let map = cluster.map();
-    let nodes = map.nodes.iter().filter(|node| node.alive && map.shards.iter().any(|shard| shard.holds(node.id)));
+    let nodes =
+        map.nodes.iter().filter(|node| node.alive && map.shards.iter().any(|shard| shard.holds(node.id)));
     let statuses = join_all(nodes.map(|node| async {
         let service = cluster.data_node(node.id).ok()?;
-        tokio::time::timeout(STATUS_TIMEOUT, service.status(pb::NodeStatusRequest::default())).await.ok()?.ok()
+        tokio::time::timeout(STATUS_TIMEOUT, service.status(pb::NodeStatusRequest::default()))
+            .await
+            .ok()?
+            .ok()
     }));
     let mut progress = ClusterProgress::new();
     for status in statuses.await.into_iter().flatten() {

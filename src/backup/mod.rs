@@ -3,6 +3,7 @@
 //! written last, and files with checksums, some of which lie in folders of earlier ones.
 
 mod check;
+mod consistent_point;
 mod cut;
 mod folders;
 mod list;

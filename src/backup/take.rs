@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt};
 use tokio::time::timeout;
 use tricord_metadata_client::{Cluster, Tcp, survey};
 use tricord_model::{ByteSize, NodeId, ShardId};
@@ -21,7 +21,7 @@ use super::parts::{Parts, ShardWriter};
 use super::place::Place;
 use super::progress::Progress;
 use super::schedule::Schedule;
-use super::{AGAIN_AFTER, AT_ONCE, ATTEMPTS, Pace};
+use super::{AGAIN_AFTER, AT_ONCE, ATTEMPTS, Pace, consistent_point};
 use crate::cluster::Patience;
 use crate::{banner, cli, table};
 
@@ -259,9 +259,54 @@ impl Job<'_> {
             }
         }
         ensure!(!copies.is_empty(), "no shard could be copied");
+        self.extend_all(&mut copies).await?;
         copies.sort_unstable_by_key(|copy| copy.shard);
         missing.sort_unstable();
         Ok((copies, missing))
+    }
+
+    /// Extends all copies to one point in time; see [`consistent_point`].
+    async fn extend_all(&self, copies: &mut [ShardCopy]) -> Result<()> {
+        let point = consistent_point::find(self.cluster).await;
+        let extending = copies.iter_mut().map(|copy| {
+            let through_seq = point.get(&copy.shard).copied();
+            self.extend(copy, through_seq)
+        });
+        let extended: Vec<bool> =
+            futures::stream::iter(extending).buffer_unordered(AT_ONCE).try_collect().await?;
+        let behind = extended.iter().filter(|is_extended| !**is_extended).count();
+        if behind > 0 {
+            banner::say(&format!(
+                "tricord: the WAL entries written during the backup are unavailable for {}; the backup is complete, \
+                 but restored span metrics may differ from the spans of that time\n",
+                table::many(behind as u64, "shard")
+            ));
+        }
+        Ok(())
+    }
+
+    /// Appends the WAL entries up to `through_seq` to a copy. Returns false if no replica can supply them.
+    async fn extend(&self, copy: &mut ShardCopy, through_seq: Option<u64>) -> Result<bool> {
+        let Some(through_seq) = through_seq else { return Ok(false) };
+        if through_seq <= copy.seq {
+            return Ok(true);
+        }
+        let (map, range) = (self.cluster.map(), pb::EntryRange { after_seq: copy.seq, through_seq });
+        for node in sources(&map, copy.shard, None) {
+            match self.copy_from(&map, copy.shard, node, Some(range)).await {
+                Ok(tail) => {
+                    (copy.seq, copy.epoch) = (tail.seq, tail.epoch);
+                    copy.store_format = copy.store_format.max(tail.store_format);
+                    copy.files.extend(tail.files);
+                    return Ok(true);
+                }
+                Err(Failed::There(error)) => {
+                    tracing::debug!(%node, %error, "cannot read the WAL for a backup")
+                }
+                Err(Failed::Here(error)) => return Err(error),
+            }
+        }
+        Ok(false)
     }
 
     /// A copy from any in-sync replica; the error is the last one of each, with the nodes.
@@ -275,7 +320,7 @@ impl Job<'_> {
             let mut reasons = Vec::new();
             let mut again = false;
             for node in sources(&map, shard, self.nodes.get(&shard).copied().map(NodeId)) {
-                match self.copy_from(&map, shard, node).await {
+                match self.copy_from(&map, shard, node, None).await {
                     Ok(copy) => return Ok(copy),
                     Err(Failed::There(error)) => {
                         again |= error.retryable();
@@ -294,15 +339,22 @@ impl Job<'_> {
         Err(Failed::There(failed))
     }
 
-    async fn copy_from(&self, map: &ShardMap, shard: u32, node: NodeId) -> Result<ShardCopy, Failed> {
+    /// Copies a shard from one node, or only the WAL entries in `tail`.
+    async fn copy_from(
+        &self,
+        map: &ShardMap,
+        shard: u32,
+        node: NodeId,
+        tail: Option<pb::EntryRange>,
+    ) -> Result<ShardCopy, Failed> {
         let epoch = map.shard(ShardId(shard)).map_or(0, |config| config.epoch.0);
         let cluster_id = map.cluster_id.clone();
-        let request = pb::BackupRequest { cluster_id, to_node: node.0, shard, epoch };
+        let request = pb::BackupRequest { cluster_id, to_node: node.0, shard, epoch, tail };
         let source = self.cluster.data_node(node).map_err(Failed::There)?;
         let mut chunks = source.backup(request).await.map_err(Failed::There)?;
         // What is written of a copy that fails is used by the next one, if it is the same.
         let mut writer = ShardWriter::new(&self.parts, shard, self.part_bytes);
-        let header = self.write_all(shard, &mut chunks, &mut writer).await?;
+        let header = self.write_all(shard, tail.is_some(), &mut chunks, &mut writer).await?;
         Ok(ShardCopy {
             shard,
             seq: header.last_seq,
@@ -319,6 +371,7 @@ impl Job<'_> {
     async fn write_all(
         &self,
         shard: u32,
+        is_tail: bool,
         chunks: &mut ResponseStream<pb::SnapshotChunk>,
         writer: &mut ShardWriter<'_>,
     ) -> Result<pb::SnapshotHeader, Failed> {
@@ -326,6 +379,10 @@ impl Job<'_> {
         loop {
             let chunk = next(chunks).await.map_err(Failed::There)?;
             header = header.or(chunk.header);
+            if header.as_ref().is_some_and(|header| header.is_tail != is_tail) {
+                let text = "the node runs an older build, which cannot send WAL entries alone";
+                return Err(Failed::There(Error::new(ErrorKind::Invalid, text)));
+            }
             if !chunk.data.is_empty() {
                 writer.write(&chunk.data).await.map_err(Failed::Here)?;
                 self.progress.add_bytes(chunk.data.len());
