@@ -44,6 +44,7 @@ pub(super) fn align(spans: &mut [Span], tree: &Tree, clocks: &Clocks) {
         let shift_ns = match parent {
             None if span.is_lost => by_clock(span).unwrap_or(0),
             None => 0,
+            Some(parent) if span.is_on_same_host(&parent) => parent.shifted_ns,
             Some(parent) if !parent.is_lost && !span.is_lost => match span.is_called_by(&parent) {
                 true => shift(&parent, span),
                 false => parent.shifted_ns,

@@ -114,7 +114,7 @@ impl ClockShift {
         for (at, span) in (0..).zip(&reading.spans).filter(|(_, span)| span.shifted_ns != 0) {
             let Some(parent) = reading.tree.parent(at) else { continue };
             let parent = &reading.spans[parent as usize];
-            if parent.is_lost || !span.is_called_by(parent) {
+            if parent.is_lost || !span.is_called_by(parent) || span.is_on_same_host(parent) {
                 continue;
             }
             let (spans, most_ns) = shifts.entry((parent.service, span.service)).or_default();

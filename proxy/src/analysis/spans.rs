@@ -64,6 +64,15 @@ const PEERS: [&str; 11] = [
     "rpc.service",
 ];
 
+/// Resource attributes that identify a machine, in order of preference.
+const HOST_ATTRIBUTES: [&str; 3] = ["k8s.node.name", "host.id", "host.name"];
+
+/// Returns the machine that a resource runs on, or an empty string if it is unknown.
+fn host(resource: &Resource) -> &str {
+    let mut names = HOST_ATTRIBUTES.iter().map(|key| text(&resource.attributes, key));
+    names.find(|name| !matches!(*name, "" | "localhost")).unwrap_or_default()
+}
+
 /// The best name that the attributes of a call have for its other side; empty where there is none.
 fn peer(span: &[u8]) -> &str {
     let names = protobuf::messages(span, 9).filter_map(|attribute| {
@@ -82,6 +91,8 @@ pub(super) struct Span {
     pub(super) service: Text,
     /// The service by whose clock its times are: its own, or that of a lost span's children.
     pub(super) clock: Text,
+    /// The machine that recorded the span; empty if unknown.
+    host: Text,
     pub(super) name: Text,
     /// Whom it calls, by its own account.
     pub(super) peer: Text,
@@ -103,6 +114,7 @@ impl Span {
             id,
             service: Text::default(),
             clock: child.clock,
+            host: Text::default(),
             name: Text::default(),
             peer: Text::default(),
             kind: Kind::Unspecified,
@@ -137,6 +149,11 @@ impl Span {
     /// Whether a service begins with it to work for somebody.
     pub(super) fn is_entry(&self) -> bool {
         matches!(self.kind, Kind::Server | Kind::Consumer)
+    }
+
+    /// Returns whether both spans are known to come from one machine, and therefore from one clock.
+    pub(super) fn is_on_same_host(&self, other: &Self) -> bool {
+        self.host != Text::default() && self.host == other.host
     }
 
     /// Whether it came from another process than its parent, so that a network or a queue lies between them. Of lost spans
@@ -235,23 +252,24 @@ impl Spans {
             links: Vec::new(),
             epoch_ns,
         };
-        let mut services: HashMap<&Bytes, Text, RandomState> = HashMap::default();
+        let mut resources: HashMap<&Bytes, (Text, Text), RandomState> = HashMap::default();
         for record in records {
-            let service = match services.get(&record.resource) {
-                Some(service) => *service,
+            let (service, host) = match resources.get(&record.resource) {
+                Some(known) => *known,
                 None => {
                     let resource = decode::<Resource>(&record.resource)?;
                     let service = spans.texts.place(text(&resource.attributes, SERVICE_NAME));
-                    services.insert(&record.resource, service);
-                    service
+                    let known = (service, spans.texts.place(host(&resource)));
+                    resources.insert(&record.resource, known);
+                    known
                 }
             };
-            spans.add(record, service);
+            spans.add(record, service, host);
         }
         Ok(spans)
     }
 
-    fn add(&mut self, record: &SpanRecord, service: Text) {
+    fn add(&mut self, record: &SpanRecord, service: Text, host: Text) {
         let stored = Stored::read(&record.span);
         let since_epoch = |ns: u64| ns.saturating_sub(self.epoch_ns).min(MAX_NS) as i64;
         let start_ns = since_epoch(record.start_ns);
@@ -264,6 +282,7 @@ impl Spans {
             id: record.span_id,
             service,
             clock: service,
+            host,
             name: self.texts.place(stored.name),
             peer,
             kind,

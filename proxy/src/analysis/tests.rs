@@ -21,7 +21,9 @@ fn attribute(key: &str, value: &str) -> KeyValue {
 }
 
 fn record(service: &str, span: &Span) -> SpanRecord {
-    let resource = Resource { attributes: vec![attribute("service.name", service)], ..Resource::default() };
+    let (service, node) = service.split_once('@').unwrap_or((service, ""));
+    let attributes = vec![attribute("service.name", service), attribute("k8s.node.name", node)];
+    let resource = Resource { attributes, ..Resource::default() };
     SpanRecord {
         trace_id: TraceId([7; 16]),
         span_id: span.span_id.as_slice().try_into().unwrap(),
@@ -36,7 +38,7 @@ fn record(service: &str, span: &Span) -> SpanRecord {
 }
 
 /// `id parent service kind name start end`, times in nanoseconds since the trace began; `-` is no parent. `error=TEXT`,
-/// `exception=TYPE`, `link=ID` and other attributes may follow.
+/// `exception=TYPE`, `link=ID` and other attributes may follow. Write `service@node` to set the Kubernetes node.
 fn span(line: &str) -> SpanRecord {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [own, parent, service, kind, name, start, end, more @ ..] = words.as_slice() else {
@@ -152,6 +154,25 @@ fn nobody_waits_for_messages_and_for_what_goes_on_later() {
     assert_eq!(told(&found["links"], "linked_trace_id"), format!("b\"{}\"", "78".repeat(16)));
     // The message lay in the queue for no time that is known.
     assert_eq!(found["call_gaps"][0]["kind"], "message");
+}
+
+#[test]
+fn services_on_the_same_node_have_no_clock_shift() {
+    let found = analysis(&["a - shop@n1 client call 0 100", "b a cart@n1 server answer 70 150"]);
+    assert_eq!(found["clock_shifts"], json!([]));
+    assert_eq!(told(&found["critical_path"]["steps"], "offset_ns"), "a0 b70");
+
+    // Both services on the second node move together, and only the call between the nodes is reported.
+    let found = analysis(&[
+        "a - shop@n1 client call 1000 1100",
+        "b a cart@n2 server answer 100 160",
+        "c b stock@n2 server count 110 150",
+    ]);
+    assert_eq!(
+        found["clock_shifts"],
+        json!([{ "from": "shop", "to": "cart", "spans": 1, "shifted_ns": 920 }])
+    );
+    assert_eq!(told(&found["critical_path"]["steps"], "offset_ns"), "a0 b20 c30");
 }
 
 #[test]
