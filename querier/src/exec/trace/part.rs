@@ -5,7 +5,9 @@ use std::ops::{ControlFlow, Range};
 use std::slice::from_ref;
 
 use tricord_model::{HeadSampling, SpanRecord, TraceId, protobuf};
-use tricord_storage::traces::{ContextVisitor, Rollup, SpanBlock, SpanContext, SpanPart, Wanted, column};
+use tricord_storage::traces::{
+    ContextVisitor, LongTraces, Rollup, SpanBlock, SpanContext, SpanPart, Wanted, column,
+};
 use tricord_storage::{self as storage, Reader};
 use tricord_traceql::Filter;
 use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
@@ -16,8 +18,19 @@ use tricord_traceql::value::{Kind, Status, Value};
 
 use super::records::{Records, any_values, field_of_context, of_context};
 
-/// Says whether a trace has no spans elsewhere: in its window, or anywhere near.
-pub(super) type IsAlone<'a> = &'a dyn Fn(&TraceId, bool) -> Result<bool, storage::Error>;
+/// Where to look for other spans of a trace.
+#[derive(Clone, Copy)]
+pub(super) enum LookupRange {
+    /// The window of the current part.
+    SameWindow,
+    /// The scanned time range, extended by its reach.
+    Nearby,
+    /// All retained data before `Nearby`.
+    Older,
+}
+
+/// Returns whether a trace has no spans outside the current part in the given range.
+pub(super) type IsAlone<'a> = &'a dyn Fn(&TraceId, LookupRange) -> Result<bool, storage::Error>;
 
 /// Takes a part, with its window in nanoseconds, and says whether to go on.
 pub(super) type Visitor<'v> =
@@ -42,6 +55,9 @@ pub(super) trait Spans {
         wanted: &Wanted,
         visit: Visitor<'_>,
     ) -> Result<(), storage::Error>;
+
+    /// Returns the traces with a long span that crosses the start or the end of the range.
+    fn long_traces(&self, range: (u64, u64)) -> Result<LongTraces, storage::Error>;
 
     /// Visits who the spans come from that start in the range, some more than once.
     fn contexts(&self, range: (u64, u64), visit: ContextVisitor<'_>) -> Result<(), storage::Error>;
@@ -70,8 +86,16 @@ impl Spans for Reader {
                 SpanPart::Block(block) => Part::Block(block),
                 SpanPart::Rollup(rollup) => Part::Rollup(rollup),
             };
-            visit(part, beside.window_ns(), &|id, is_whole| beside.is_alone(id, is_whole))
+            visit(part, beside.window_ns(), &|id, lookup| match lookup {
+                LookupRange::SameWindow => beside.is_alone(id, false),
+                LookupRange::Nearby => beside.is_alone(id, true),
+                LookupRange::Older => beside.has_older_spans(id).map(|has_older| !has_older),
+            })
         })
+    }
+
+    fn long_traces(&self, range: (u64, u64)) -> Result<LongTraces, storage::Error> {
+        Reader::long_traces(self, range)
     }
 
     fn contexts(&self, range: (u64, u64), visit: ContextVisitor<'_>) -> Result<(), storage::Error> {

@@ -13,7 +13,7 @@ use tricord_traceql::spans::{Spans as Known, Tree, service_name};
 use tricord_traceql::value::Value;
 
 use super::large::join;
-use super::part::Spans;
+use super::part::{LookupRange, Spans};
 use super::records::Records;
 use super::search::TRACE_REACH_NS;
 use super::view::span;
@@ -145,7 +145,7 @@ pub(crate) fn judge(
             return Err(storage::Error::Cancelled);
         }
         for (id, of) in part.traces() {
-            if is_alone(&id, true)? {
+            if is_alone(&id, LookupRange::Nearby)? {
                 let spans = part.spans(of)?;
                 let bytes = spans.iter().map(|span| span.span.len() as u64).sum();
                 judge.add(&id, &Records(&spans), bytes, spans.first().map_or("", state))?;

@@ -1,6 +1,7 @@
 //! Searching spans for traces, newest first. Over anything that has spans, so that the rules can be checked without storage.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,6 +12,7 @@ use tricord_fragment::trace::{
     Comparison, Condition, Field, MatchedSpan, Operand, SearchQuery, TraceSummary,
 };
 use tricord_model::{SpanRecord, TraceId};
+use tricord_storage as storage;
 pub(super) use tricord_storage::traces::TRACE_REACH_NS;
 use tricord_traceql::Filter as Required;
 use tricord_traceql::ast::{Attribute, Expr, Intrinsic, Op, Scope};
@@ -21,7 +23,7 @@ use tricord_wire::ErrorKind;
 use super::super::Error;
 use super::filter::Filter;
 use super::large::join;
-use super::part::{self, Spans};
+use super::part::{self, LookupRange, Spans};
 use super::records::Records;
 use super::told::Told;
 use super::view::span;
@@ -46,6 +48,13 @@ pub(super) fn end_or_open(end_ns: u64) -> u64 {
     if end_ns == 0 { u64::MAX } else { end_ns }
 }
 
+/// Returns the start times to read when assembling a trace that a scan of `range` found. `extent` is the time range of
+/// the trace's long spans, if it has any.
+pub(super) fn join_range(range: (u64, u64), extent: Option<(u64, u64)>) -> (u64, u64) {
+    let (start_ns, end_ns) = extent.unwrap_or(range);
+    (start_ns.min(range.0).saturating_sub(TRACE_REACH_NS), end_ns.max(range.1).saturating_add(TRACE_REACH_NS))
+}
+
 /// What a search looks for.
 pub(super) trait Question {
     /// What some span of each trace that is found must satisfy; nothing where that may be any.
@@ -60,6 +69,11 @@ pub(super) trait Question {
     /// Whether [`Question::see`] matters, so that spans are needed as they were received.
     fn sees_spans(&self) -> bool {
         true
+    }
+
+    /// Returns whether a trace can match through a span that starts outside the scanned range.
+    fn can_match_outside_range(&self) -> bool {
+        false
     }
 
     /// What is told of a trace, by its spans; nothing where it is not found.
@@ -218,6 +232,8 @@ pub(super) fn find(
     // Those that lie in several parts are put together once.
     let mut done: HashSet<TraceId> = HashSet::new();
     let asked_for = part::wanted(question.required());
+    let long_traces = source.long_traces(range)?;
+    let evaluate = |id: &TraceId, within: (u64, u64)| join_and_judge(source, question, id, within, limits);
     source.parts(range, TRACE_REACH_NS, &asked_for, &mut |mut part, window, is_alone| {
         // Whatever follows started before this window ended.
         if !newest.takes(window.end) || newest.wanted == 0 {
@@ -244,10 +260,11 @@ pub(super) fn find(
             if cancelled.load(Ordering::Relaxed) || newest.bytes > limits.max_bytes {
                 return Ok(ControlFlow::Break(()));
             }
-            let mut matches = Matches::default();
-            let mut see = |span: &SpanRecord| question.see(span, &mut matches);
-            let judged = match is_alone(&id, true)? {
+            let extent = long_traces.get(&id).copied();
+            let within = join_range(range, extent);
+            let mut judged = match extent.is_none() && is_alone(&id, LookupRange::Nearby)? {
                 true => {
+                    let mut matches = Matches::default();
                     if told.is_none() && !question.sees_spans() {
                         told = Some(Told::read(&mut part, question.asked())?);
                     }
@@ -255,25 +272,34 @@ pub(super) fn find(
                         Some(told) => question.judge(&id, &told.trace(id, of), matches),
                         None => {
                             let spans = part.spans(of)?;
-                            spans.iter().for_each(see);
+                            spans.iter().for_each(|span| question.see(span, &mut matches));
                             question.judge(&id, &Records(&spans), matches)
                         }
                     }
                 }
-                false if done.insert(id) => {
-                    let around =
-                        (start_ns.saturating_sub(TRACE_REACH_NS), start_ns.saturating_add(TRACE_REACH_NS));
-                    let asked = Some(question.asked());
-                    let trace = join(source, &id, around, asked, limits.max_bytes, &mut see)?;
-                    trace.read(|spans| question.judge(&id, spans, matches))
-                }
+                false if done.insert(id) => evaluate(&id, within)?,
                 false => continue,
             };
+            // A short root can precede the rest of its trace by hours, for example across a message queue.
+            if judged.as_ref().is_some_and(is_rootless) && !is_alone(&id, LookupRange::Older)? {
+                judged = evaluate(&id, (0, within.1))?;
+            }
             judged.into_iter().for_each(|trace| newest.add(trace));
         }
         asked_for.only_since(newest.since_ns());
         Ok(if found.truncated { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
+    if question.can_match_outside_range() && !found.truncated {
+        let mut remaining: Vec<_> = long_traces.into_iter().filter(|(id, _)| !done.contains(id)).collect();
+        remaining.sort_by_key(|(_, (start_ns, _))| Reverse(*start_ns));
+        for (id, extent) in remaining {
+            if !newest.takes(extent.0) || newest.bytes > limits.max_bytes {
+                break;
+            }
+            check(cancelled)?;
+            evaluate(&id, join_range(range, Some(extent)))?.into_iter().for_each(|trace| newest.add(trace));
+        }
+    }
     check(cancelled)?;
     if newest.bytes > limits.max_bytes {
         let text = format!(
@@ -285,6 +311,24 @@ pub(super) fn find(
     }
     found.items = newest.traces;
     Ok(found)
+}
+
+/// Assembles a trace from its spans that start in `range`, and returns its summary if it matches.
+fn join_and_judge(
+    source: &dyn Spans,
+    question: &dyn Question,
+    id: &TraceId,
+    range: (u64, u64),
+    limits: &QueryLimits,
+) -> Result<Option<TraceSummary>, storage::Error> {
+    let mut matches = Matches::default();
+    let mut see = |span: &SpanRecord| question.see(span, &mut matches);
+    let trace = join(source, id, range, Some(question.asked()), limits.max_bytes, &mut see)?;
+    Ok(trace.read(|spans| question.judge(id, spans, matches)))
+}
+
+fn is_rootless(trace: &TraceSummary) -> bool {
+    trace.orphans > 0 && trace.root_service.is_empty() && trace.root_name.is_empty()
 }
 
 /// About how many bytes a trace takes in an answer.

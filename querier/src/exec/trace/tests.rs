@@ -20,7 +20,7 @@ use super::part::{Part, Spans, Visitor};
 use super::{lists, search};
 use tricord_storage::{
     self as storage,
-    traces::{ContextVisitor, Wanted},
+    traces::{ContextVisitor, LongTraces, Wanted},
 };
 
 struct InMemory(Vec<SpanRecord>);
@@ -52,6 +52,10 @@ impl Spans for InMemory {
             }
         }
         Ok(())
+    }
+
+    fn long_traces(&self, _: (u64, u64)) -> Result<LongTraces, storage::Error> {
+        Ok(LongTraces::new())
     }
 
     fn contexts(&self, range: (u64, u64), visit: ContextVisitor<'_>) -> Result<(), storage::Error> {

@@ -1,5 +1,6 @@
 //! Queries of TraceQL over spans.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tricord_fragment::QueryLimits;
 use tricord_fragment::trace::{MatchedSpan, SpanSet, TraceSummary, TraceqlSearch, TraceqlSeries};
 use tricord_model::{SpanRecord, TraceId};
-use tricord_storage as storage;
+use tricord_storage::{self as storage, traces::LongTraces};
 use tricord_traceql::Filter;
 use tricord_traceql::asked::{of_metric, of_stages};
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Metric, Series, Stage};
@@ -20,11 +21,12 @@ use tricord_traceql::value::Value;
 
 use super::super::{Error, invalid, too_many_bytes};
 use super::large::join;
-use super::part::{Columnar, Part, Spans, wanted};
+use super::part::{Columnar, LookupRange, Part, Spans, wanted};
 use super::records::{Records, key_value};
 use super::rolled_up;
 use super::search::{
-    Bounds, Found, MAX_SPANS_PER_TRACE, Matches, Question, TRACE_REACH_NS, check, end_or_open, find, overview,
+    Bounds, Found, MAX_SPANS_PER_TRACE, Matches, Question, TRACE_REACH_NS, check, end_or_open, find,
+    join_range, overview,
 };
 
 fn parse(text: &str) -> Result<Body, Error> {
@@ -60,6 +62,10 @@ impl Question for Asked<'_> {
 
     fn sees_spans(&self) -> bool {
         false
+    }
+
+    fn can_match_outside_range(&self) -> bool {
+        true
     }
 
     fn judge(&self, id: &TraceId, spans: &dyn Known, _: Matches) -> Option<TraceSummary> {
@@ -155,6 +161,7 @@ pub(super) fn series(
         .only_failed(fold.local().is_some_and(Filter::wants_failed))
         .or_rollups(rolled_up::detail(&fold));
     let asked = of_metric(&metric);
+    let long_traces = if fold.is_local() { LongTraces::new() } else { source.long_traces(around)? };
     source.parts(around, reach, &wanted, &mut |mut part, window, is_alone| {
         spans += part.count() as u64;
         if spans > limits.max_samples
@@ -184,7 +191,9 @@ pub(super) fn series(
             if count > 1 {
                 standing += of.len() as u64;
             }
-            if is_alone(&id, !is_local)? {
+            let extent = long_traces.get(&id).copied();
+            let lookup = if is_local { LookupRange::SameWindow } else { LookupRange::Nearby };
+            if extent.is_none() && is_alone(&id, lookup)? {
                 if is_local && count > 1 {
                     let others = of_count.entry(count).or_insert_with(|| Rows::none(rows.count()));
                     found.for_each(|row| others.set(row, true));
@@ -202,7 +211,7 @@ pub(super) fn series(
             // Those of other windows count there, where spans count by themselves.
             let (of_window, within) = match is_local {
                 true => (window.start, (around.0.max(window.start), around.1.min(window.end - 1))),
-                false => (0, (around.0.saturating_sub(reach), around.1.saturating_add(reach))),
+                false => (0, join_range(around, extent)),
             };
             if done.insert((of_window, id)) {
                 let trace = join(source, &id, within, asked.as_ref(), limits.max_bytes, &mut |_| {})?;
@@ -223,6 +232,14 @@ pub(super) fn series(
         }
         Ok(ControlFlow::Continue(()))
     })?;
+    // The span that satisfies the filter of a long trace may start outside the scanned range.
+    fold.stand_for(1);
+    for (id, extent) in long_traces.into_iter().filter(|(id, _)| !done.contains(&(0, *id))) {
+        check(cancelled)?;
+        let within = join_range(around, Some(extent));
+        let trace = join(source, &id, within, asked.as_ref(), limits.max_bytes, &mut |_| {})?;
+        trace.read(|spans| fold.add_trace(spans, &Tree::new(spans)));
+    }
     check(cancelled)?;
     check_bounds(&metric, spans, fold.bytes(), limits)?;
     Ok(Made { folded: fold.finish(), spans, standing })
@@ -254,11 +271,19 @@ fn add_rows(fold: &mut Fold, part: &mut Part<'_>, mut rows: Rows) -> Result<(), 
     if let Part::Block(block) = part {
         let whole: Vec<usize> = block.whole()?.into_iter().filter(|row| rows.has(*row)).collect();
         whole.iter().for_each(|row| rows.set(*row, false));
+        // Rows are visited in ascending order, so each trace is hashed once. Holds the trace's end row and its hash.
+        let current_trace = Cell::new((0, 0));
         let trace = |columns: &Columnar<'_, '_>, row: usize| {
+            let (end, hash) = current_trace.get();
+            if row < end {
+                return hash;
+            }
             let traces = columns.0.traces();
             let at = traces.partition_point(|(_, of)| of.end <= row);
-            let id = traces.get(at).map(|(id, _)| id.to_string()).unwrap_or_default();
-            trace_hash(&Value::text(id.trim_start_matches('0')).into())
+            let (id, end) = traces.get(at).map(|(id, of)| (id.to_string(), of.end)).unwrap_or_default();
+            let hash = trace_hash(&Value::text(id.trim_start_matches('0')).into());
+            current_trace.set((end, hash));
+            hash
         };
         let label = |columns: &mut Columnar<'_, '_>, row: usize| {
             let mut span = Vec::new();

@@ -25,13 +25,17 @@ impl Builder<'_, '_> {
         let mut used = vec![0u32; usize::from(self.plan.windows)];
         let mut rollups = vec![rollup::Sum::default(); usize::from(self.plan.windows)];
         let sampled_until_ms = part.handle.state.read().tombstones.sampled_until(tenant);
-        let mut sources = Vec::new();
+        let (mut sources, mut long_spans) = (Vec::new(), BTreeSet::new());
         for of in &part.sources {
             let first = self.plan.place(of.0, inner.config.window_ms);
             let disk = Disk::new(inner.on_disk(), &self.cache, *of, part.handle.id, tenant, &self.bytes);
             if !disk.has_traces()? {
                 continue;
             }
+            disk.scan_long_spans(0, &mut |long| {
+                long_spans.insert(long);
+                true
+            })?;
             let mut moved = Vec::new();
             for place in 0..of.1.windows {
                 let window = first + usize::from(place);
@@ -97,6 +101,9 @@ impl Builder<'_, '_> {
         }
         for window in 0..usize::from(self.plan.windows) {
             self.failed_spans(part, tenant, window)?;
+        }
+        for long in long_spans {
+            self.index.put(long.key(&prefix), Vec::new())?;
         }
         self.traces(&prefix, sources)
     }

@@ -1,12 +1,13 @@
 //! Writing spans out of memory: blocks sorted by trace, and the index of traces.
 
 use std::cmp::{Ordering, Reverse};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_model::codec::Writer as Out;
 use tricord_model::{SpanRecord, Tenant, TraceId, protobuf};
 
 use super::block::{self, Cut};
+use super::long_spans::LongSpan;
 use super::rollup::{self, Counter, Known, service};
 use super::spans;
 use crate::Error;
@@ -30,13 +31,16 @@ pub(super) fn flush(job: &Job, to: &mut Writer) -> Result<u64, Error> {
 impl Writer {
     fn write_spans(&mut self, prefix: &[u8], all: &[&SpanRecord]) -> Result<(), Error> {
         let mut traces: Vec<(TraceId, u32)> = Vec::new();
-        let (mut block, mut failed) = (Vec::new(), Vec::new());
+        let (mut block, mut failed, mut long_spans) = (Vec::new(), Vec::new(), BTreeSet::new());
         let (mut bytes, mut number, mut cut) = (0, 0, Cut::default());
         for trace in by_root(all) {
             traces.push((trace[0].trace_id, number));
             for (span, left) in trace.iter().copied().zip((0..trace.len()).rev()) {
                 bytes += spans::size(span);
                 block.push(span);
+                if let Some(long) = LongSpan::from_record(span) {
+                    long_spans.insert(long);
+                }
                 // A trace is cut only where it is large itself.
                 if bytes >= if left == 0 { spans::BLOCK_BYTES } else { 2 * spans::BLOCK_BYTES } {
                     cut.behind = left > 0;
@@ -50,6 +54,9 @@ impl Writer {
             self.put_block(prefix, number, &block, cut, &mut failed)?;
         }
         self.put_failed(prefix, &failed, all.len())?;
+        for long in long_spans {
+            self.put_index(long.key(prefix), Vec::new());
+        }
         traces.sort_unstable();
         for (id, first) in traces {
             let mut value = Vec::new();

@@ -32,6 +32,8 @@ pub struct Beside<'a> {
     reader: &'a Reader,
     windows: &'a BTreeMap<i64, Vec<Source<'a>>>,
     window_ms: i64,
+    /// Start of the time range that `windows` covers.
+    from_ms: i64,
     /// The place of the part's source in its window.
     source: usize,
     /// Whether spans elsewhere are counted without these.
@@ -83,6 +85,7 @@ impl Reader {
                 reader: self,
                 windows: &windows,
                 window_ms: *window_ms,
+                from_ms,
                 source,
                 is_rolled_up,
                 cut: [None; 2],
@@ -224,6 +227,39 @@ impl<'a> Beside<'a> {
             }
         }
         Ok(true)
+    }
+
+    /// Returns whether a trace of this part may have spans before the time range that [`Beside::is_alone`] checks. Costs one
+    /// index lookup per older generation of the part's shard.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if stored data is corrupt.
+    pub fn has_older_spans(&self, id: &TraceId) -> Result<bool, Error> {
+        let reader = self.reader;
+        let own = self.windows.get(&self.window_ms).and_then(|sources| sources.get(self.source));
+        let Some(Source::Head(handle, _) | Source::Disk(handle, ..)) = own else { return Ok(false) };
+        let generations = {
+            let shard = reader.read(handle)?;
+            if let Some(tenant) = shard.registry.find_tenant(&reader.tenant) {
+                let memtables =
+                    shard.windows.range(..self.from_ms).flat_map(|(_, window)| window.memtables());
+                let mut tables = memtables.filter_map(|memtable| memtable.tables.traces.spans.get(&tenant));
+                if tables.any(|traces| traces.contains_key(id)) {
+                    return Ok(true);
+                }
+            }
+            reader.intact_span_generations(&shard)
+        };
+        for generation in generations.into_iter().filter(|(window_ms, _)| *window_ms < self.from_ms) {
+            let disk = reader.disk(generation, handle.id);
+            if disk
+                .get(keys::INDEX, &keys::trace(disk.prefix(), id))?
+                .is_some_and(|blocks| !blocks.is_empty())
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Where else a trace may be: all of it is in one shard.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use tricord_model::{SpanRecord, TraceId};
 
+use super::long_spans::LongSpan;
 use super::rollup::Counter;
 use crate::metrics::registry::FastMap;
 
@@ -19,6 +20,8 @@ pub(crate) struct Table {
     pub(crate) spans: BTreeMap<u32, FastMap<TraceId, Vec<SpanRecord>>>,
     /// Counts of them by tenant; nothing where it is not known which of them are repetitions.
     pub(crate) counts: BTreeMap<u32, Option<Counter>>,
+    /// Long spans by tenant. They are also in `spans`.
+    pub(super) long_spans: BTreeMap<u32, Vec<LongSpan>>,
     /// An estimate of the memory that it takes, in bytes.
     pub(crate) bytes: usize,
 }
@@ -27,6 +30,9 @@ impl Table {
     /// Appends a span.
     pub(crate) fn push(&mut self, tenant: u32, span: SpanRecord) {
         self.bytes += SPAN_BYTES + span.span.len();
+        if let Some(long) = LongSpan::from_record(&span) {
+            self.long_spans.entry(tenant).or_default().push(long);
+        }
         let trace = self.spans.entry(tenant).or_default().entry(span.trace_id).or_default();
         let counts = self.counts.entry(tenant).or_insert_with(|| Some(Counter::default()));
         if trace.len() > MAX_COMPARED {

@@ -152,6 +152,8 @@ pub(crate) enum Kind {
     SpanFilters = 11,
     /// Places of shards among those with generations.
     ShardsHaving = 12,
+    /// Positions of a shard's generations that contain long spans.
+    LongSpans = 13,
 }
 
 /// Puts a key together.

@@ -66,6 +66,8 @@ pub(crate) enum Section {
     FailedSpans = 18,
     /// Index: which attributes may be in blocks of spans. 17 was that of smaller ones, which no release wrote.
     SpanFilters = 19,
+    /// Index: spans that last longer than an hour, by end time.
+    LongSpans = 20,
 }
 
 /// In merged windows the number of a block of spans or log records is the place of its window among the merged ones times

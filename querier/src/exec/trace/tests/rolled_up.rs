@@ -38,6 +38,10 @@ impl Spans for Unrolled<'_> {
         self.0.parts(range, reach_ns, &wanted.clone().or_rollups(None).only_failed(false), visit)
     }
 
+    fn long_traces(&self, range: (u64, u64)) -> Result<LongTraces, storage::Error> {
+        self.0.long_traces(range)
+    }
+
     fn contexts(&self, range: (u64, u64), visit: ContextVisitor<'_>) -> Result<(), storage::Error> {
         self.0.contexts(range, visit)
     }

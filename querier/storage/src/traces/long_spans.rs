@@ -1,0 +1,168 @@
+//! Index of spans that last longer than [`TRACE_REACH_NS`].
+//!
+//! Spans are stored by start time, and queries look for the rest of a trace only within [`TRACE_REACH_NS`] of their time
+//! range. This index finds the traces that extend further without reading older blocks. Most generations have no entries,
+//! and the read cache remembers which generations do, so the usual cost of a query is one cache lookup per shard.
+
+use std::collections::BTreeMap;
+
+use roaring::RoaringBitmap;
+use tricord_model::{ShardId, SpanRecord, TraceId};
+
+use super::TRACE_REACH_NS;
+use crate::Error;
+use crate::reader::Reader;
+use crate::shard::{ManifestEntry, Shard};
+use crate::signal::Signal;
+use crate::window::cache::Kind;
+use crate::window::disk::Disk;
+use crate::window::keys::{self, Section};
+
+/// Maximum number of long traces per shard and query. Bounds the work if a client sends wrong end times for all spans.
+const MAX_LONG_TRACES: usize = 1000;
+
+/// Traces with the earliest start and the latest end of their long spans, in nanoseconds.
+pub type LongTraces = BTreeMap<TraceId, (u64, u64)>;
+
+/// An index entry. The key holds the fields in this order, with big-endian times, and the value is empty.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LongSpan {
+    end_ns: u64,
+    start_ns: u64,
+    trace_id: TraceId,
+}
+
+impl LongSpan {
+    /// Returns the entry for `span`, or `None` if the span is not long.
+    pub(super) fn from_record(span: &SpanRecord) -> Option<Self> {
+        let is_long = span.end_ns.saturating_sub(span.start_ns) > TRACE_REACH_NS;
+        is_long.then_some(Self { end_ns: span.end_ns, start_ns: span.start_ns, trace_id: span.trace_id })
+    }
+
+    /// Returns the key under the prefix of a tenant.
+    pub(super) fn key(&self, prefix: &[u8]) -> Vec<u8> {
+        let mut key = keys::section(prefix, Section::LongSpans);
+        key.extend_from_slice(&self.end_ns.to_be_bytes());
+        key.extend_from_slice(&self.start_ns.to_be_bytes());
+        key.extend_from_slice(&self.trace_id.0);
+        key
+    }
+
+    /// Parses the part of a key that follows the section.
+    fn parse(suffix: &[u8]) -> Option<Self> {
+        let (end, rest) = suffix.split_first_chunk::<8>()?;
+        let (start, id) = rest.split_first_chunk::<8>()?;
+        let trace_id = TraceId(id.try_into().ok()?);
+        Some(Self { end_ns: u64::from_be_bytes(*end), start_ns: u64::from_be_bytes(*start), trace_id })
+    }
+
+    /// Returns whether the span overlaps the range and extends beyond it.
+    fn crosses(&self, (start_ns, end_ns): (u64, u64)) -> bool {
+        let overlaps = self.start_ns <= end_ns && self.end_ns >= start_ns;
+        overlaps && (self.start_ns < start_ns || self.end_ns > end_ns)
+    }
+}
+
+impl Disk<'_> {
+    /// Visits the long spans that end at or after `min_end_ns`, until `visit` returns `false`.
+    pub(super) fn scan_long_spans(
+        &self,
+        min_end_ns: u64,
+        visit: &mut dyn FnMut(LongSpan) -> bool,
+    ) -> Result<(), Error> {
+        let section = keys::section(self.prefix(), Section::LongSpans);
+        let mut from = section.clone();
+        from.extend_from_slice(&min_end_ns.to_be_bytes());
+        self.scan(keys::INDEX, &from, &keys::after(&section), &mut |key, _| match key
+            .get(section.len()..)
+            .and_then(LongSpan::parse)
+        {
+            Some(long) => Ok(visit(long)),
+            None => Err(Error::corrupt("malformed key in the index of long spans")),
+        })
+    }
+}
+
+impl Reader {
+    /// Returns the traces with a long span that crosses the start or the end of `range`, given in nanoseconds. The spans
+    /// of a returned trace may since have been removed by retention or sampling.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`].
+    pub fn long_traces(&self, range: (u64, u64)) -> Result<LongTraces, Error> {
+        let mut all = LongTraces::new();
+        for handle in self.handles.iter() {
+            self.check_cancel()?;
+            let mut found = LongTraces::new();
+            let mut add = |long: LongSpan| {
+                if long.crosses(range) && found.len() < MAX_LONG_TRACES {
+                    let (start_ns, end_ns) = found.entry(long.trace_id).or_insert((u64::MAX, 0));
+                    (*start_ns, *end_ns) = (long.start_ns.min(*start_ns), long.end_ns.max(*end_ns));
+                }
+                found.len() < MAX_LONG_TRACES
+            };
+            let generations = {
+                let shard = self.read(handle)?;
+                if let Some(tenant) = shard.registry.find_tenant(&self.tenant) {
+                    let memtables = shard.windows.values().flat_map(|window| window.memtables());
+                    for long in memtables
+                        .filter_map(|memtable| memtable.tables.traces.long_spans.get(&tenant))
+                        .flatten()
+                    {
+                        add(*long);
+                    }
+                }
+                self.intact_span_generations(&shard)
+            };
+            for generation in self.with_long_spans(handle.id, generations)?.into_iter().rev() {
+                if generation.0 <= (range.1 / 1_000_000) as i64 {
+                    self.disk(generation, handle.id).scan_long_spans(range.0, &mut add)?;
+                }
+            }
+            all.extend(found);
+        }
+        Ok(all)
+    }
+
+    /// Returns the generations of a shard that contain spans, oldest first. Omits corrupt generations, because corruption
+    /// outside the time range of a query must not fail the query.
+    pub(super) fn intact_span_generations(&self, shard: &Shard) -> Vec<(i64, ManifestEntry)> {
+        let mut generations = Vec::new();
+        for (window_ms, manifest) in &shard.manifest {
+            for entry in manifest {
+                let until_ms = window_ms.saturating_add(self.span_ms(entry) - 1);
+                if entry.records[Signal::Traces] > 0
+                    && until_ms >= self.horizon_ms
+                    && self.inner.damages.check(shard.id, *window_ms, until_ms).is_ok()
+                {
+                    generations.push((*window_ms, *entry));
+                }
+            }
+        }
+        generations
+    }
+
+    /// Keeps the generations that contain long spans of the tenant.
+    fn with_long_spans(
+        &self,
+        shard: ShardId,
+        generations: Vec<(i64, ManifestEntry)>,
+    ) -> Result<Vec<(i64, ManifestEntry)>, Error> {
+        let mut key = self.inner.cache.key(Kind::LongSpans);
+        key.bytes(self.tenant.as_str().as_bytes());
+        for generation in &generations {
+            key.generation(shard, generation);
+        }
+        let positions = self.inner.cache.places(key.finish(), || {
+            let mut positions = RoaringBitmap::new();
+            for (position, generation) in (0u32..).zip(&generations) {
+                self.disk(*generation, shard).scan_long_spans(0, &mut |_| {
+                    positions.insert(position);
+                    false
+                })?;
+            }
+            Ok::<_, Error>(positions)
+        })?;
+        Ok(positions.iter().filter_map(|position| generations.get(position as usize).copied()).collect())
+    }
+}
