@@ -1,6 +1,7 @@
 //! What Tempo's and Jaeger's APIs have in common: asking data nodes for spans, and trace ids.
 
 use std::future::Future;
+use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -10,7 +11,7 @@ use tricord_fragment::trace::{
 };
 use tricord_model::{SpanRecord, TraceId};
 use tricord_traceql::ast::Series;
-use tricord_traceql::metric::{Grid, Line, evaluate, finish};
+use tricord_traceql::metric::{Fold, Folded, Grid, Line, evaluate, finish};
 
 use super::RequestContext;
 use super::ran::Ran;
@@ -25,6 +26,8 @@ use crate::scatter::{Lack, MissingShard, Shards, Spread};
 pub(super) const MAX_TRACES: u64 = 10_000;
 /// A trace may take this part of the memory that all answers may take: what is made of it needs some, too.
 const MEMORY_SHARE: u64 = 4;
+/// Approximate number of matching spans to choose exemplars from when roll-ups provide the counts.
+const EXEMPLAR_SAMPLE_SPANS: u64 = 10_000;
 /// `service.name`, which decides what a span belongs to.
 pub(super) const SERVICE_NAME: &str = "service.name";
 
@@ -238,6 +241,12 @@ impl SpanQueries<'_> {
                 points: grid.points as u32,
                 exemplars,
             };
+            // Roll-ups contain no trace ids. To keep their speed and exact counts, exemplars take a second query.
+            let has_separate_exemplars =
+                exemplars > 0 && Fold::new(metric, grid, 0).weighed(is_weighed).by_counts().is_some();
+            let exemplar_query = has_separate_exemplars.then(|| query.clone());
+            let query =
+                TraceqlSeries { exemplars: if has_separate_exemplars { 0 } else { exemplars }, ..query };
             let scattered =
                 self.turn.run(Shards::All, Spread::Even, FragmentBody::TraceqlSeries(query)).await?;
             if scattered.calls.iter().any(|call| call.stats.standing_spans > 0) {
@@ -246,7 +255,10 @@ impl SpanQueries<'_> {
             self.ran.lock().add(part, scattered.calls);
             self.turn.hold(scattered.held);
             missing.extend(self.turn.allow(scattered.missing)?);
-            let folded = merge::trace::series(scattered.partials)?;
+            let mut folded = merge::trace::series(scattered.partials)?;
+            if let Some(query) = exemplar_query {
+                self.add_sampled_exemplars(query, &mut folded).await;
+            }
             lines.push(finish(metric, &grid, folded, exemplars as usize));
         }
         let mut lines = lines.into_iter();
@@ -254,6 +266,20 @@ impl SpanQueries<'_> {
         missing.sort_unstable();
         missing.dedup();
         Ok(Listed { items, missing })
+    }
+
+    /// Adds exemplars to `counts` by running `query` on just enough shards to cover [`EXEMPLAR_SAMPLE_SPANS`]. The counts
+    /// are complete without exemplars, so an error, such as a query limit, only omits the exemplars.
+    async fn add_sampled_exemplars(&self, query: TraceqlSeries, counts: &mut Folded) {
+        let stride =
+            usize::try_from(counts.span_count().div_ceil(EXEMPLAR_SAMPLE_SPANS)).unwrap_or(usize::MAX);
+        let Some(stride) = NonZeroUsize::new(stride) else { return };
+        let body = FragmentBody::TraceqlSeries(query);
+        let scattered = self.turn.run(Shards::EveryNth(stride), Spread::Even, body).await;
+        match scattered.and_then(|scattered| merge::trace::series(scattered.partials)) {
+            Ok(sample) => counts.merge_exemplars(sample),
+            Err(error) => tracing::debug!(%error, "omitting exemplars from TraceQL metrics response"),
+        }
     }
 
     /// What data nodes did for a query of TraceQL so far.

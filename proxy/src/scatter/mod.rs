@@ -11,6 +11,7 @@ mod missing;
 mod progress;
 mod survivors;
 
+use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -40,6 +41,8 @@ use progress::Progress;
 pub enum Shards {
     /// All of them.
     All,
+    /// Every n-th shard, starting with the first. Spans are sharded by trace id, so this is a uniform sample of traces.
+    EveryNth(NonZeroUsize),
     /// The one where the tenant's spans of a trace lie.
     OfTrace(TraceId),
     /// The one where the tenant's series of a target lie.
@@ -306,6 +309,7 @@ impl Scatter {
 fn shards_of(job: &Job, map: &ShardMap) -> Vec<ShardId> {
     match &job.shards {
         Shards::All => map.shards.iter().map(|config| config.shard).collect(),
+        Shards::EveryNth(n) => map.shards.iter().step_by(n.get()).map(|config| config.shard).collect(),
         Shards::OfTrace(id) => vec![trace_shard(&job.tenant, id, map.shards.len() as u32)],
         Shards::OfTarget(Target { job: name, instance }) => {
             vec![target_shard(&job.tenant, name, instance, map.shards.len() as u32)]

@@ -4,7 +4,7 @@ use axum::extract::State;
 use serde_json::Value as Json;
 use tricord_traceql::ast::{Body, Series};
 use tricord_traceql::metric::{Grid, Line};
-use tricord_traceql::value::{Value, duration_text};
+use tricord_traceql::value::{Value, duration_text, read_duration};
 
 use super::super::params::{parse_duration, rfc3339};
 use super::super::traces::{Listed, SpanQueries};
@@ -41,7 +41,8 @@ impl MetricsQuery {
 
     /// Reads a query of one point, which stands for the whole range.
     pub(super) fn instant(context: &RequestContext) -> Result<Self, Error> {
-        Self::read(context, instant_grid(context)?)
+        // Instant responses have no field for exemplars.
+        Ok(Self { exemplars: 0, ..Self::read(context, instant_grid(context)?)? })
     }
 
     fn read(context: &RequestContext, grid: Grid) -> Result<Self, Error> {
@@ -57,14 +58,12 @@ impl MetricsQuery {
             }
         };
         let hint = query.hints.iter().find(|(name, _)| name == "exemplars").map(|(_, value)| value);
-        let exemplars = match (params.get("exemplars"), hint) {
-            ("", None) | ("" | "0", Some(Value::Bool(false))) => 0,
-            ("" | "0", Some(Value::Int(wanted))) => (*wanted).clamp(0, MAX_EXEMPLARS) as u32,
-            // How many there are is left to the server, as by Tempo.
-            ("" | "0", _) => DEFAULT_EXEMPLARS,
-            (text, _) => {
-                text.parse().map_or(DEFAULT_EXEMPLARS, |wanted: u32| wanted.min(MAX_EXEMPLARS as u32))
-            }
+        let exemplars = match (hint, params.get("exemplars").parse::<u32>()) {
+            (Some(Value::Bool(false)), _) => 0,
+            (Some(Value::Int(wanted)), _) => (*wanted).clamp(0, MAX_EXEMPLARS) as u32,
+            (_, Ok(wanted @ 1..)) => wanted.min(MAX_EXEMPLARS as u32),
+            // As in Tempo, 0 means unset: gRPC cannot distinguish the two.
+            _ => DEFAULT_EXEMPLARS,
         };
         let max_series = match params.count("maxSeries")? {
             0 => usize::MAX,
@@ -147,15 +146,25 @@ fn moment(name: &str, text: &str) -> Result<i64, Error> {
     nanos.ok_or_else(wrong)
 }
 
+/// Parses the parameter `name` as seconds, as a Go duration (`0.5s`) or as a Prometheus duration (`1y`).
+fn parse_duration_ns(name: &str, text: &str) -> Result<i64, Error> {
+    let seconds = text.parse::<f64>().ok().filter(|seconds| seconds.abs() < 9e9);
+    if let Some(nanos) = seconds.map(|seconds| (seconds * 1e9).round() as i64).or_else(|| read_duration(text))
+    {
+        return Ok(nanos);
+    }
+    parse_duration(text).map(|ms| ms.saturating_mul(1_000_000)).map_err(|why| Error::parameter(name, why))
+}
+
 fn range(context: &RequestContext) -> Result<(i64, i64), Error> {
     let params = &context.params;
     let end_ns = match params.get("end") {
         "" => context.now_ms.saturating_mul(1_000_000),
         text => moment("end", text)?,
     };
-    let start_ns = match (params.get("start"), params.duration("since")?) {
-        ("", None) => end_ns.saturating_sub(DEFAULT_RANGE_NS),
-        ("", Some(since_ms)) => end_ns.saturating_sub(since_ms.saturating_mul(1_000_000)),
+    let start_ns = match (params.get("start"), params.get("since")) {
+        ("", "") => end_ns.saturating_sub(DEFAULT_RANGE_NS),
+        ("", since) => end_ns.saturating_sub(parse_duration_ns("since", since)?),
         (text, _) => moment("start", text)?,
     };
     match start_ns < end_ns {
@@ -177,16 +186,62 @@ fn step(context: &RequestContext, range_ns: i64) -> Result<i64, Error> {
         };
         return Ok((wanted / unit * unit).max(unit));
     }
-    let step_ms = parse_duration(text).map_err(|why| Error::parameter("step", why))?;
-    let (step_ns, least_ns) = (step_ms.saturating_mul(1_000_000), range_ns / MAX_POINTS);
-    match step_ns > 0 && step_ns >= least_ns {
+    // Timestamps in responses have millisecond resolution.
+    let (step_ns, least_ns) = (parse_duration_ns("step", text)?, (range_ns / MAX_POINTS).max(1_000_000));
+    match step_ns >= least_ns {
         true => Ok(step_ns),
         false => {
-            let least = duration_text(least_ns.max(1_000_000));
+            let least = duration_text(least_ns);
             Err(Error::parameter(
                 "step",
                 format!("it must be {least} or more, as a series has at most {MAX_POINTS} points"),
             ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::Origin;
+    use crate::api::params::Params;
+
+    fn context(text: &str) -> RequestContext {
+        let params = Params::parse(&[text.as_bytes()]);
+        RequestContext { tenants: Default::default(), params, origin: Origin::default(), now_ms: 3_600_000 }
+    }
+
+    #[test]
+    fn exemplars_are_on_by_default_and_the_hint_overrides_the_parameter() {
+        for (suffix, expected) in [
+            ("", 100),
+            ("&exemplars=0", 100),
+            ("&exemplars=5", 5),
+            ("&exemplars=99999", 1000),
+            (" with(exemplars=true)&exemplars=5", 5),
+            (" with(exemplars=7)&exemplars=5", 7),
+            (" with(exemplars=false)", 0),
+            (" with(exemplars=false)&exemplars=5", 0),
+        ] {
+            let context = context(&format!("q={{}} | rate(){suffix}"));
+            assert_eq!(MetricsQuery::range(&context).unwrap().exemplars, expected, "{suffix}");
+            assert_eq!(MetricsQuery::instant(&context).unwrap().exemplars, 0, "{suffix}");
+        }
+    }
+
+    #[test]
+    fn steps_may_be_fractional() {
+        for (step, expected_ms) in [
+            ("0.5s", Some(500)),
+            ("1.5m", Some(90_000)),
+            ("1.001", Some(1001)),
+            ("1m30s", Some(90_000)),
+            ("100us", None),
+            ("0", None),
+            ("-5s", None),
+        ] {
+            let grid = range_grid(&context(&format!("since=0.5s&step={step}")));
+            assert_eq!(grid.ok().map(|grid| grid.step_ns / 1_000_000), expected_ms, "{step}");
         }
     }
 }

@@ -42,16 +42,17 @@ impl Exemplars {
     }
 
     /// Whether a span would be among those chosen.
-    pub(super) fn wants(&self, slice: u64, hash: u64) -> bool {
-        self.slices.get(&slice).is_none_or(|chosen| {
-            !chosen.contains_key(&hash)
-                && (chosen.len() < PER_SLICE || chosen.keys().next_back() > Some(&hash))
+    pub(super) fn wants(&self, slice: u64, hash: u64, time_ns: i64) -> bool {
+        self.slices.get(&slice).is_none_or(|chosen| match chosen.get(&hash) {
+            // The earliest span represents its trace, because memtables and blocks order spans differently.
+            Some(same_trace) => time_ns < same_trace.time_ns,
+            None => chosen.len() < PER_SLICE || chosen.keys().next_back() > Some(&hash),
         })
     }
 
     /// Adds a span if it is among those chosen; it is made only then.
-    pub(super) fn offer(&mut self, slice: u64, hash: u64, make: impl FnOnce() -> Exemplar) {
-        if !self.wants(slice, hash) {
+    pub(super) fn offer(&mut self, slice: u64, hash: u64, time_ns: i64, make: impl FnOnce() -> Exemplar) {
+        if !self.wants(slice, hash, time_ns) {
             return;
         }
         let chosen = self.slices.entry(slice).or_default();
@@ -63,7 +64,9 @@ impl Exemplars {
 
     pub(super) fn merge(&mut self, other: Self) {
         for (slice, exemplars) in other.slices {
-            exemplars.into_iter().for_each(|(hash, exemplar)| self.offer(slice, hash, || exemplar));
+            exemplars
+                .into_iter()
+                .for_each(|(hash, exemplar)| self.offer(slice, hash, exemplar.time_ns, || exemplar));
         }
     }
 

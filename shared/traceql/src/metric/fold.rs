@@ -193,7 +193,7 @@ impl Fold {
             let trace = spans.values(span, &Attribute::Intrinsic(Intrinsic::TraceId), 0);
             let slice = Exemplars::slice(&self.grid, self.exemplars, time_ns);
             let series = &key;
-            self.chosen.offer(slice, trace_hash(&trace), || Exemplar {
+            self.chosen.offer(slice, trace_hash(&trace), time_ns, || Exemplar {
                 time_ns,
                 value: measured,
                 labels: labels(spans, span),
@@ -307,11 +307,11 @@ impl Fold {
             if self.exemplars > 0 {
                 let slice = Exemplars::slice(&self.grid, self.exemplars, time_ns);
                 let hash = trace(columns, row);
-                if self.chosen.wants(slice, hash) {
+                if self.chosen.wants(slice, hash, time_ns) {
                     let key =
                         self.series.iter().find(|(_, slot)| **slot == last.1).map(|(key, _)| key.clone());
                     let (labels, key) = (label(columns, row)?, key.unwrap_or_default());
-                    self.chosen.offer(slice, hash, || Exemplar { time_ns, value, labels, key });
+                    self.chosen.offer(slice, hash, time_ns, || Exemplar { time_ns, value, labels, key });
                 }
             }
         }

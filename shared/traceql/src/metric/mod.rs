@@ -84,6 +84,21 @@ impl Folded {
         self.exemplars.merge(other.exemplars);
     }
 
+    /// Merges the exemplars of `other` and discards its series.
+    pub fn merge_exemplars(&mut self, other: Self) {
+        self.exemplars.merge(other.exemplars);
+    }
+
+    /// Returns the number of spans in all series, or 0 if the metric does not count spans.
+    #[must_use]
+    pub fn span_count(&self) -> u64 {
+        let counts = self.series.values().flat_map(|column| match column {
+            Column::Counts(counts) => counts.as_slice(),
+            _ => &[],
+        });
+        counts.copied().fold(0, u64::saturating_add)
+    }
+
     /// About how much memory it takes.
     #[must_use]
     pub fn bytes(&self) -> usize {
