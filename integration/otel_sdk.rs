@@ -69,9 +69,7 @@ async fn check_trace(client: &Client, sent: &Value, service: &str) -> Result<()>
     ensure!(jaeger["data"][0]["spans"].as_array().map(Vec::len) == Some(2), "{jaeger}");
     let query = format!("{{ resource.service.name = \"{service}\" && status = error }}");
     let found = client.get("/tempo/api/search", &[("q", &query)]).await?.success()?.json()?;
-    // Searches write ids as Tempo does, without leading zeros.
-    let short = id.trim_start_matches('0');
-    ensure!(found["traces"][0]["traceID"] == short, "{query}: {found}");
+    ensure!(found["traces"][0]["traceID"] == id, "{query}: {found}");
     let services = client.get("/jaeger/api/services", &[]).await?.success()?.text();
     ensure!(services.contains(service), "{services}");
     Ok(())

@@ -191,7 +191,11 @@ impl Spans {
             spans.map(|span| Ok(serde_json::from_value(span.clone())?)).collect::<Result<_>>()?;
         read.sort_by(|a, b| a.span_id.cmp(&b.span_id));
         numbers.sort_unstable();
-        let sent: Vec<Span> = numbers.iter().map(|number| self.span(*number)).collect();
+        let mut sent: Vec<Span> = numbers.iter().map(|number| self.span(*number)).collect();
+        // Responses give every span a status.
+        for span in &mut sent {
+            span.status.get_or_insert_default();
+        }
         ensure!(read == sent, "{path} has {read:?}, and {sent:?} were sent");
         Ok(())
     }

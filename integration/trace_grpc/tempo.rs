@@ -244,7 +244,8 @@ async fn searches_tell_traces_as_soon_as_they_are_final() -> Result<()> {
 
     let answer: Vec<Found> = caller.call(path, ask("{}", 5)).await?;
     let ids: Vec<String> = answer.iter().flat_map(|message| &message.traces).map(|t| t.id.clone()).collect();
-    ensure!(ids == [ID, "3", "4", "1f", "3d"], "the newest first, each once: {ids:?}");
+    let expected = [ID, "3", "4", "1f", "3d"].map(|id| format!("{id:0>32}"));
+    ensure!(ids == expected, "the newest first, each once: {ids:?}");
     ensure!(
         answer[0].traces.len() == 1 && answer.len() > 2,
         "the newest is told before the others: {answer:?}"

@@ -31,7 +31,7 @@ use crate::scatter::MissingShard;
 use convert::Trace;
 
 /// How spans without `service.name` are called, as Jaeger does.
-const NO_SERVICE: &str = "OTLPResourceNoServiceName";
+pub(super) const NO_SERVICE: &str = "OTLPResourceNoServiceName";
 /// How many traces are loaded at once.
 const AT_ONCE: usize = 16;
 

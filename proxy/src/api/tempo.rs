@@ -5,6 +5,7 @@ mod explain;
 mod messages;
 mod metrics;
 pub(super) mod otlp;
+mod partial_query;
 mod render;
 mod search;
 mod steps;
@@ -110,7 +111,8 @@ async fn trace(
         if trace.spans.is_empty() {
             return Err(queries.no_trace(&id, || format!("there is no trace {id} in what is kept")));
         }
-        let (groups, lack) = (grouped(&trace.spans), trace.warning());
+        let (mut groups, lack) = (grouped(&trace.spans), trace.warning());
+        groups.iter_mut().for_each(otlp::fill_empty_resource);
         let answer = match wants_protobuf(headers) {
             true => Answer::parts("application/protobuf", otlp::protobuf(groups, form, lack)),
             false => Answer::parts("application/json", otlp::json(groups, form, lack)),

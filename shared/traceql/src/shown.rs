@@ -3,7 +3,7 @@
 use regex_automata::meta::Regex;
 use tricord_model::compile_anchored;
 
-use crate::ast::{Attribute, Expr, Intrinsic, Op, Scope, Spans as SpansExpr, Stage};
+use crate::ast::{Attribute, Expr, Intrinsic, Op, Scope, Spans as SpansExpr, SpansOp, Stage};
 use crate::spans::{Spans, Tree, Values};
 use crate::value::Value;
 
@@ -74,9 +74,16 @@ impl Shown {
         match spans {
             SpansExpr::Filter(expr) => self.add_expr(expr),
             SpansExpr::Pipeline(stages) => self.add_stages(stages),
-            SpansExpr::Binary(_, left, right) => {
+            SpansExpr::Binary(op, left, right) => {
                 self.add_spans(left);
                 self.add_spans(right);
+                // Clients rebuild the tree from `nestedSetParent`, so spans on both sides of the operator return it.
+                let parent = Attribute::Intrinsic(Intrinsic::NestedSetParent);
+                if matches!(op, SpansOp::Structure(..))
+                    && self.attributes.iter().any(|(known, _)| *known == parent)
+                {
+                    self.add(&parent, None);
+                }
             }
         }
     }

@@ -53,6 +53,11 @@ impl Wanted<'_> {
             "span.kind" | "span.status" => equal(Field::Anywhere(key), &value.to_ascii_lowercase()),
             _ => equal(Field::Anywhere(key), &value),
         }));
+        if self.min_duration.zip(self.max_duration).is_some_and(|(min, max)| min > max) {
+            return Err(Error::BadData(
+                "the maximum duration must not be less than the minimum duration".to_owned(),
+            ));
+        }
         let bound = |nanos: Option<i64>, op| {
             nanos.map(|nanos| Condition::new(Field::Duration, op, Operand::Int(nanos)))
         };

@@ -210,9 +210,14 @@ mod tests {
 
     #[test]
     fn mistakes_are_named() {
-        for wrong in
-            ["", "service=a&limit=9999", "service=a&tags=x", "service=a&tag=x", "service=a&minDuration=5"]
-        {
+        for wrong in [
+            "",
+            "service=a&limit=9999",
+            "service=a&tags=x",
+            "service=a&tag=x",
+            "service=a&minDuration=5",
+            "service=a&minDuration=2s&maxDuration=1s",
+        ] {
             assert_eq!(ask(wrong).unwrap_err().kind().status(), 400, "{wrong}");
         }
     }

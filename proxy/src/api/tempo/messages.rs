@@ -29,7 +29,7 @@ pub(super) fn trace(found: &TraceSummary) -> pb::Trace {
         })
         .collect();
     pb::Trace {
-        trace_id: hex::encode(found.trace_id).trim_start_matches('0').to_owned(),
+        trace_id: hex::encode(found.trace_id),
         root_service_name: match found.root_service.as_str() {
             "" => NO_ROOT.to_owned(),
             name => name.to_owned(),
@@ -74,10 +74,13 @@ fn any_value(value: &Value<'_>) -> Any {
 }
 
 fn labels(labels: &[(String, Value<'static>)]) -> Vec<KeyValue> {
-    let label = |(name, value): &(String, Value<'static>)| KeyValue {
-        key: name.clone(),
-        value: Some(AnyValue { value: Some(any_value(value)) }),
-        ..KeyValue::default()
+    let label = |(name, value): &(String, Value<'static>)| {
+        let value = match value {
+            // TraceQL evaluates trace ids without leading zeros, but logs contain all 32 digits.
+            Value::Text(id) if name == "trace:id" => Any::StringValue(format!("{id:0>32}")),
+            value => any_value(value),
+        };
+        KeyValue { key: name.clone(), value: Some(AnyValue { value: Some(value) }), ..KeyValue::default() }
     };
     labels.iter().map(label).collect()
 }

@@ -2,13 +2,17 @@
 //! trace of 100,000 spans would take gigabytes.
 
 use bytes::Bytes;
-use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span;
+use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use serde::Serialize;
 use serde_json::Value;
+use tricord_model::protobuf::messages;
 
+use super::super::jaeger::NO_SERVICE;
+use super::super::traces::SERVICE_NAME;
 use crate::error::Error;
 use crate::merge::trace::{ResourceGroup, ScopeGroup, decode};
 use crate::outgoing::Parts;
@@ -20,6 +24,32 @@ pub(in crate::api) enum Form {
     Enveloped,
     /// Only in JSON.
     Jaeger,
+}
+
+/// Field number of `Resource.attributes`.
+const RESOURCE_ATTRIBUTES: u32 = 1;
+/// Field number of `Span.status`.
+const SPAN_STATUS: u32 = 15;
+/// An encoded `Span.status` field with default values.
+const UNSET_STATUS: &[u8] = &[0x7a, 0];
+
+/// Adds a placeholder `service.name` to a resource without attributes, because Grafana drops the spans of such a resource.
+pub(super) fn fill_empty_resource(group: &mut ResourceGroup) {
+    if messages(&group.resource, RESOURCE_ATTRIBUTES).next().is_some() {
+        return;
+    }
+    let value = Some(AnyValue { value: Some(any_value::Value::StringValue(NO_SERVICE.to_owned())) });
+    let attributes = vec![KeyValue { key: SERVICE_NAME.to_owned(), value, ..KeyValue::default() }];
+    // Concatenated protobuf messages decode as one merged message.
+    let mut resource = Resource { attributes, ..Resource::default() }.encode_to_vec();
+    resource.extend_from_slice(&group.resource);
+    group.resource = resource.into();
+}
+
+/// Returns the bytes to append to an encoded span so that it has a status. OTLP allows spans without one, but Grafana
+/// dereferences the field unchecked.
+fn status_suffix(span: &[u8]) -> &'static [u8] {
+    if messages(span, SPAN_STATUS).next().is_some() { &[] } else { UNSET_STATUS }
 }
 
 /// What comes next of a trace.
@@ -111,7 +141,9 @@ pub(in crate::api) fn json(groups: Vec<ResourceGroup>, form: Form, lack: Option<
                 if !is_first {
                     out.push(b',');
                 }
-                write_json(out, &decode::<Span>(&span)?)?;
+                let mut span = decode::<Span>(&span)?;
+                span.status.get_or_insert_default();
+                write_json(out, &span)?;
             }
             None => return Ok(false),
         }
@@ -140,7 +172,8 @@ fn url_len(url: &str) -> usize {
 }
 
 fn scope_len(group: &ScopeGroup) -> usize {
-    let spans = group.spans.iter().map(|span| field_len(span.len())).sum::<usize>();
+    let spans =
+        group.spans.iter().map(|span| field_len(span.len() + status_suffix(span).len())).sum::<usize>();
     field_len(group.scope.len()) + spans + url_len(&group.schema_url)
 }
 
@@ -155,7 +188,7 @@ fn begin_field(key: u8, len: usize, out: &mut Vec<u8>) {
 }
 
 /// A trace in protobuf: `tempopb.Trace`, whose field 1 are `ResourceSpans`, or `tempopb.TraceByIDResponse`, whose field 1
-/// is the trace; status and message have their defaults where it lacks nothing. Spans go as they were received.
+/// is the trace; status and message have their defaults where it lacks nothing. Spans are not re-encoded.
 pub(super) fn protobuf(groups: Vec<ResourceGroup>, form: Form, lack: Option<String>) -> Parts {
     let (mut begin, mut end_all) = (Vec::new(), Vec::new());
     if let (Form::Enveloped, Some(lack)) = (form, lack) {
@@ -190,8 +223,10 @@ pub(super) fn protobuf(groups: Vec<ResourceGroup>, form: Form, lack: Option<Stri
         match steps.next().transpose()? {
             Some(Step::Text(text)) => out.extend_from_slice(&text),
             Some(Step::Span(span, _)) => {
-                begin_field(FIELD_2, span.len(), out);
+                let status = status_suffix(&span);
+                begin_field(FIELD_2, span.len() + status.len(), out);
                 out.extend_from_slice(&span);
+                out.extend_from_slice(status);
             }
             None => return Ok(false),
         }
@@ -201,8 +236,7 @@ pub(super) fn protobuf(groups: Vec<ResourceGroup>, form: Form, lack: Option<Stri
 
 #[cfg(test)]
 mod tests {
-    use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, TracesData};
-    use prost::Message;
+    use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Status, TracesData};
     use serde_json::json;
     use tricord_model::{SpanRecord, TraceId};
 
@@ -215,7 +249,8 @@ mod tests {
             let resource = Resource { dropped_attributes_count: resource, ..Resource::default() };
             let scope = InstrumentationScope { name: scope.into(), ..InstrumentationScope::default() };
             let name = "a\"b".repeat(usize::from(id));
-            let span = Span { span_id: vec![id; 8], trace_id: vec![2; 16], name, ..Span::default() };
+            let status = (id == 3).then(|| Status { code: 2, message: "failed".into() });
+            let span = Span { span_id: vec![id; 8], trace_id: vec![2; 16], name, status, ..Span::default() };
             SpanRecord {
                 trace_id: TraceId([2; 16]),
                 span_id: [id; 8],
@@ -240,7 +275,12 @@ mod tests {
     #[test]
     fn a_trace_reads_as_if_it_were_written_at_once() {
         for records in [records(), records()[..1].to_vec(), vec![]] {
-            let expected: Vec<ResourceSpans> = resource_spans(&records).unwrap();
+            let mut expected: Vec<ResourceSpans> = resource_spans(&records).unwrap();
+            // Every span is returned with a status.
+            let scopes = expected.iter_mut().flat_map(|group| &mut group.scope_spans);
+            for span in scopes.flat_map(|scope| &mut scope.spans) {
+                span.status.get_or_insert_default();
+            }
             let bare = written(protobuf(grouped(&records), Form::Bare, None));
             assert_eq!(TracesData::decode(bare.as_slice()).unwrap().resource_spans, expected);
             let enveloped = written(protobuf(grouped(&records), Form::Enveloped, None));
@@ -260,6 +300,19 @@ mod tests {
             assert_eq!(read(Form::Enveloped, None), json!({ "trace": trace }));
             let expected = json!({ "trace": trace, "status": "PARTIAL", "message": "why" });
             assert_eq!(read(Form::Enveloped, Some("why")), expected);
+        }
+    }
+
+    #[test]
+    fn only_resources_without_attributes_get_a_service_name() {
+        let resource = Resource { dropped_attributes_count: 7, ..Resource::default() };
+        let mut group =
+            ResourceGroup { resource: resource.encode_to_vec().into(), ..ResourceGroup::default() };
+        for _ in 0..2 {
+            fill_empty_resource(&mut group);
+            let filled = decode::<Resource>(&group.resource).unwrap();
+            let keys: Vec<&str> = filled.attributes.iter().map(|pair| pair.key.as_str()).collect();
+            assert_eq!((keys, filled.dropped_attributes_count), (vec![SERVICE_NAME], 7));
         }
     }
 }

@@ -75,12 +75,16 @@ pub(super) fn read(context: &RequestContext) -> Result<Search, Error> {
             None => Err(Error::parameter(name, "give a duration such as 100ms")),
         },
     };
+    let (min_trace_ns, max_trace_ns) = (duration("minDuration")?, duration("maxDuration")?);
+    if max_trace_ns > 0 && min_trace_ns > max_trace_ns {
+        return Err(Error::parameter("maxDuration", "must not be less than minDuration"));
+    }
     Ok(Search::Older(SearchQuery {
         conditions: legacy_tags(params.get("tags"))?,
         start_ns,
         end_ns,
-        min_trace_ns: duration("minDuration")?,
-        max_trace_ns: duration("maxDuration")?,
+        min_trace_ns,
+        max_trace_ns,
         limit,
         spans_per_trace,
         select: vec![],
@@ -117,6 +121,7 @@ mod tests {
             "limit=x",
             "limit=10001",
             "minDuration=long",
+            "minDuration=2s&maxDuration=1s",
             "start=20&end=10",
             "q=%7B",
             "tags=a",

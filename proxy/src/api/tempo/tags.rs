@@ -12,7 +12,7 @@ use tricord_traceql::{parse, parse_attribute};
 
 use super::super::traces::Listed;
 use super::super::turn::Answer;
-use super::{Failure, RequestContext, time_range, wrong_query};
+use super::{Failure, RequestContext, partial_query, time_range, wrong_query};
 use crate::Proxy;
 use crate::error::Error;
 use crate::scatter::MissingShard;
@@ -97,10 +97,12 @@ pub(super) async fn tags_v1(State(proxy): State<Proxy>, context: RequestContext)
     Ok(proxy.observe_traces(answer).await?)
 }
 
-/// The stages of a query that narrow a list. An editor sends what is typed so far: what cannot be read narrows nothing.
+/// Returns the pipeline that narrows a tag list, or an empty string for all spans. Editors send the query as typed so far,
+/// so only the complete conditions of an invalid query apply.
 fn narrowing(text: &str) -> String {
-    match parse(text).map(|query| query.body) {
-        Ok(Body::Spans(stages)) => stages.iter().map(Stage::to_string).collect::<Vec<_>>().join(" | "),
+    match parse(text).ok().or_else(|| partial_query::parse_complete_conditions(text)).map(|query| query.body)
+    {
+        Some(Body::Spans(stages)) => stages.iter().map(Stage::to_string).collect::<Vec<_>>().join(" | "),
         _ => String::new(),
     }
 }
