@@ -11,7 +11,7 @@ use tricord_testkit::{LocalCluster, Shape, Single};
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 /// Answers that differ on purpose, and why.
-const ON_PURPOSE: [(&str, &[&str]); 22] = [
+const ON_PURPOSE: [(&str, &[&str]); 21] = [
     ("attributes of the parent may be asked for", &["type-errors-042", "type-errors-043"]),
     ("times of events compare with all other times", &["intrinsics-event-018", "arithmetic-076"]),
     (
@@ -83,7 +83,6 @@ const ON_PURPOSE: [(&str, &[&str]); 22] = [
         &["trace-by-id-006", "trace-by-id-035", "trace-by-id-036", "trace-by-id-064", "trace-by-id-069"],
     ),
     ("a resource without attributes gets a service name, or Grafana drops its spans", &["trace-by-id-040"]),
-    ("the complete conditions of an incomplete query narrow tag values", &["tag-values-filtered-009"]),
     ("zeros are no trace id", &["trace-by-id-026"]),
     ("a trace that is not there is not found, in both versions", &["trace-by-id-053", "trace-by-id-070"]),
 ];

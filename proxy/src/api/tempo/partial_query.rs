@@ -1,10 +1,11 @@
 //! Recovers the complete conditions of a TraceQL query that is still being typed, for autocompletion of tags and values.
 
-use tricord_traceql::ast::Query;
-use tricord_traceql::parse;
+use tricord_traceql::ast::{Attribute, Query};
+use tricord_traceql::{parse, parse_attribute};
 
 /// Parses a span filter such as `{ .a = 1 && .b = }`, treating every invalid condition as true. Returns `None` if the
-/// remaining conditions match all spans, or if the query does not start with a single span filter.
+/// remaining conditions match all spans, or if the query does not start with a single span filter. As in Tempo, it
+/// also returns `None` if a comparison with an intrinsic, such as `name =`, is incomplete.
 pub(super) fn parse_complete_conditions(text: &str) -> Option<Query> {
     let (conditions, rest) = split_conditions(text.trim_start().strip_prefix('{')?);
     let rest = rest.trim_start();
@@ -16,6 +17,9 @@ pub(super) fn parse_complete_conditions(text: &str) -> Option<Query> {
     let mut filter = String::new();
     for (operator, condition) in conditions {
         let is_valid = !condition.trim().is_empty() && parse(&format!("{{ {condition} }}")).is_ok();
+        if !is_valid && starts_with_intrinsic(condition) {
+            return None;
+        }
         match (operator, is_valid, filter.is_empty()) {
             ("||", false, _) | ("||", _, true) => filter.clear(),
             (_, false, _) => {}
@@ -24,6 +28,11 @@ pub(super) fn parse_complete_conditions(text: &str) -> Option<Query> {
         }
     }
     if filter.is_empty() { None } else { parse(&format!("{{ {filter} }}")).ok() }
+}
+
+fn starts_with_intrinsic(condition: &str) -> bool {
+    let operand = condition.split([' ', '=', '!', '<', '>']).find(|word| !word.is_empty());
+    matches!(operand.map(parse_attribute), Some(Ok(Attribute::Intrinsic(_))))
 }
 
 /// Splits the body of a span filter at `&&` and `||` outside strings and parentheses. Returns each condition with the
@@ -64,8 +73,9 @@ mod tests {
     fn invalid_conditions_match_all_spans() {
         for (typed, expected) in [
             (r#"{ resource.team = "a" && }"#, Some(r#"{ resource.team = "a" }"#)),
-            ("{ .a = 1 && name = }", Some("{ .a = 1 }")),
-            ("{ name = && .a = 1 && .b = 2", Some("{ .a = 1 && .b = 2 }")),
+            ("{ .a = 1 && span.b = }", Some("{ .a = 1 }")),
+            ("{ .a = 1 && name = }", None),
+            ("{ .c = && .a = 1 && .b = 2", Some("{ .a = 1 && .b = 2 }")),
             ("{ .a = 1 & }", Some("{ .a = 1 }")),
             (r#"{ .a = "x\" && }" && .b = "ü }"#, Some(r#"{ .a = "x\" && }" }"#)),
             ("{ (.a = 1 || .b = 2) && (.c = 3 || }", Some("{ (.a = 1 || .b = 2) }")),
