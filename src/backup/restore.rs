@@ -112,9 +112,14 @@ async fn restore_held(cluster: &Cluster, arguments: &RestoreArguments) -> Result
     let filled = async {
         job.fill().await?;
         job.fill_tenants(timeout).await.context("cannot restore the limits, tokens and rules of tenants")?;
-        job.set_restoring(false).await
+        anyhow::Ok(cluster.set_restoring(&job.manifest.name, false, timeout).await?)
     };
     filled.await.context("the restore has not finished; run the command again to resume it")?;
+    if let Err(error) = job.wait_for_state(false).await {
+        banner::say(&format!(
+            "tricord: the restore has finished, but not every data node confirms it: {error:#}\n"
+        ));
+    }
     job.wait_copied(arguments.wait).await?;
     table::print(&format!(
         "cluster {} has the {} shards of the backup of cluster {} from {}\n",
@@ -136,18 +141,17 @@ impl Job<'_> {
         let is_supported = |map: &ShardMap| map.format_level >= RestoreState::FORMAT_LEVEL;
         // A new cluster raises its format level within seconds. Otherwise metadata names the outdated processes.
         let _ = self.cluster.wait_for(self.timeout, is_supported).await;
-        let checked = self.set_restoring(true).await.and_then(|statuses| self.check_nodes(&statuses));
-        let map = self.cluster.map();
-        if checked.is_err() && map.restore.backup.is_some() && map.restore.epochs.is_empty() {
+        self.cluster.set_restoring(&self.manifest.name, true, self.timeout).await?;
+        let checked = self.wait_for_state(true).await.and_then(|statuses| self.check_nodes(&statuses));
+        if checked.is_err() && self.cluster.map().restore.epochs.is_empty() {
             // No shard was replaced, so the cluster can return to service.
             self.cluster.set_restoring(&self.manifest.name, false, self.timeout).await?;
         }
         checked
     }
 
-    /// Changes the restoring state and waits until every data node has applied it. Returns their statuses.
-    async fn set_restoring(&self, restoring: bool) -> Result<Vec<pb::NodeStatusResponse>> {
-        self.cluster.set_restoring(&self.manifest.name, restoring, self.timeout).await?;
+    /// Waits until every data node has entered or left the restoring state. Returns their statuses.
+    async fn wait_for_state(&self, restoring: bool) -> Result<Vec<pb::NodeStatusResponse>> {
         let deadline = Instant::now() + self.timeout;
         loop {
             let statuses = self.node_statuses().await?;

@@ -11,6 +11,12 @@ impl State {
         if let Some(other) = self.restore.backup.as_ref().filter(|current| **current != backup) {
             return refused(ErrorKind::Conflict, format!("the restore of backup {other} has not finished"));
         }
+        if restoring && self.restore.backup.is_none() && !self.restore.epochs.is_empty() {
+            return refused(
+                ErrorKind::Conflict,
+                "a backup was already restored, and a restore needs an empty cluster",
+            );
+        }
         if self.restore.backup.is_some() != restoring {
             self.restore.backup = restoring.then_some(backup);
             self.version += 1;
@@ -44,5 +50,26 @@ impl State {
             self.version += 1;
         }
         Reply::Proposal { accepted: true, config, message: String::new() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_restores_one_backup_once() {
+        let mut state = State::default();
+        let is_accepted = |state: &mut State, backup: &str, restoring| {
+            state.set_restoring(backup.into(), restoring) == Reply::Done
+        };
+        // A restore that replaced no shard can be canceled and started again.
+        assert!(is_accepted(&mut state, "a", true) && is_accepted(&mut state, "a", false));
+        assert!(is_accepted(&mut state, "b", true));
+        state.restore.epochs.insert(ShardId(0), Epoch(2));
+        assert!(!is_accepted(&mut state, "a", true) && !is_accepted(&mut state, "a", false));
+        assert!(is_accepted(&mut state, "b", true) && is_accepted(&mut state, "b", false));
+        assert!(!is_accepted(&mut state, "b", true) && is_accepted(&mut state, "b", false));
+        assert_eq!(state.map().restore.backup, None);
     }
 }

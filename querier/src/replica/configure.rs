@@ -1,7 +1,6 @@
 //! Following the shard map: hosting new shards, storing epochs, adopting configurations, letting go of shards.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -87,7 +86,6 @@ impl Replicas {
             return;
         }
         self.follow_format_level(map.format_level);
-        self.restoring.store(map.restore.backup.is_some(), Ordering::Release);
         if generation(map.version) > 0 {
             // No shard is made by a map of the group that the present one replaces, should that return.
             let (replicas, first) = (self.clone(), generation(map.version) * VERSIONS_EACH);

@@ -72,8 +72,6 @@ pub(crate) struct Replicas {
     told_unsent: Seldom,
     /// Whether the machines know that the log has failed.
     log_failed: AtomicBool,
-    /// Whether the shard map is in the restoring state. A copy, because every write and query reads it.
-    restoring: AtomicBool,
     /// Releases that are on their way.
     releasing: AtomicUsize,
     /// Whether the node stops, and leaves all its shards.
@@ -130,7 +128,6 @@ impl Replicas {
             told_unanswered: Seldom::every(Duration::from_secs(10)),
             told_unsent: Seldom::every(Duration::from_secs(10)),
             log_failed: AtomicBool::new(false),
-            restoring: AtomicBool::new(false),
             releasing: AtomicUsize::new(0),
             stopping: AtomicBool::new(false),
             shutdown: parts.shutdown,

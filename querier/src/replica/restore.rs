@@ -8,7 +8,6 @@
 //! join, discard any entries from before the restore, and are copied from it as joiners are.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tricord_model::{Epoch, Seq, ShardId};
@@ -27,13 +26,9 @@ use tricord_storage as storage;
 const PROPOSE_LIMIT: Duration = Duration::from_secs(5);
 
 impl Replicas {
-    fn is_restoring(&self) -> bool {
-        self.restoring.load(Ordering::Acquire)
-    }
-
     /// Rejects a write or a query while the cluster is being restored.
     pub(crate) fn check_not_restoring(&self) -> Result<(), Error> {
-        if self.is_restoring() {
+        if self.cluster.is_restoring() {
             return Err(Error::new(ErrorKind::Unavailable, "the cluster is being restored from a backup"));
         }
         Ok(())
@@ -43,13 +38,14 @@ impl Replicas {
     pub(crate) fn add_restore_status(&self, status: &mut pb::NodeStatusResponse) {
         // A writer that passed the check before the state was entered holds `order` until it has appended.
         let is_idle = |handle: &Arc<ReplicaHandle>| {
-            let _order = handle.order.lock();
-            !handle.peek(|machine| machine.view().primary == Some(self.node) && machine.has_pending())
+            let is_primary = handle.peek(|machine| machine.view().primary == Some(self.node));
+            let _order = is_primary.then(|| handle.order.lock());
+            !(is_primary && handle.peek(Shard::has_pending))
         };
-        status.is_restoring = self.is_restoring() && self.all().iter().all(is_idle);
+        status.is_restoring = self.cluster.is_restoring() && self.all().iter().all(is_idle);
         for replica in &mut status.replicas {
             let Some(handle) = self.shard(ShardId(replica.shard)) else { continue };
-            let is_resumed = self.is_restoring() && handle.peek(Shard::last).epoch == Epoch(0);
+            let is_resumed = self.cluster.is_restoring() && handle.peek(Shard::last).epoch == Epoch(0);
             replica.has_client_data = !is_resumed && self.store.has_client_data(handle.id);
         }
     }
@@ -88,11 +84,13 @@ impl Replicas {
         let _fill = self.fills.acquire().await.map_err(Error::internal)?;
         let restored = pb::SnapshotResponse { shard: shard.0, durable_seq: last.0 };
         // The restoring state admits one backup only, so an interrupted restore has already filled this shard.
-        if self.is_restoring() && handle.peek(Shard::last) == (Position { seq: last, epoch: Epoch(0) }) {
+        if self.cluster.is_restoring()
+            && handle.peek(Shard::last) == (Position { seq: last, epoch: Epoch(0) })
+        {
             return Ok(restored);
         }
         let config = self.stand_alone(&handle, Epoch(header.epoch)).await?;
-        if self.is_restoring() {
+        if self.cluster.is_restoring() {
             // The other replicas learn this epoch from the first message that they receive afterwards.
             let has_epoch = |map: &ShardMap| map.restore.epochs.get(&shard) >= Some(&config.epoch);
             self.cluster.wait_for(PROPOSE_LIMIT, has_epoch).await?;
@@ -116,7 +114,8 @@ impl Replicas {
     fn check_replaceable(&self, handle: &ReplicaHandle) -> Result<(), Error> {
         let shard = handle.id;
         let (last, has_pending) = handle.peek(|machine| (machine.last().seq, machine.has_pending()));
-        if last > Seq(0) && (!self.is_restoring() || has_pending || self.store.has_client_data(shard)) {
+        if last > Seq(0) && (!self.cluster.is_restoring() || has_pending || self.store.has_client_data(shard))
+        {
             return Err(invalid(&format!(
                 "shard {shard} has data: a backup is restored into an empty cluster"
             )));
@@ -172,7 +171,7 @@ impl Replicas {
         self.check_replaceable(handle)?;
         // Nobody else is there to be added. Otherwise an earlier proposal may add an empty joiner yet: a new epoch
         // voids it. In the restoring state the proposal also records the epoch of the restore.
-        if !self.is_restoring() && view.in_sync == [self.node] && view.joining.is_empty() {
+        if !self.cluster.is_restoring() && view.in_sync == [self.node] && view.joining.is_empty() {
             let View { epoch, primary, in_sync, joining } = view;
             return Ok(ShardConfig { shard, epoch, primary, in_sync, joining });
         }

@@ -138,6 +138,12 @@ impl Cluster {
         self.0.map.borrow().clone()
     }
 
+    /// Returns whether the map in use is in the restoring state. Cheaper than [`Cluster::map`].
+    #[must_use]
+    pub fn is_restoring(&self) -> bool {
+        self.0.map.borrow().restore.backup.is_some()
+    }
+
     /// Tells of every newer map.
     #[must_use]
     pub fn changed(&self) -> watch::Receiver<Arc<ShardMap>> {
