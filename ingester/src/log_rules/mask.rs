@@ -121,14 +121,21 @@ impl Mask {
             && let Some(text) = self.text(row.line, allowance)?
         {
             masked.push((Place::Line, text));
-        } else if is_document && let Some(text) = self.mask_document(row.line, allowance)? {
+        } else if is_document && let Some(text) = self.mask_document(row.line, None, allowance)? {
             // Skipped if the whole line was masked, which would otherwise hash a value twice.
             masked.push((Place::Line, text));
         }
-        for (at, (_, value)) in row.metadata.iter().enumerate().filter(|(_, (name, _))| self.is_in(name)) {
-            if let Some(text) = self.text(value, allowance)? {
-                masked.push((Place::Metadata(at), text));
-            }
+        for (at, (name, value)) in row.metadata.iter().enumerate() {
+            let text = if self.is_in(name) {
+                self.text(value, allowance)?
+            } else if value.starts_with(['[', '{']) && self.fields.iter().any(|field| field.starts_with(name))
+            {
+                // Arrays and deeply nested objects are stored as JSON, which can contain the selected fields.
+                self.mask_document(value, Some(name), allowance)?
+            } else {
+                None
+            };
+            masked.extend(text.map(|text| (Place::Metadata(at), text)));
         }
         for (at, (name, value)) in stream.iter().enumerate().filter(|(_, (name, _))| self.is_in(name)) {
             let Some(text) = self.text(value, allowance)? else { continue };
@@ -142,13 +149,18 @@ impl Mask {
         Ok(Masked(masked))
     }
 
-    /// Masks the selected fields inside a JSON document. Returns `None` if nothing matches.
-    fn mask_document(&self, document: &str, allowance: &mut Allowance) -> Result<Option<String>, Error> {
+    /// Masks the selected fields inside a JSON document, or inside the JSON value of field `outer`. Returns `None` if nothing matches.
+    fn mask_document(
+        &self,
+        document: &str,
+        outer: Option<&str>,
+        allowance: &mut Allowance,
+    ) -> Result<Option<String>, Error> {
         if !self.in_all_fields && self.fields.is_empty() {
             return Ok(None);
         }
         let mut failure = None;
-        let edited = edit_fields(document, None, &mut |name, value| {
+        let edited = edit_fields(document, outer, &mut |name, value| {
             if !self.is_in(name) {
                 return None;
             }

@@ -134,6 +134,14 @@ fn field_masks_cover_duplicate_names() {
 }
 
 #[test]
+fn field_masks_apply_inside_json_values() {
+    let mask = rule("{mask: {find: '.+', in: [users_pin], replace: X}}");
+    let entries = json!([["1", "x", {"users": r#"[{"pin":"1","n":2}]"#}]]);
+    let (stored, _) = push(&mask, &Tenant::default(), &json!({"app": "shop"}), &entries);
+    assert_eq!(stored[0][2], r#"detected_level=unknown users=[{"pin":"X","n":2}]"#);
+}
+
+#[test]
 fn field_masks_apply_inside_documents_without_a_message() {
     let check = |rules: &LogRules, document: &str, expected: &str| {
         let mut taken = Taken::default();

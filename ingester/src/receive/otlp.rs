@@ -160,7 +160,10 @@ fn decode(
         }
         Signal::Traces => {
             held.grow(body.len())?;
-            routing.router.take(decode_traces(body, &mut allowance)?);
+            let decoded = decode_traces(body, &mut allowance)?;
+            // Routing copies resources and scopes, which can take far more than the request.
+            held.grow(allowance.used().saturating_sub(body.len()))?;
+            routing.router.take(decoded);
             Ok(())
         }
         Signal::Logs => {
