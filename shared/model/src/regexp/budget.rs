@@ -19,6 +19,10 @@ const BUDGET_BYTES: usize = 64 << 20;
 const SYNTAX_BYTES_PER_BYTE: usize = 128;
 /// Estimated size of a Unicode class in the syntax tree, after case folding.
 const UNICODE_CLASS_BYTES: usize = 32 << 10;
+/// Number of expressions per request whose search caches may grow to the default size, 2 MiB per direction.
+const MAX_FULL_SIZE_CACHES: usize = 16;
+/// Search cache of every further expression, in addition to [`SYNTAX_BYTES_PER_BYTE`] per byte of its pattern.
+const SMALL_CACHE_BYTES: usize = 32 << 10;
 
 thread_local! {
     static CURRENT: RefCell<Option<RegexBudget>> = const { RefCell::new(None) };
@@ -27,6 +31,7 @@ thread_local! {
 #[derive(Default)]
 struct RegexBudget {
     used_bytes: usize,
+    compiled_count: usize,
     /// Stays set after the first rejection, because some callers discard the error.
     is_exceeded: bool,
     /// Expressions by pattern, so that a repeated matcher is compiled and charged once.
@@ -92,11 +97,20 @@ pub(super) fn check_compilation(translated: &str) -> Result<(), MatcherError> {
     )
 }
 
-/// Charges a compiled expression, and the state that its first search allocates.
-pub(super) fn charge(regex: &Regex) -> Result<(), MatcherError> {
+/// Returns the capacity of the next expression's search cache, or `None` for the default.
+pub(super) fn search_cache_limit(translated: &str) -> Option<usize> {
+    let is_limited = with_current(|budget| budget.compiled_count >= MAX_FULL_SIZE_CACHES)?;
+    is_limited.then(|| SMALL_CACHE_BYTES + translated.len() * SYNTAX_BYTES_PER_BYTE)
+}
+
+/// Charges a compiled expression, the state that its first search allocates, and its limited search caches.
+pub(super) fn charge(regex: &Regex, cache_bytes: Option<usize>) -> Result<(), MatcherError> {
     // A search takes up to 32 bytes per capture group and state. A state takes about 48 bytes in the two automata.
     let search_bytes = regex.memory_usage().saturating_mul(regex.captures_len()) / 3 * 2;
-    with_current(|budget| budget.used_bytes += regex.memory_usage() + search_bytes);
+    with_current(|budget| {
+        budget.used_bytes += regex.memory_usage() + search_bytes + 2 * cache_bytes.unwrap_or(0);
+        budget.compiled_count += 1;
+    });
     check_available(0)
 }
 
@@ -138,6 +152,7 @@ mod tests {
         assert!(!fits((0..100).map(|at| format!(r"\pL{{60}}x{at}"))), "large automata");
         assert!(!fits([r"\pL".repeat(5000)]), "a large syntax tree");
         assert!(!fits(["(a?)".repeat(3000)]), "a large search state");
+        assert!(!fits((0..2000).map(|at| format!("[ab]*a[ab]{{9}}{at}"))), "many search caches");
         assert!(fits(["a.*".to_owned()]), "the next request has a new budget");
     }
 

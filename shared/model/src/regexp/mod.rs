@@ -74,13 +74,18 @@ pub fn escape_regexp(text: &str) -> String {
 /// Compiles within the current budget. A cache hit costs the same as a miss, so that every node accepts the same queries.
 fn compile(translated: &str) -> Result<Regex, MatcherError> {
     budget::check_compilation(translated)?;
-    let regex = compile_cached(translated)?;
-    budget::charge(&regex)?;
+    let cache_bytes = budget::search_cache_limit(translated);
+    let regex = compile_cached(translated, cache_bytes)?;
+    budget::charge(&regex, cache_bytes)?;
     Ok(regex)
 }
 
-fn compile_cached(translated: &str) -> Result<Regex, MatcherError> {
-    if let Some(known) = COMPILED.get(translated) {
+/// `cache_bytes` replaces the default capacity of the lazy DFA's cache. Such expressions are not shared between requests.
+fn compile_cached(translated: &str, cache_bytes: Option<usize>) -> Result<Regex, MatcherError> {
+    let mut config = Regex::config().nfa_size_limit(Some(SIZE_LIMIT_BYTES));
+    if let Some(bytes) = cache_bytes {
+        config = config.hybrid_cache_capacity(bytes);
+    } else if let Some(known) = COMPILED.get(translated) {
         return Ok(known);
     }
     let refused = |error: regex_automata::meta::BuildError| {
@@ -93,11 +98,15 @@ fn compile_cached(translated: &str) -> Result<Regex, MatcherError> {
         MatcherError { message }
     };
     Regex::builder()
-        .configure(Regex::config().nfa_size_limit(Some(SIZE_LIMIT_BYTES)))
+        .configure(config)
         // `\B` in ASCII's sense may hold within a character; texts are whole ones, so nothing else is matched by that.
         .syntax(syntax::Config::new().dot_matches_new_line(true).utf8(false))
         .build(translated)
-        .inspect(|regex| COMPILED.insert(translated.to_owned(), regex.clone()))
+        .inspect(|regex| {
+            if cache_bytes.is_none() {
+                COMPILED.insert(translated.to_owned(), regex.clone());
+            }
+        })
         .map_err(refused)
 }
 
