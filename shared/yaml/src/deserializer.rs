@@ -30,8 +30,8 @@ pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
     T::deserialize(NodeDeserializer(root)).map_err(|error| error.at(root.place))
 }
 
-/// Deserializes a file that libyaml accepts and `saphyr_parser` does not, such as one with a tab after a
-/// colon or an unindented closing bracket. Prometheus accepts these, and existing configuration files must
+/// Deserializes a file that libyaml accepts and `saphyr_parser` does not, such as one with an unindented
+/// closing bracket. Prometheus accepts these, and existing configuration files must
 /// keep loading. Merge keys are not applied.
 fn from_lenient_syntax<T: DeserializeOwned>(text: &str) -> Option<T> {
     let text = strip_byte_order_marks(text);

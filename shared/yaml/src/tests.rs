@@ -30,6 +30,7 @@ fn encodings_and_document_markers_do_not_change_the_value() {
         "---\nname: é🙂\nport: 80\n---\n# end\n",
         "---\n# header\n---\n\u{feff}name: é🙂\nport: 80\n...\n",
         "name: é🙂\nport:\t80\n",
+        "<<: {name: é🙂}\nport:\t80\n---\n",
     ] {
         let little_endian: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big_endian: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();

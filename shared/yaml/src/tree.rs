@@ -139,6 +139,10 @@ fn parse(text: &str, roots: &mut Vec<Node>) -> Result<(), YamlError> {
         return Err(YamlError { place: Place::START, message });
     }
     let text = strip_byte_order_marks(text);
+    // YAML allows a tab between a colon and a plain value, but the parser does not. Positions stay the same.
+    if text.contains(":\t") && has_syntax_error(&text) {
+        return parse(&text.replace(":\t", ": "), roots);
+    }
     // The parser would treat NUL as the end of the file and silently drop the rest.
     if let Some((before, _)) = text.split_once('\0') {
         return Err(YamlError {

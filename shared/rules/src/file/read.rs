@@ -55,7 +55,7 @@ impl RuleFile {
             let nodes = file.yaml(|reader| reader.list(&fields, "groups"));
             file.groups(nodes, &GROUP_FIELDS)
         };
-        file.resolve_ambiguous_rules(&mut groups);
+        file.resolve_ambiguous_rules(&mut groups, has_resources);
         file.finish(Self { groups, has_more_documents: more && !has_resources })
     }
 }
@@ -122,7 +122,8 @@ impl File {
     /// Determines the language of rules that are valid in both PromQL and LogQL from the other rules without a
     /// `language`: a Loki file never names a metric, and a Prometheus file never contains LogQL. A file with
     /// both or neither must set `language`, because a wrong guess makes alerts fire forever or never.
-    fn resolve_ambiguous_rules(&mut self, groups: &mut [RuleGroup]) {
+    /// `PrometheusRule` resources have no such field and imply PromQL.
+    fn resolve_ambiguous_rules(&mut self, groups: &mut [RuleGroup], has_resources: bool) {
         // Invalid rules are missing from `groups`.
         if !self.errors.is_empty() {
             return;
@@ -134,6 +135,7 @@ impl File {
         let has_logql = expressions.iter().any(|expression| expression.language() == Language::LogQl);
         match (has_promql, has_logql) {
             (true, false) => {}
+            (false, false) if has_resources => {}
             (false, true) => groups.iter_mut().for_each(RuleGroup::prefer_logql),
             _ => self.errors.append(&mut self.ambiguities),
         }

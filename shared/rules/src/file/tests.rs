@@ -189,6 +189,7 @@ fn an_ambiguous_rule_takes_the_language_of_its_file() {
     for (text, expected) in [
         (file("", &[logs, "vector(1)"]), Language::LogQl),
         (file("", &[metrics]), Language::PromQl),
+        (resource("shop").replace("expr: up", r#"expr: 'rate({app="a"}[5m])'"#), Language::PromQl),
         (file("promql", &[logs]), Language::PromQl),
         (file("logql", &[logs, metrics]), Language::LogQl),
     ] {
