@@ -49,7 +49,11 @@ fn whole(value: &Value<'_>) -> i64 {
         Value::Text(text) => {
             let text = characters(text);
             let digits = match text.split_once('.') {
-                Some((digits, fraction)) if fraction.bytes().all(|byte| byte.is_ascii_digit()) => digits,
+                Some((digits, fraction))
+                    if !fraction.is_empty() && fraction.bytes().all(|byte| byte.is_ascii_digit()) =>
+                {
+                    digits
+                }
                 _ => &text,
             };
             literal::integer(digits).unwrap_or_default()

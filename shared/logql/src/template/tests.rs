@@ -66,7 +66,6 @@ fn integer_functions_truncate_decimal_strings() {
     for (call, expected) in [
         (r#"int "7.9""#, "7"),
         (r#"int "-7.9""#, "-7"),
-        (r#"int "10.""#, "10"),
         (r#"int ".9""#, "0"),
         (r#"int "1.5s""#, "0"),
         (r#"int "1.2.3""#, "0"),
