@@ -87,6 +87,7 @@ async fn check_long_traces(client: &Client, end_ns: u64) -> Result<()> {
         // The matching span starts after the range.
         ("{ name = \"step\" }", 5, Some("job")),
         ("{ name = \"consume\" }", 0, Some("publish")),
+        ("{ name = \"consume\" && trace:duration > 2h }", 0, Some("publish")),
         ("{ name = \"job\" }", 6, None),
     ] {
         let found = get(client, "search", query, end_ns - hours_ago * HOUR_NS).await?;

@@ -269,11 +269,11 @@ pub(super) fn find(
                         told = Some(Told::read(&mut part, question.asked())?);
                     }
                     match told.as_ref().and_then(Option::as_ref) {
-                        Some(told) => question.judge(&id, &told.trace(id, of), matches),
+                        Some(told) => Evaluation::new(question, &id, &told.trace(id, of), matches),
                         None => {
                             let spans = part.spans(of)?;
                             spans.iter().for_each(|span| question.see(span, &mut matches));
-                            question.judge(&id, &Records(&spans), matches)
+                            Evaluation::new(question, &id, &Records(&spans), matches)
                         }
                     }
                 }
@@ -281,10 +281,10 @@ pub(super) fn find(
                 false => continue,
             };
             // A short root can precede the rest of its trace by hours, for example across a message queue.
-            if judged.as_ref().is_some_and(is_rootless) && !is_alone(&id, LookupRange::Older)? {
+            if !judged.has_root && !is_alone(&id, LookupRange::Older)? {
                 judged = evaluate(&id, (0, within.1))?;
             }
-            judged.into_iter().for_each(|trace| newest.add(trace));
+            judged.summary.into_iter().for_each(|trace| newest.add(trace));
         }
         asked_for.only_since(newest.since_ns());
         Ok(if found.truncated { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
@@ -297,7 +297,10 @@ pub(super) fn find(
                 break;
             }
             check(cancelled)?;
-            evaluate(&id, join_range(range, Some(extent)))?.into_iter().for_each(|trace| newest.add(trace));
+            evaluate(&id, join_range(range, Some(extent)))?
+                .summary
+                .into_iter()
+                .for_each(|trace| newest.add(trace));
         }
     }
     check(cancelled)?;
@@ -313,22 +316,32 @@ pub(super) fn find(
     Ok(found)
 }
 
-/// Assembles a trace from its spans that start in `range`, and returns its summary if it matches.
+/// Assembles a trace from its spans that start in `range`, and evaluates the query on it.
 fn join_and_judge(
     source: &dyn Spans,
     question: &dyn Question,
     id: &TraceId,
     range: (u64, u64),
     limits: &QueryLimits,
-) -> Result<Option<TraceSummary>, storage::Error> {
+) -> Result<Evaluation, storage::Error> {
     let mut matches = Matches::default();
     let mut see = |span: &SpanRecord| question.see(span, &mut matches);
     let trace = join(source, id, range, Some(question.asked()), limits.max_bytes, &mut see)?;
-    Ok(trace.read(|spans| question.judge(id, spans, matches)))
+    Ok(trace.read(|spans| Evaluation::new(question, id, spans, matches)))
 }
 
-fn is_rootless(trace: &TraceSummary) -> bool {
-    trace.orphans > 0 && trace.root_service.is_empty() && trace.root_name.is_empty()
+/// The result of a query for the spans of one trace that were read.
+struct Evaluation {
+    /// Set if the trace matches.
+    summary: Option<TraceSummary>,
+    has_root: bool,
+}
+
+impl Evaluation {
+    fn new(question: &dyn Question, id: &TraceId, spans: &dyn Known, matches: Matches) -> Self {
+        let has_root = (0..spans.count()).any(|at| spans.head(at).parent == [0; 8]);
+        Self { summary: question.judge(id, spans, matches), has_root }
+    }
 }
 
 /// About how many bytes a trace takes in an answer.

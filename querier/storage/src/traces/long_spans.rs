@@ -18,8 +18,8 @@ use crate::window::cache::Kind;
 use crate::window::disk::Disk;
 use crate::window::keys::{self, Section};
 
-/// Maximum number of long traces per shard and query. Bounds the work if a client sends wrong end times for all spans.
-const MAX_LONG_TRACES: usize = 1000;
+/// Maximum number of long traces per shard that a query may follow.
+const MAX_LONG_TRACES: usize = 100_000;
 
 /// Traces with the earliest start and the latest end of their long spans, in nanoseconds.
 pub type LongTraces = BTreeMap<TraceId, (u64, u64)>;
@@ -88,7 +88,7 @@ impl Reader {
     /// of a returned trace may since have been removed by retention or sampling.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`].
+    /// [`Error::Corrupt`] if stored data is corrupt, [`Error::Invalid`] if there are too many, or [`Error::Cancelled`].
     pub fn long_traces(&self, range: (u64, u64)) -> Result<LongTraces, Error> {
         let mut all = LongTraces::new();
         for handle in self.handles.iter() {
@@ -118,6 +118,12 @@ impl Reader {
                 if generation.0 <= (range.1 / 1_000_000) as i64 {
                     self.disk(generation, handle.id).scan_long_spans(range.0, &mut add)?;
                 }
+            }
+            if found.len() >= MAX_LONG_TRACES {
+                return Err(Error::Invalid(format!(
+                    "at least {MAX_LONG_TRACES} traces of one shard have a span longer than an hour that crosses the \
+                     time range; widen the range, or correct the end times that the senders report"
+                )));
             }
             all.extend(found);
         }
