@@ -137,7 +137,7 @@ impl Proxy {
             let floats = floats.collect();
             Column { labels: Labels::from_pairs(pairs), drop_name: false, floats, histograms: Vec::new() }
         };
-        let found = queries.series(&series, times, 0, is_weighed).await?;
+        let found = queries.series(&series, times, Some(0), is_weighed).await?;
         Ok(QueryValue::Vector(found.items.into_iter().map(column).collect()))
     }
 }

@@ -26,6 +26,8 @@ use crate::scatter::{Lack, MissingShard, Shards, Spread};
 pub(super) const MAX_TRACES: u64 = 10_000;
 /// A trace may take this part of the memory that all answers may take: what is made of it needs some, too.
 const MEMORY_SHARE: u64 = 4;
+/// Number of exemplars if the request does not specify one, as in Tempo.
+const DEFAULT_EXEMPLARS: u32 = 100;
 /// Approximate number of matching spans to choose exemplars from when roll-ups provide the counts.
 const EXEMPLAR_SAMPLE_SPANS: u64 = 10_000;
 /// `service.name`, which decides what a span belongs to.
@@ -224,13 +226,16 @@ impl SpanQueries<'_> {
     }
 
     /// Series made of spans. These count for those that samplers left out, if `is_weighed`.
+    ///
+    /// An explicit number of `exemplars` is chosen from all matching spans. The default number may come from a sample.
     pub(super) async fn series(
         &self,
         series: &Series,
         grid: Grid,
-        exemplars: u32,
+        exemplars: Option<u32>,
         is_weighed: bool,
     ) -> Result<Listed<Line>, Error> {
+        let (may_sample, exemplars) = (exemplars.is_none(), exemplars.unwrap_or(DEFAULT_EXEMPLARS));
         let (mut lines, mut missing) = (Vec::new(), Vec::new());
         for (part, metric) in series.metrics().into_iter().enumerate() {
             let hints = if is_weighed { "" } else { " with(extrapolate=false)" };
@@ -243,7 +248,7 @@ impl SpanQueries<'_> {
             };
             // Roll-ups contain no trace ids. To keep their speed and exact counts, exemplars take a second query.
             let has_separate_exemplars =
-                exemplars > 0 && Fold::new(metric, grid, 0).weighed(is_weighed).by_counts().is_some();
+                may_sample && Fold::new(metric, grid, 0).weighed(is_weighed).by_counts().is_some();
             let exemplar_query = has_separate_exemplars.then(|| query.clone());
             let query =
                 TraceqlSeries { exemplars: if has_separate_exemplars { 0 } else { exemplars }, ..query };

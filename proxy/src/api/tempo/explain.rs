@@ -61,7 +61,7 @@ impl Question {
         Ok(match self {
             Self::Traces(query) => queries.traceql(query).await?.missing,
             Self::Series(series, grid, is_weighed) => {
-                queries.series(&series, grid, 0, is_weighed).await?.missing
+                queries.series(&series, grid, Some(0), is_weighed).await?.missing
             }
         })
     }

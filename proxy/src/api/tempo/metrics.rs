@@ -21,14 +21,14 @@ const DEFAULT_RANGE_NS: i64 = 3600 * SECOND_NS;
 const MAX_POINTS: i64 = 10_000;
 /// Spans that may stand for the series of one answer.
 const MAX_EXEMPLARS: i64 = 1000;
-const DEFAULT_EXEMPLARS: u32 = 100;
 
 /// A query that makes series of spans.
 pub(super) struct MetricsQuery {
     series: Series,
     /// The times of its points.
     pub(super) grid: Grid,
-    exemplars: u32,
+    /// `None` selects the default.
+    exemplars: Option<u32>,
     is_weighed: bool,
     max_series: usize,
 }
@@ -42,7 +42,7 @@ impl MetricsQuery {
     /// Reads a query of one point, which stands for the whole range.
     pub(super) fn instant(context: &RequestContext) -> Result<Self, Error> {
         // Instant responses have no field for exemplars.
-        Ok(Self { exemplars: 0, ..Self::read(context, instant_grid(context)?)? })
+        Ok(Self { exemplars: Some(0), ..Self::read(context, instant_grid(context)?)? })
     }
 
     fn read(context: &RequestContext, grid: Grid) -> Result<Self, Error> {
@@ -59,11 +59,11 @@ impl MetricsQuery {
         };
         let hint = query.hints.iter().find(|(name, _)| name == "exemplars").map(|(_, value)| value);
         let exemplars = match (hint, params.get("exemplars").parse::<u32>()) {
-            (Some(Value::Bool(false)), _) => 0,
-            (Some(Value::Int(wanted)), _) => (*wanted).clamp(0, MAX_EXEMPLARS) as u32,
-            (_, Ok(wanted @ 1..)) => wanted.min(MAX_EXEMPLARS as u32),
+            (Some(Value::Bool(false)), _) => Some(0),
+            (Some(Value::Int(wanted)), _) => Some((*wanted).clamp(0, MAX_EXEMPLARS) as u32),
+            (_, Ok(wanted @ 1..)) => Some(wanted.min(MAX_EXEMPLARS as u32)),
             // As in Tempo, 0 means unset: gRPC cannot distinguish the two.
-            _ => DEFAULT_EXEMPLARS,
+            _ => None,
         };
         let max_series = match params.count("maxSeries")? {
             0 => usize::MAX,
@@ -214,18 +214,18 @@ mod tests {
     #[test]
     fn exemplars_are_on_by_default_and_the_hint_overrides_the_parameter() {
         for (suffix, expected) in [
-            ("", 100),
-            ("&exemplars=0", 100),
-            ("&exemplars=5", 5),
-            ("&exemplars=99999", 1000),
-            (" with(exemplars=true)&exemplars=5", 5),
-            (" with(exemplars=7)&exemplars=5", 7),
-            (" with(exemplars=false)", 0),
-            (" with(exemplars=false)&exemplars=5", 0),
+            ("", None),
+            ("&exemplars=0", None),
+            ("&exemplars=5", Some(5)),
+            ("&exemplars=99999", Some(1000)),
+            (" with(exemplars=true)&exemplars=5", Some(5)),
+            (" with(exemplars=7)&exemplars=5", Some(7)),
+            (" with(exemplars=false)", Some(0)),
+            (" with(exemplars=false)&exemplars=5", Some(0)),
         ] {
             let context = context(&format!("q={{}} | rate(){suffix}"));
             assert_eq!(MetricsQuery::range(&context).unwrap().exemplars, expected, "{suffix}");
-            assert_eq!(MetricsQuery::instant(&context).unwrap().exemplars, 0, "{suffix}");
+            assert_eq!(MetricsQuery::instant(&context).unwrap().exemplars, Some(0), "{suffix}");
         }
     }
 
