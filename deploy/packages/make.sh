@@ -53,6 +53,7 @@ tarball() {
   # The manual links to these.
   mkdir "$work/$name/deploy"
   mv "$work/$name/monitoring" "$work/$name/deploy/"
+  cp -r deploy/grafana "$work/$name/deploy/"
   # What no package manager has installed belongs there.
   sed -i 's,/usr/bin/,/usr/local/bin/,' "$work/$name/tricord.service"
   tar --create --directory "$work" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" "$name" |
