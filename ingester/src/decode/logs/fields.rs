@@ -1,6 +1,7 @@
 //! The metadata of a record while it is put together: most texts stay where they lie in the body, the rest is written into one
 //! buffer that the next record uses again.
 
+use std::collections::HashSet;
 use std::fmt::Write;
 
 use super::Pairs;
@@ -34,6 +35,8 @@ pub(crate) struct Fields<'a> {
     pairs: Vec<(Text<'a>, Text<'a>)>,
     /// Set when [`MAX_BYTES`] is exceeded. The fields are then incomplete and must not be stored.
     is_oversized: bool,
+    /// Keys passed to [`Fields::begin_key`], each with the index of its first pair.
+    keys: Vec<(&'a str, usize)>,
 }
 
 impl<'a> Fields<'a> {
@@ -41,7 +44,34 @@ impl<'a> Fields<'a> {
     pub(crate) fn clear(&mut self) {
         self.made.clear();
         self.pairs.clear();
+        self.keys.clear();
         self.is_oversized = false;
+    }
+
+    /// Notes that the following fields come from the attribute `key`, for [`Fields::drop_repeated_keys`].
+    pub(super) fn begin_key(&mut self, key: &'a str) {
+        // An attribute without fields replaces nothing.
+        self.keys.pop_if(|(_, first)| *first == self.pairs.len());
+        self.keys.push((key, self.pairs.len()));
+    }
+
+    /// Keeps only the last attribute of each key. OTLP requires unique keys, so a repeated key is a replacement, as in
+    /// Loki, and not a collision.
+    pub(super) fn drop_repeated_keys(&mut self) {
+        // Comparing a few keys pairwise is faster than hashing them.
+        const MAX_PAIRWISE_KEYS: usize = 32;
+        let is_repeated = |at: usize| self.keys[..at].iter().any(|(key, _)| *key == self.keys[at].0);
+        if self.keys.len() <= MAX_PAIRWISE_KEYS && !(1..self.keys.len()).any(is_repeated) {
+            return;
+        }
+        let (mut seen, mut kept) = (HashSet::new(), Vec::new());
+        while let Some((key, first)) = self.keys.pop() {
+            let pairs = self.pairs.drain(first..).rev();
+            if seen.insert(key) {
+                kept.extend(pairs);
+            }
+        }
+        self.pairs.extend(kept.into_iter().rev());
     }
 
     /// Returns whether `bytes` more fit in the memory limit. If not, marks the fields as oversized.
@@ -65,7 +95,7 @@ impl<'a> Fields<'a> {
         self.clear();
         let nothing = (Text::Sent(""), Text::Sent(""));
         let pairs = self.pairs.into_iter().map(|_| nothing).collect();
-        Fields { made: self.made, pairs, is_oversized: false }
+        Fields { made: self.made, pairs, is_oversized: false, keys: Vec::new() }
     }
 
     /// The text itself.

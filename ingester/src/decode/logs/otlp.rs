@@ -146,6 +146,7 @@ impl<'a> Record<'a> {
                 _ => {}
             }
         }
+        own.drop_repeated_keys();
         // What the record says itself counts before attributes of the same name.
         let mut message = Message::new(bytes);
         while let Some((number, field)) = message.next()? {

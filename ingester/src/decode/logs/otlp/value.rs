@@ -57,6 +57,7 @@ fn any(bytes: &[u8]) -> Result<Any<'_>, WireError> {
 /// Adds an attribute; of a map each of its members by itself.
 pub(super) fn attribute<'a>(bytes: &'a [u8], fields: &mut Fields<'a>) -> Result<(), WireError> {
     let (key, value) = key_value(bytes)?;
+    fields.begin_key(key);
     let name = fields.name(key);
     member(name, value, MAX_DEPTH, fields)
 }

@@ -40,6 +40,15 @@ fn colliding_names_keep_every_value() {
 }
 
 #[test]
+fn a_repeated_key_of_an_otlp_record_replaces_its_value() {
+    let attributes =
+        [("a.b", "1"), ("c", "2"), ("a-b", "3"), ("a.b", "4")].map(|(key, value)| pair(key, text(value)));
+    let body = otlp_body(Vec::new(), vec![attributes.to_vec()]);
+    let (records, _) = decoded(|out| otlp::decode(&body, out)).unwrap();
+    assert_eq!(records[0].3, "a_b=4 a_b_dup1=3 c=2 detected_level=unknown");
+}
+
+#[test]
 fn collisions_do_not_change_the_stream_or_overwrite_other_fields() {
     let document = r#"{"message":"m","service.name":"a","service_name":"b","service_name_dup1":"c"}"#;
     let metadata = "detected_level=unknown service_name_dup1=c service_name_dup2=a";
