@@ -167,8 +167,7 @@ async fn interrupt_restore(cluster: &LocalCluster, place: &Path) -> Result<()> {
     status.args(["cluster", "status", "--metadata", &metadata]);
     let status = text(&run(status).await?);
     ensure!(status.contains("is being restored"), "{status}");
-    let query = [("query", "count(batch)"), ("partial_response", "deny")];
-    let response = cluster.proxy()?.get("/api/v1/query", &query).await?;
+    let response = cluster.proxy()?.get("/api/v1/query", &[("query", "count(batch)")]).await?;
     ensure!(response.status == 503 && response.text().contains("being restored"), "{}", response.text());
     let write = cluster.ingester()?.post("/api/v1/import/prometheus", &[], "early 1\n").await?;
     ensure!(write.status == 503 && write.text().contains("being restored"), "{}", write.text());

@@ -26,8 +26,8 @@ const STATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const HELP: &str = "\
 The cluster must be running, hold no data from clients, and have the same number of shards as the backup; nodes and \
-replicas may differ. Its own telemetry and rule results are replaced. Nothing is changed until all files are verified. \
-The cluster then rejects writes and queries until the restore has finished. Run the command again to resume an \
+replicas may differ. Its own telemetry and rule results are replaced, so its processes do not need \
+--own-telemetry=false. Nothing is changed until all files are verified. The cluster then rejects writes and queries until the restore has finished. Run the command again to resume an \
 interrupted restore.
 
 Examples:

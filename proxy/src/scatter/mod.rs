@@ -255,6 +255,9 @@ impl Scatter {
         {
             map = newer;
         }
+        if let Some(backup) = &map.restore.backup {
+            return Err(Error::Unavailable(format!("the cluster is being restored from backup {backup}")));
+        }
         if map.shards.is_empty() {
             let text = "the cluster has no shards yet: it was not initialized, or metadata cannot be reached";
             return Err(Error::Unavailable(text.to_owned()));
