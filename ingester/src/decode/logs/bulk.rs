@@ -9,14 +9,12 @@ use std::ops::RangeInclusive;
 use tricord_model::moment;
 
 use super::super::json::{Json, JsonError, Value, quote};
-use super::document::edit_fields;
+use super::document::{MAX_FLATTENED_DEPTH, edit_fields};
 use super::fields::{append_key, oversized_reason};
 use super::time::{rfc3339, since_1970};
 use super::{Fields, Pairs, Recorder, Stream, Text, is_field_or_duplicate, recycled, sort_fields};
 use crate::Error;
 
-/// How deep documents may be nested; what lies deeper stays JSON.
-pub(super) const MAX_DEPTH: u32 = 8;
 /// What an answer takes for each action.
 const ITEM_BYTES: usize = 64;
 /// Additional response size of a failed action, excluding a reason that varies.
@@ -249,7 +247,7 @@ fn flatten<'a>(document: &'a str, names: &Names, fields: &mut Fields<'a>) -> Res
     if json.value().map_err(wrong)? != Value::Object {
         return Err("the document is no object".to_owned());
     }
-    members(&mut json, None, MAX_DEPTH, names, fields).and_then(|()| json.end()).map_err(wrong)
+    members(&mut json, None, MAX_FLATTENED_DEPTH, names, fields).and_then(|()| json.end()).map_err(wrong)
 }
 
 fn members<'a>(

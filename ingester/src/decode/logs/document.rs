@@ -1,9 +1,10 @@
 //! Edits fields inside JSON text that is stored without flattening, so that `ignore_fields` and masks also apply to it.
 
 use super::super::json::{Json, JsonError, Value, quote};
-use super::bulk::MAX_DEPTH as MAX_FLATTENED_DEPTH;
 use super::fields::append_key;
 
+/// Objects are flattened into fields up to this depth. Deeper objects stay JSON.
+pub(super) const MAX_FLATTENED_DEPTH: u32 = 8;
 /// Recursion limit. The bulk decoder rejects documents before they reach this depth.
 const MAX_DEPTH: u32 = 160;
 
