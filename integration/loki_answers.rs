@@ -12,7 +12,7 @@ use tricord_testkit::{LocalCluster, Shape, Single};
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 /// Answers that differ on purpose, and why.
-const ON_PURPOSE: [(&str, &[&str]); 9] = [
+const ON_PURPOSE: [(&str, &[&str]); 10] = [
     (
         "the order of equal values, and of lines of one time whose streams a stage makes one, goes by labels, not by hashes",
         &["a-sort-001", "a-drop-021"],
@@ -34,6 +34,17 @@ const ON_PURPOSE: [(&str, &[&str]); 9] = [
         &["a-index-stats-001"],
     ),
     ("two groups of one name are refused, as they are in selectors", &["a-regex-dialect-029"]),
+    (
+        "three lines with color codes around their level get that level, where Loki reports `unknown`",
+        &[
+            "a-decolorize-001",
+            "a-decolorize-005",
+            "a-decolorize-011",
+            "a-decolorize-013",
+            "a-detected-level-013",
+            "a-log-volume-009",
+        ],
+    ),
 ];
 
 fn folder() -> Result<PathBuf> {
