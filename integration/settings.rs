@@ -8,9 +8,9 @@ use serde_yaml_ng::Value;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 /// Nothing may ever be removed from here.
-const RELEASED: &str = include_str!("released.yaml");
+const RELEASED: &str = include_str!("settings/released.yaml");
 /// What it means: the same settings as they are printed today.
-const PRINTED: &str = include_str!("printed.yaml");
+const PRINTED: &str = include_str!("settings/printed.yaml");
 
 /// Command lines with every flag of the first release that is not a setting, and every setting that commands of
 /// `tricord cluster` take.
