@@ -1,8 +1,8 @@
 //! Backups of clusters and of single processes: what comes back is what was there, and only whole backups come back.
 
 mod live;
-mod older;
-mod repeated;
+mod legacy_format;
+mod incremental;
 mod storage;
 mod storage_faults;
 
@@ -14,9 +14,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tricord_testkit::{Client, LocalCluster, RemoteSeries, Shape, Single, eventually};
 
-use crate::everything::{self, Data};
+use crate::all_signals_fixture::{self, Data};
 use crate::faults::oracle::now_ms;
-use crate::prometheus_api::metric;
+use crate::metrics::prometheus_api::metric;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);

@@ -1,15 +1,15 @@
 //! Faults of real processes under load: what was acknowledged is kept, and the cluster heals by itself. A part of them
 //! runs with all tests; `make soak` runs the rest, for longer.
 
-mod bounds;
+mod overload;
 mod clocks;
 mod disks;
-mod flips;
-mod full;
-pub(crate) mod lines;
-mod links;
+mod corruption;
+mod disk_full;
+pub(crate) mod log_oracle;
+mod slow_network;
 mod logs;
-mod moves;
+mod shard_moves;
 mod network;
 pub(crate) mod oracle;
 mod partitions;
@@ -17,7 +17,7 @@ mod processes;
 mod soak;
 mod spans;
 mod traces;
-mod versions;
+mod rolling_upgrade;
 
 use std::time::Duration;
 

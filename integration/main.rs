@@ -1,60 +1,18 @@
-//! Stories through real processes, and rules about the repository itself. One module per story.
+//! End-to-end tests that run real processes, grouped by area, and checks of the repository's structure.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a story that cannot go on ends here")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic fails the test")]
 
-mod access;
+mod all_signals_fixture;
+mod api;
 mod backup;
-mod check;
-mod cluster_page;
-mod compression;
-mod data_nodes;
-mod debian_prometheus;
-mod deletes;
-mod differential;
-mod doors;
-mod everything;
-mod failover;
+mod cluster;
 mod faults;
-mod grafana;
-mod grafana_provisioning;
-mod group;
-mod heavy_streams;
-mod hostile;
-mod large_traces;
 mod layering;
-mod limits;
-mod log_commands;
-mod log_export;
-mod log_identity;
-mod log_numbers;
-mod log_rules;
-mod log_senders;
-mod loki_answers;
-mod memory;
-mod otel_sdk;
-mod own_telemetry;
-mod prometheus_api;
-mod promql_cases;
-mod released;
-mod remote_read;
-mod requests;
-mod retention;
-mod rpc_tls;
-mod rule_files;
+mod logs;
+mod metrics;
 mod rules;
-mod scratch;
-mod sent_data;
-mod settings;
-mod several_tenants;
-mod single_process;
-mod span_metrics;
-mod starting;
-mod tempo_answers;
-mod tokens;
-mod trace_apis;
-mod trace_filters;
-mod trace_grpc;
-mod trace_sampling;
-mod trace_search;
-mod web_config;
-mod yaml_files;
+mod security;
+mod server;
+mod storage;
+mod tenants;
+mod traces;

@@ -3,10 +3,11 @@
 mod alertmanager;
 mod backfill;
 mod faults;
+mod files;
 mod incidents;
-mod peer;
+mod prometheus_parity;
 mod random;
-mod stock;
+mod real_alertmanager;
 mod tenants;
 
 use std::path::{Path, PathBuf};
@@ -72,7 +73,7 @@ async fn results_are_series_and_files_are_read_again() -> Result<()> {
         .start()
         .await?;
     let client = tricord.client();
-    let now_ns = crate::log_senders::now_ns()?.to_string();
+    let now_ns = crate::logs::shippers::now_ns()?.to_string();
     let line = json!({"streams": [{"stream": {"app": "shop"}, "values": [[now_ns, "an error"]]}]});
     let kind = ("Content-Type", "application/json");
     client.post("/loki/api/v1/push", &[kind], line.to_string()).await?.success()?;

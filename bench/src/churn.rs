@@ -10,7 +10,7 @@ use crate::ingest::{self, Acked, CONNECTIONS};
 use crate::load::{Part, Scenario, Wire};
 use crate::pods::Renewed;
 use crate::proc;
-use crate::programs::Programs;
+use crate::binaries::Programs;
 use crate::queries::{self, Query};
 use crate::server::{Kind, Server};
 

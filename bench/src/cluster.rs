@@ -1,7 +1,7 @@
 //! Part `cluster`: queries over three data nodes with three copies, beside one process with the same samples. What writing
 //! to a cluster costs is left to `copies`.
 
-mod answers;
+mod compare_results;
 mod panels;
 mod traffic;
 
@@ -14,12 +14,12 @@ use self::answers::Likeness;
 pub(crate) use self::traffic::Traffic;
 use crate::ingest::{self, Acked, Load, TICKS_TOGETHER};
 use crate::load::{Scenario, Wire};
-use crate::parts::Bench;
+use crate::suites::Bench;
 use crate::queries::{self, Answerer, Timing};
-use crate::quiet::wait_for_quiet;
+use crate::wait_for_idle::wait_for_quiet;
 use crate::report::{median, number};
 use crate::server::{Kind, SETTLE_LIMIT};
-use crate::{copies, say};
+use crate::{replication, say};
 
 const SCENARIO: Scenario = Scenario::A;
 
@@ -31,7 +31,7 @@ pub(crate) async fn run(bench: &mut Bench) -> Result<String> {
     let (start_ms, data) = (bench.start_ms - SCENARIO.span_ms(), bench.dir.join("tricord-cluster"));
     let (single, _) =
         ingest::round(Kind::Tricord, &bench.programs, &data, (SCENARIO, Wire::V1), start_ms, true).await?;
-    let cluster = copies::start(&bench.programs.tricord, 3).await?;
+    let cluster = replication::start(&bench.programs.tricord, 3).await?;
     fill(&cluster, start_ms).await.context("writing to the cluster")?;
     say("the cluster is written");
     let pids = cluster.members().map(|member| member.pid).collect();
@@ -43,13 +43,13 @@ pub(crate) async fn run(bench: &mut Bench) -> Result<String> {
     wait_for_quiet().await;
     let (mut timed, mut moved) = (Vec::new(), Vec::new());
     for query in queries::of(SCENARIO, start_ms) {
-        let likeness = answers::compare(alone, proxy, &query).await?;
+        let likeness = compare_results::compare(alone, proxy, &query).await?;
         let timings = queries::by_turns(&both, &query, bench.asks).await?;
         timings.iter().try_for_each(|timing| bench.note(timing))?;
         timed.push((timings, likeness));
     }
     for query in panels::queries(bench.start_ms / 1000) {
-        let likeness = answers::compare(alone, proxy, &query).await?;
+        let likeness = compare_results::compare(alone, proxy, &query).await?;
         let traffic = traffic::measure(&cluster, proxy, &query).await?;
         bench.note(&traffic)?;
         bench.measured.traffic.push(traffic.clone());

@@ -1,14 +1,16 @@
 //! A made-up fleet of hosts whose metrics look like those of a node exporter and a web service: counters, gauges,
 //! constants and classic histograms. The same seed gives the same samples.
 
-mod crowd;
+mod high_cardinality;
 
 use std::ops::Range;
 
 use prost::Message;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 use tricord_testkit::prompb::{Label, TimeSeries};
 
-pub(crate) use self::crowd::Crowd;
+pub(crate) use self::high_cardinality::Crowd;
 
 /// Series of one host.
 pub(crate) const SERIES_PER_HOST: usize = 200;
@@ -51,7 +53,7 @@ struct Line {
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
     lines: Vec<Line>,
-    random: u64,
+    random: SplitMix64,
     /// When within the interval it is scraped, as a share of it.
     shift: f64,
 }
@@ -80,14 +82,14 @@ impl Host {
 
     /// The same without series.
     fn bare(number: usize) -> Self {
-        let random = mix(number as u64 + 1);
-        Self { lines: Vec::new(), random, shift: (random % 1000) as f64 / 1000.0 }
+        let seed = mix(number as u64 + 1);
+        Self { lines: Vec::new(), random: SplitMix64::seed_from_u64(seed), shift: (seed % 1000) as f64 / 1000.0 }
     }
 
     fn first_value(&mut self, course: Course) -> f64 {
         match course {
             Course::Bucket(_) => 0.0,
-            _ => (self.next() % 1_000_000) as f64,
+            _ => (self.random.next_u64() % 1_000_000) as f64,
         }
     }
 
@@ -187,16 +189,11 @@ impl Host {
         }
     }
 
-    fn next(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix(self.random)
-    }
-
     /// Moves all series on by one scrape.
     pub(crate) fn scrape(&mut self) {
         let mut lower = 0.0;
         for at in 0..self.lines.len() {
-            let random = self.next();
+            let random = self.random.next_u64();
             let share = (random >> 11) as f64 / (1u64 << 53) as f64;
             let line = &mut self.lines[at];
             match line.course {

@@ -10,7 +10,7 @@ use tricord_testkit::Client;
 
 use crate::load::{Part, Request, Scenario, Wire};
 use crate::proc;
-use crate::programs::Programs;
+use crate::binaries::Programs;
 use crate::server::{Kind, Server};
 
 /// Connections that send at the same time.

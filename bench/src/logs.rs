@@ -1,6 +1,6 @@
 //! Part `logs`: the same lines to Tricord and to its peers by Loki's push, then the same questions by turns.
 
-mod answers;
+mod results;
 mod lines;
 mod push;
 mod queries;
@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use self::push::Part;
-use crate::beside::peer::Peer;
-use crate::beside::report::{Figure, Must, Table};
-use crate::beside::{self, Load, Results, Turns};
+use crate::comparison::peer::Peer;
+use crate::comparison::report::{Figure, Must, Table};
+use crate::comparison::{self, Load, Results, Turns};
 
 /// Senders at the same time.
 const SENDERS: usize = 4;
@@ -77,12 +77,12 @@ pub(crate) async fn run(plan: &Plan<'_>) -> Result<Results> {
         for query in queries::all(&trace, plan.hours) {
             let ask = async |server: &Peer| {
                 let (path, parameters) = query.of(server.recipe.role, asked);
-                let (taken, body) = beside::get(&server.client(), &path, &parameters).await?;
-                Ok((taken, answers::read(server.recipe.role, query.shape, &body)?))
+                let (taken, body) = comparison::get(&server.client(), &path, &parameters).await?;
+                Ok((taken, results::read(server.recipe.role, query.shape, &body)?))
             };
-            results.asked.extend(beside::ask_all(&servers, (query.name, &name, plan.asks), ask).await?);
+            results.asked.extend(comparison::ask_all(&servers, (query.name, &name, plan.asks), ask).await?);
         }
-        beside::stop_all(servers).await?;
+        comparison::stop_all(servers).await?;
     }
     Ok(results)
 }

@@ -1,24 +1,24 @@
 //! Runs Tricord beside VictoriaMetrics and Prometheus on this machine, by turns and with the same load, and prints
 //! tables of medians and ratios. docs/benchmarks.md says what is measured and how to read it.
 
-mod beside;
+mod comparison;
 mod churn;
 mod cluster;
-mod copies;
+mod replication;
 mod flags;
 mod fleet;
-mod flood;
-mod growth;
+mod noisy_tenant;
+mod scaling;
 mod ingest;
-mod lists;
+mod label_queries;
 mod load;
 mod logs;
-mod parts;
+mod suites;
 mod pods;
 mod proc;
-mod programs;
+mod binaries;
 mod queries;
-mod quiet;
+mod wait_for_idle;
 mod random;
 mod report;
 mod restart;
@@ -39,8 +39,8 @@ use clap::ArgMatches;
 
 use crate::flags::{command, scenario, wire};
 use crate::load::Scenario;
-use crate::parts::{Bench, Measured};
-use crate::programs::Programs;
+use crate::suites::{Bench, Measured};
+use crate::binaries::Programs;
 use crate::server::Kind;
 
 const PARTS: &str = "ingest, query, cold, month, million, window, copies, cluster, growth, lists, churn, logs, tenants, rules";
@@ -54,7 +54,7 @@ fn main() -> Result<()> {
 async fn run(matches: &ArgMatches) -> Result<()> {
     if let Some(("flood", given)) = matches.subcommand() {
         let text = |name: &str| given.get_one::<String>(name).map_or("", String::as_str);
-        return flood::run(text("server"), text("tenant")).await;
+        return noisy_tenant::run(text("server"), text("tenant")).await;
     }
     let texts =
         |name: &str| matches.get_many::<String>(name).into_iter().flatten().cloned().collect::<Vec<_>>();
@@ -83,7 +83,7 @@ async fn run(matches: &ArgMatches) -> Result<()> {
     let wires = texts("wires").iter().map(|name| wire(name)).collect::<Result<Vec<_>>>()?;
     let parts = texts("parts");
     if matches.get_flag("no-wait") {
-        quiet::never_wait();
+        wait_for_idle::never_wait();
     }
     print(&versions(&mut bench, &parts, matches)?);
     for part in &parts {
@@ -96,7 +96,7 @@ async fn run(matches: &ArgMatches) -> Result<()> {
             "window" => bench.window().await?,
             "copies" => bench.copies().await?,
             "cluster" => cluster::run(&mut bench).await?,
-            "growth" => growth::run(&mut bench, number("series")).await?,
+            "growth" => scaling::run(&mut bench, number("series")).await?,
             "lists" => bench.lists(number("series")).await?,
             "churn" => bench.churn().await?,
             "logs" => {
@@ -123,13 +123,13 @@ fn versions(bench: &mut Bench, parts: &[String], matches: &ArgMatches) -> Result
     let mut versions = Vec::new();
     for kind in Kind::ALL {
         if parts.iter().any(|part| bench.servers_of(part).contains(&kind)) {
-            versions.push((kind.name(), programs::version(kind.name(), bench.programs.of(kind))?));
+            versions.push((kind.name(), binaries::version(kind.name(), bench.programs.of(kind))?));
         }
     }
     for (part, peers) in [("logs", ["victoria-logs", "loki"]), ("traces", ["victoria-traces", "tempo"])] {
         if parts.iter().any(|given| given == part) {
             // These are left out where they are missing.
-            let version = |name| programs::version(name, matches.get_one::<PathBuf>(name)?).ok();
+            let version = |name| binaries::version(name, matches.get_one::<PathBuf>(name)?).ok();
             versions.extend(peers.into_iter().filter_map(|name| Some((name, version(name)?))));
         }
     }

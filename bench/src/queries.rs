@@ -9,7 +9,7 @@ use tricord_testkit::Client;
 
 use crate::load::Scenario;
 use crate::proc;
-use crate::programs::Programs;
+use crate::binaries::Programs;
 use crate::server::{Kind, Server};
 
 /// Questions before those that count.

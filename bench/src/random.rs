@@ -1,19 +1,19 @@
-//! Numbers that look random, the same in each run.
+//! Seeded random values for generated data.
 
-use crate::fleet::mix;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
-/// Numbers that look random and depend on the seed alone (splitmix64).
+/// A generator with a fixed algorithm, so that every run and every build generates the same data.
 #[derive(Clone, Debug)]
-pub(crate) struct Random(u64);
+pub(crate) struct Random(SplitMix64);
 
 impl Random {
     pub(crate) fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15))
+        Self(SplitMix64::seed_from_u64(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
     }
 
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        mix(self.0)
+        self.0.next_u64()
     }
 
     pub(crate) fn below(&mut self, limit: usize) -> usize {

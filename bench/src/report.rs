@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use crate::churn::{Hour, Quiet};
-use crate::copies::Copies;
+use crate::replication::Copies;
 use crate::ingest::Round;
-use crate::lists::{Asked, Day};
+use crate::label_queries::{Asked, Day};
 use crate::queries::Timing;
 use crate::restart::{Answer, Restart};
 use crate::server::Kind;

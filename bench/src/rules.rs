@@ -8,7 +8,7 @@ use serde::Serialize;
 use tricord_testkit::{Client, RemoteSeries};
 
 use crate::proc;
-use crate::programs::Programs;
+use crate::binaries::Programs;
 use crate::server::{Kind, Server};
 
 const GROUPS: usize = 100;

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use crate::cluster::Traffic;
 use crate::ingest::Round;
 use crate::load::Scenario;
-use crate::parts::Measured;
+use crate::suites::Measured;
 use crate::queries::Timing;
 use crate::report::{median, number, ratio};
 use crate::restart::Restart;

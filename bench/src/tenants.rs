@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use serde::Serialize;
 use tricord_testkit::{Client, RemoteSeries, Single};
 
-use crate::flood::{Flood, Sent};
+use crate::noisy_tenant::{Flood, Sent};
 use crate::report::{median, number};
 
 /// The data that both have before: series with a point each 15 s over three hours.

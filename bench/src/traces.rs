@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use self::spans::Part;
-use crate::beside::peer::Peer;
-use crate::beside::report::{Figure, Must, Table};
-use crate::beside::{self, Load, Results, Turns};
+use crate::comparison::peer::Peer;
+use crate::comparison::report::{Figure, Must, Table};
+use crate::comparison::{self, Load, Results, Turns};
 
 /// Senders at the same time.
 const SENDERS: usize = 4;
@@ -77,12 +77,12 @@ pub(crate) async fn run(plan: &Plan<'_>) -> Result<Results> {
         for query in queries::all(asked, &trace) {
             let ask = async |server: &Peer| {
                 let (path, parameters) = query.of(server.recipe.role);
-                let (taken, body) = beside::get(&server.client(), &path, &parameters).await?;
+                let (taken, body) = comparison::get(&server.client(), &path, &parameters).await?;
                 Ok((taken, query.read(&body)?))
             };
-            results.asked.extend(beside::ask_all(&servers, (query.name, &name, plan.asks), ask).await?);
+            results.asked.extend(comparison::ask_all(&servers, (query.name, &name, plan.asks), ask).await?);
         }
-        beside::stop_all(servers).await?;
+        comparison::stop_all(servers).await?;
     }
     Ok(results)
 }

@@ -11,7 +11,7 @@ use tricord_testkit::{Client, LocalCluster, RemoteSeries, Shape, Single, eventua
 
 use super::{BINARY, LIMIT, backup, command, refused, restore, run, text};
 use crate::faults::oracle::now_ms;
-use crate::span_metrics::{FAST, SPANS, counted_by_metrics, counted_by_traceql, send, traces};
+use crate::traces::span_metrics::{FAST, SPANS, counted_by_metrics, counted_by_traceql, send, traces};
 
 const TENANTS: [&str; 2] = ["default", "shop"];
 const TRACES_PER_BATCH: u32 = 20;
@@ -153,7 +153,7 @@ async fn interrupt_restore(cluster: &LocalCluster, place: &Path) -> Result<()> {
     let first_shard = eventually(LIMIT, || async {
         let mut restored = 0.0;
         for node in &nodes {
-            restored += crate::prometheus_api::metric(node, "tricord_restored_shards_total").await?;
+            restored += crate::metrics::prometheus_api::metric(node, "tricord_restored_shards_total").await?;
         }
         ensure!(restored > 0.0, "no shard is restored yet");
         Ok(())

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use tricord_testkit::{Client, LocalCluster, Shape, eventually};
 
-use super::lines::{Lines, acknowledges_lines};
+use super::log_oracle::{Lines, acknowledges_lines};
 use super::oracle::now_ms;
 use super::{BINARY, LIMIT, faces, healthy};
 

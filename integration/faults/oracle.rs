@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use tokio::task::JoinHandle;
 use tricord_testkit::{Client, RemoteSeries};
 
-use super::lines::{LINES_PER_S, Lines};
+use super::log_oracle::{LINES_PER_S, Lines};
 use super::spans::{SPANS_PER_S, Spans};
 
 /// Series that each serial goes into; they spread over the shards.

@@ -8,7 +8,7 @@ use serde_json::json;
 use tricord_testkit::{Single, eventually};
 
 use super::{BINARY, LIMIT, samples, write};
-use crate::access::{HASH, TOKEN};
+use crate::security::access::{HASH, TOKEN};
 
 const RULES: &str = r#"
 groups:

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use serde_yaml_ng::Value as Yaml;
 use tricord_testkit::{Client, Single, eventually};
 
-use super::stock::{Receiver, Stock};
+use super::real_alertmanager::{Receiver, Stock};
 use super::{BINARY, LIMIT, write};
-use crate::trace_apis::now_ns;
+use crate::traces::apis::now_ns;
 
 const CONFIGURATION: &str = include_str!("../../deploy/monitoring/alertmanager.yaml");
 const PODS: usize = 250;

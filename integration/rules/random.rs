@@ -14,7 +14,7 @@ use serde_json::Value;
 use tricord_model::STALE_NAN;
 use tricord_testkit::{Client, Process, RemoteSeries, Single, eventually, free_ports};
 
-use super::stock::{Receiver, Stock};
+use super::real_alertmanager::{Receiver, Stock};
 use super::{BINARY, LIMIT, write};
 
 const GROUPS: usize = 6;

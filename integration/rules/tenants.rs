@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{Client, Single, eventually};
 
-use super::stock::Stock;
+use super::real_alertmanager::Stock;
 use super::{BINARY, LIMIT, write};
 
 const RULES: &str = "groups: [{name: g, interval: 1s, rules: [{alert: Full, expr: disk_full > 0}]}]";

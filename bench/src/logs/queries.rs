@@ -1,7 +1,7 @@
 //! What is asked of logs: what people look for, and what dashboards show. LogQL, and the same in VictoriaLogs' language.
 
 use super::push::Load;
-use crate::beside::peer::Role;
+use crate::comparison::peer::Role;
 
 /// Lines of an answer.
 const LIMIT: &str = "100";

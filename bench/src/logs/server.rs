@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::beside::peer::{Recipe, Role, grafana, victoria};
+use crate::comparison::peer::{Recipe, Role, grafana, victoria};
 
 /// Tricord, VictoriaLogs and Loki, by their programs.
 pub(crate) fn recipes([tricord, victoria_logs, loki]: [PathBuf; 3]) -> [Recipe; 3] {

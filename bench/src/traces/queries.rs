@@ -5,8 +5,8 @@ use anyhow::{Context, Result};
 use serde_json::{Deserializer, Value};
 
 use super::spans::Load;
-use crate::beside::peer::Role;
-use crate::beside::said::Said;
+use crate::comparison::peer::Role;
+use crate::comparison::result_digest::Said;
 
 /// Traces of an answer.
 const LIMIT: &str = "20";

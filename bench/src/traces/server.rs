@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::beside::peer::{Recipe, Role, grafana, victoria};
+use crate::comparison::peer::{Recipe, Role, grafana, victoria};
 
 /// Tempo's door for OTLP is so many ports after the first, as Tricord's is.
 const OTLP: u16 = 3;

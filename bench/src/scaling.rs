@@ -1,0 +1,127 @@
+//! Part `growth`: whether a sample, a series and a point cost Tricord more at ten times the series or ten times the time.
+//! This chooses the steps and makes the table; `step` measures one.
+
+mod step;
+
+use std::fmt::Write as _;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+
+use self::step::Step;
+use crate::fleet::SERIES_PER_HOST;
+use crate::load::Scenario;
+use crate::suites::Bench;
+use crate::wait_for_idle::wait_for_quiet;
+use crate::report::{number, ratio};
+use crate::say;
+
+/// Samples of each series while the series grow: few, so that ten million are written within minutes.
+const TICKS: i64 = 5;
+/// With fewer series than these, so few samples take too little processor to be measured well.
+const BASE_SERIES: usize = 100_000;
+/// The least `--series`: a tenth of it fills one request.
+const MIN_SERIES: usize = 20_000;
+/// An hour of few series, so that ten times the time is many windows. Each connection has one full request a scrape.
+const HOUR: Scenario = Scenario { name: "growth", series: 8_000, ticks: 240, interval_ms: 15_000 };
+const HOUR_MS: i64 = 3_600_000;
+
+/// A column of the table.
+type Column = (&'static str, fn(&Step) -> f64);
+
+const COLUMNS: [Column; 6] = [
+    ("new series µs", |step| step.new_series_us),
+    ("later sample µs", |step| step.later_sample_us),
+    ("writing out µs/sample", |step| step.write_out_us),
+    ("anonymous B/series", |step| step.bytes_per_series),
+    ("query of all hosts ns/point", |step| step.all_hosts_ns),
+    ("query of one host ns/point", |step| step.one_host_ns),
+];
+
+/// A base load, that with ten times the time, and that with ten times the series again and again up to `most`.
+fn loads(most: usize) -> Vec<Scenario> {
+    let load =
+        |series: usize| Scenario { series: series / SERIES_PER_HOST * SERIES_PER_HOST, ticks: TICKS, ..HOUR };
+    let (mut loads, mut base) = (vec![load(most)], most / 10);
+    while base / 10 >= BASE_SERIES {
+        loads.push(load(base));
+        base /= 10;
+    }
+    loads.extend([Scenario { ticks: 10 * TICKS, ..load(base) }, load(base)]);
+    loads.reverse();
+    loads
+}
+
+/// Measures it up to so many series, and answers the table.
+///
+/// # Errors
+/// When they are too few, or a step fails.
+pub(crate) async fn run(bench: &mut Bench, most: usize) -> Result<String> {
+    ensure!(most >= MIN_SERIES, "part growth needs --series of at least {MIN_SERIES}");
+    // On the hour, so that each run has as many windows; hours ago, so that a write of now leaves them behind.
+    let end_ms = (bench.start_ms / HOUR_MS - 2) * HOUR_MS;
+    let (data, mut groups) = (bench.dir.join("tricord-growth"), Vec::new());
+    wait_for_quiet().await;
+    for loads in [vec![HOUR, Scenario { ticks: 10 * HOUR.ticks, ..HOUR }], loads(most)] {
+        let mut rounds = vec![Vec::new(); loads.len()];
+        for _ in 0..bench.rounds {
+            for (load, steps) in loads.iter().zip(&mut rounds) {
+                // Small steps take too little processor for one round to tell; the largest takes a quarter of an hour.
+                let is_largest = load.series + SERIES_PER_HOST > most;
+                if is_largest && !steps.is_empty() {
+                    continue;
+                }
+                let (began, later_ms) = (Instant::now(), is_largest.then_some(bench.start_ms));
+                let step = step::measure(&bench.programs, &data, *load, end_ms, later_ms).await?;
+                say(&format!("{} series × {} samples took {:.0?}", load.series, load.ticks, began.elapsed()));
+                bench.note(&step)?;
+                steps.push(step);
+            }
+        }
+        groups.push(rounds.iter().filter_map(|steps| Step::median(steps)).collect());
+    }
+    Ok(table(&groups))
+}
+
+/// Each step beside the first of its group.
+fn table(groups: &[Vec<Step>]) -> String {
+    let heads = COLUMNS.map(|(head, _)| head).join(" | ");
+    let mut out =
+        format!("| growth | series | samples of each | {heads} |\n|{}\n", "---|".repeat(3 + COLUMNS.len()));
+    for steps in groups {
+        for (at, step) in steps.iter().enumerate() {
+            let base = &steps[0];
+            let name = match (at, step.series / base.series) {
+                (0, _) => "base".to_owned(),
+                (_, 1) => format!("{} × the time", step.samples_per_series / base.samples_per_series),
+                (_, times) => format!("{times} × the series"),
+            };
+            let cells = COLUMNS.map(|(_, figure)| {
+                let (own, base) = (Some(figure(step)), Some(figure(base)));
+                if at == 0 { number(own) } else { format!("{} (×{})", number(own), ratio(own, base)) }
+            });
+            let _ = writeln!(
+                out,
+                "| {name} | {} | {} | {} |",
+                step.series,
+                step.samples_per_series,
+                cells.join(" | ")
+            );
+        }
+    }
+    out.extend(groups.iter().flatten().filter_map(idle));
+    out
+}
+
+/// The table of memory as series go idle, of the step that has measured it.
+fn idle(step: &Step) -> Option<String> {
+    let idle = step.idle.as_ref()?;
+    let bytes = [step.bytes_per_series * step.series as f64, idle.before_bytes as f64, idle.bytes as f64];
+    let mib = bytes.map(|bytes| number(Some(bytes / 1_048_576.0))).join(" | ");
+    let head =
+        "| series | anonymous MiB, written | written out | idle | after s | series in use | in memory |";
+    let (rule, in_memory) = ("---|".repeat(7), number(idle.series_in_memory));
+    let row =
+        format!("| {} | {mib} | {:.0} | {} | {in_memory} |", step.series, idle.after_s, idle.series_in_use);
+    Some(format!("\n{head}\n|{rule}\n{row}\n"))
+}

@@ -1,0 +1,9 @@
+//! Tests of the HTTP and gRPC behavior that all signals share.
+
+mod compression;
+mod grafana;
+mod grafana_provisioning;
+mod malformed_requests;
+pub(crate) mod otel_sdk;
+mod requests;
+mod wrong_endpoint;

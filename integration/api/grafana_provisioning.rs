@@ -1,0 +1,113 @@
+//! Checks `deploy/grafana/datasources.yaml` against a server: its URLs respond and its links lead to data.
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use tricord_testkit::{Client, Single};
+
+use crate::traces::apis::{ID, now_ns, write};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+const PROVISIONING: &str = include_str!("../../deploy/grafana/datasources.yaml");
+const JSON: &[(&str, &str)] = &[("Content-Type", "application/json")];
+
+/// Returns the data source that `link` refers to, which must be of type `kind`.
+fn link_target<'a>(sources: &'a [Value], link: &Value, kind: &str) -> Result<&'a Value> {
+    let target = sources.iter().find(|source| source["uid"] == link["datasourceUid"]);
+    target.filter(|source| source["type"] == kind).with_context(|| format!("{link} is not a link to {kind}"))
+}
+
+/// Sends a request to `path` below the URL of a data source, as its tenant.
+async fn get(client: &Client, source: &Value, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
+    let prefix = source["url"].as_str().and_then(|url| url.strip_prefix("http://127.0.0.1:7300"));
+    let path = format!("{}{path}", prefix.context("unexpected data source URL")?);
+    let tenant = source["secureJsonData"]["httpHeaderValue1"].as_str().unwrap_or("default");
+    client.clone().tenant(tenant).get(&path, parameters).await?.success()?.json()
+}
+
+/// Writes the trace [`ID`], and a log record and an exemplar that refer to it.
+async fn write_linked_signals(client: &Client) -> Result<()> {
+    let at_ns = now_ns() - 5_000_000_000;
+    write(client, at_ns).await?;
+    let (time, span_id) = (at_ns.to_string(), "eee19b7ec3c1b174");
+    let resource =
+        json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "shop/cart" } }] });
+    let record =
+        json!({ "timeUnixNano": time, "body": { "stringValue": "paid" }, "traceId": ID, "spanId": span_id });
+    let logs =
+        json!({ "resourceLogs": [{ "resource": resource, "scopeLogs": [{ "logRecords": [record] }] }] });
+    client.post("/v1/logs", JSON, logs.to_string()).await?.success()?;
+    let exemplar = json!({ "timeUnixNano": time, "asDouble": 1.0, "traceId": ID, "spanId": span_id });
+    let point = json!({ "timeUnixNano": time, "asDouble": 1.0, "exemplars": [exemplar] });
+    let sum = json!({ "dataPoints": [point], "aggregationTemporality": 2, "isMonotonic": true });
+    let scope = json!({ "metrics": [{ "name": "orders", "sum": sum }] });
+    let metrics = json!({ "resourceMetrics": [{ "resource": resource, "scopeMetrics": [scope] }] });
+    client.post("/v1/metrics", JSON, metrics.to_string()).await?.success()?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn provisioned_data_sources_and_links_work() -> Result<()> {
+    let file: Value = serde_yaml_ng::from_str(PROVISIONING)?;
+    let sources = file["datasources"].as_array().context("no data sources")?;
+    let tricord = Single::start(BINARY).await?;
+    let client = tricord.client();
+    write_linked_signals(&client).await?;
+
+    for source in sources {
+        ensure!(
+            sources.iter().filter(|other| other["uid"] == source["uid"]).count() == 1,
+            "duplicate uid: {source}"
+        );
+        let path = match source["type"].as_str() {
+            Some("prometheus") => "/api/v1/labels",
+            Some("loki") => "/loki/api/v1/labels",
+            _ => "/api/v2/search/tags",
+        };
+        get(&client, source, path, &[]).await?;
+    }
+
+    // Metrics to traces.
+    let metrics =
+        sources.iter().find(|source| source["isDefault"] == true).context("no default data source")?;
+    let links = metrics["jsonData"]["exemplarTraceIdDestinations"].as_array().context("no exemplar links")?;
+    let link = |name: &str| links.iter().find(|link| link["name"] == name).context("missing exemplar link");
+    let traces = link_target(sources, link("trace_id")?, "tempo")?;
+    ensure!(link_target(sources, link("traceID")?, "tempo")? == traces);
+    let now_s = now_ns() / 1_000_000_000;
+    let (start, end) = ((now_s - 300).to_string(), (now_s + 300).to_string());
+    let parameters = [("query", "orders_total"), ("start", start.as_str()), ("end", end.as_str())];
+    let exemplars = get(&client, metrics, "/api/v1/query_exemplars", &parameters).await?;
+    ensure!(exemplars["data"][0]["exemplars"][0]["labels"]["trace_id"] == ID, "{exemplars}");
+    let trace = get(&client, traces, &format!("/api/v2/traces/{ID}"), &[]).await?;
+    ensure!(link_target(sources, &traces["jsonData"]["serviceMap"], "prometheus")? == metrics);
+    ensure!(traces["jsonData"]["streamingEnabled"]["search"] == true);
+
+    // Traces to logs. Grafana selects streams by the mapped tag, then looks for the trace id in lines and labels.
+    let to_logs = &traces["jsonData"]["tracesToLogsV2"];
+    let logs = link_target(sources, to_logs, "loki")?;
+    let tag = &to_logs["tags"][0];
+    let attributes =
+        trace["trace"]["resourceSpans"][0]["resource"]["attributes"].as_array().context("no resource")?;
+    let attribute =
+        attributes.iter().find(|pair| pair["key"] == tag["key"]).context("no mapped attribute")?;
+    let (label, value) = (tag["value"].as_str().context("no label")?, &attribute["value"]["stringValue"]);
+    let query = format!(
+        "{{{label}={value}}} | label_format in_line=`{{{{ contains \"{ID}\" __line__ }}}}` | in_line=\"true\" or trace_id=\"{ID}\""
+    );
+    let found = get(&client, logs, "/loki/api/v1/query_range", &[("query", query.as_str())]).await?;
+    let stream = &found["data"]["result"][0];
+    ensure!(stream["values"][0][1] == "paid", "{query}: {found}");
+
+    // Logs to traces.
+    let fields = logs["jsonData"]["derivedFields"].as_array().context("no derived fields")?;
+    for field in fields {
+        ensure!(
+            link_target(sources, field, "tempo")? == traces && field["url"] == "$${__value.raw}",
+            "{field}"
+        );
+    }
+    let by_label = fields.iter().find(|field| field["matcherType"] == "label").context("no link by label")?;
+    ensure!(stream["stream"][by_label["matcherRegex"].as_str().context("no label")?] == ID, "{stream}");
+    ensure!(logs["jsonData"]["manageAlerts"] == false, "Grafana would list every rule twice");
+    Ok(())
+}

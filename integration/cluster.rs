@@ -1,0 +1,6 @@
+//! Tests of replication, failover and the metadata group, and of the status page that reports on them.
+
+mod data_nodes;
+mod failover;
+mod metadata_group;
+mod status_page;

@@ -1,0 +1,8 @@
+//! Tests of metric ingestion, PromQL and the Prometheus API.
+
+mod debian_prometheus;
+pub(crate) mod differential;
+mod late_and_duplicate_data;
+pub(crate) mod prometheus_api;
+mod promql_cases;
+mod remote_read;

@@ -1,0 +1,182 @@
+//! Prometheus' web configuration at the ports of users: who may come in, with real clients, while certificates change.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
+use tricord_testkit::{Process, Single, eventually, free_ports};
+
+use crate::api::otel_sdk::send_with;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+const LIMIT: Duration = Duration::from_secs(60);
+/// `secret`, by bcrypt.
+const HASH: &str = "$2b$04$J3x4u.LTFnDuvPQ8dLNhS.DB5ktliRcfoovAeupe0T5dKhIr2PzTW";
+
+/// Writes an authority and a certificate for this machine that it has signed.
+pub(crate) fn write_certificate(dir: &Path) -> Result<()> {
+    write_certificates(dir, &[("", None)])
+}
+
+/// Writes an authority and certificates for this machine that it has signed, each with a name of its files and a URI.
+pub(crate) fn write_certificates(dir: &Path, all: &[(&str, Option<&str>)]) -> Result<()> {
+    let mut params = CertificateParams::new(Vec::new())?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    // Else others would take what it signs for signed by itself.
+    params.distinguished_name.push(DnType::CommonName, "authority");
+    let authority = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+    fs::write(dir.join("ca.pem"), authority.pem())?;
+    for (name, uri) in all {
+        let key = KeyPair::generate()?;
+        let mut params = CertificateParams::new(vec!["localhost".to_owned(), "127.0.0.1".to_owned()])?;
+        if let Some(uri) = uri {
+            params.subject_alt_names.push(SanType::URI((*uri).try_into()?));
+        }
+        let certificate = params.signed_by(&key, &authority)?;
+        fs::write(dir.join(format!("{name}key.pem")), key.serialize_pem())?;
+        fs::write(dir.join(format!("{name}cert.pem")), certificate.pem())?;
+    }
+    Ok(())
+}
+
+/// An HTTPS client that trusts the authority of a folder.
+pub(crate) fn https(dir: &Path) -> Result<reqwest::Client> {
+    let authority = reqwest::Certificate::from_pem(&fs::read(dir.join("ca.pem"))?)?;
+    // Without this it would also keep connections that began before.
+    Ok(tricord_testkit::http().tls_certs_only([authority]).pool_max_idle_per_host(0).build()?)
+}
+
+async fn metric(text: impl Future<Output = Result<String>>, line: &str) -> Result<()> {
+    let text = text.await?;
+    ensure!(text.lines().any(|one| one == line), "no {line} in {text}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn real_clients_come_in_with_passwords_over_tls_that_changes() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    write_certificate(dir.path())?;
+    let file = dir.path().join("web.yaml");
+    let users = format!("basic_auth_users:\n  ann: {HASH}\n");
+    fs::write(&file, &users)?;
+    let tricord = Single::builder(BINARY).flags([format!("--web-config={}", file.display())]).start().await?;
+    let answer = tricord.client().get("/api/v1/query", &[("query", "1")]).await?;
+    ensure!(answer.status == 401, "{}", answer.text());
+
+    // TLS can be switched on while it runs.
+    fs::write(&file, format!("{users}tls_server_config:\n  cert_file: cert.pem\n  key_file: key.pem\n"))?;
+    let (address, client) = (format!("https://{}", tricord.http()), https(dir.path())?);
+    let metrics = |client: reqwest::Client| {
+        let request = client.get(format!("{address}/metrics")).basic_auth("ann", Some("secret"));
+        async move { Ok(request.send().await?.error_for_status()?.text().await?) }
+    };
+    let good = "tricord_web_config_last_reload_successful 1";
+    eventually(LIMIT, || metric(metrics(client.clone()), good)).await?;
+    ensure!(tricord.client().ready().await.is_err(), "it still speaks without TLS");
+
+    // An SDK over gRPC, and one with a wrong password.
+    let (ca, grpc) =
+        (dir.path().join("ca.pem").display().to_string(), format!("https://{}", tricord.otlp_grpc()));
+    let sent = send_with("otel_secure.py", &[&grpc, &ca, "ann:secret", "shop"])?;
+    ensure!(sent["result"] == "SUCCESS", "{sent}");
+    let refused = send_with("otel_secure.py", &[&grpc, &ca, "ann:wrong", "shop"]);
+    let refused = refused.err().context("a wrong password is taken")?.to_string();
+    ensure!(refused.contains("UNAUTHENTICATED"), "{refused}");
+    let trace = format!("{address}/tempo/api/traces/{}", sent["trace_id"].as_str().context("no id")?);
+    let trace = client.get(&trace).basic_auth("ann", Some("secret")).send().await?.error_for_status()?;
+    ensure!(trace.bytes().await?.windows(11).any(|part| part == b"GET /secure"), "the span is not there");
+
+    // Debian's Prometheus writes, and the command line asks.
+    let _prometheus = write_by_prometheus(dir.path(), &address)?;
+    let url = address.replace("https://", "https://ann:secret@");
+    let ask = || async {
+        let asked = Command::new(BINARY)
+            .args(["query", "--url", &url, "count(prometheus_build_info)"])
+            .env("SSL_CERT_FILE", &ca)
+            .output()?;
+        let said = String::from_utf8_lossy(&asked.stdout).into_owned();
+        ensure!(
+            asked.status.success() && said.contains('1'),
+            "{said}{}",
+            String::from_utf8_lossy(&asked.stderr)
+        );
+        Ok(())
+    };
+    eventually(LIMIT, ask).await?;
+
+    // A renewed certificate of a new authority is taken, a broken one is not.
+    write_certificate(dir.path())?;
+    let renewed = https(dir.path())?;
+    eventually(LIMIT, || metric(metrics(renewed.clone()), good)).await?;
+    ensure!(metrics(client).await.is_err(), "the former certificate is still there");
+    fs::write(dir.path().join("key.pem"), "no key")?;
+    let bad = good.replace(" 1", " 0");
+    eventually(LIMIT, || metric(metrics(renewed.clone()), &bad)).await?;
+    let log = tricord.log();
+    ensure!(log.contains("the former ones stay in force") && !log.contains("secret"), "{log}");
+    Ok(())
+}
+
+/// A Prometheus that scrapes itself and writes what it gets.
+fn write_by_prometheus(dir: &Path, address: &str) -> Result<Process> {
+    let [port] = free_ports::<1>()?;
+    let own = format!("127.0.0.1:{port}");
+    let config = format!(
+        "global: {{scrape_interval: 1s}}\n\
+         scrape_configs: [{{job_name: self, static_configs: [{{targets: ['{own}']}}]}}]\n\
+         remote_write: [{{url: '{address}/api/v1/write', tls_config: {{ca_file: ca.pem}}, \
+         basic_auth: {{username: ann, password: secret}}}}]\n"
+    );
+    fs::write(dir.join("prometheus.yml"), config)?;
+    let arguments = [
+        format!("--config.file={}", dir.join("prometheus.yml").display()),
+        format!("--web.listen-address={own}"),
+        format!("--storage.tsdb.path={}", dir.join("tsdb").display()),
+    ];
+    Process::start_as_given("prometheus", Path::new("prometheus"), &arguments, &dir.join("prometheus.log"))
+}
+
+/// What Prometheus' own tool takes and refuses is taken and refused here.
+#[test]
+fn promtool_agrees() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    write_certificate(dir.path())?;
+    let tls = |more: &str| format!("tls_server_config: {{cert_file: cert.pem, key_file: key.pem{more}}}");
+    let all = [
+        (String::new(), true),
+        (tls(""), true),
+        (tls(", client_auth_type: RequireAndVerifyClientCert, client_ca_file: ca.pem"), true),
+        (tls(", cipher_suites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256], min_version: TLS13"), true),
+        (tls(", curve_preferences: [CurveP256]"), true),
+        (format!("basic_auth_users: {{ann: '{HASH}'}}"), true),
+        ("http_server_config: {headers: {X-Frame-Options: deny}}".to_owned(), true),
+        (tls(", client_ca_file: ca.pem"), false),
+        (tls(", client_auth_type: Perhaps"), false),
+        (tls(", client_auth_type: RequireAndVerifyClientCert, client_ca_file: none.pem"), false),
+        (tls(", cipher_suites: [MINE]"), false),
+        (tls(", curve_preferences: [MINE]"), false),
+        (tls(", min_version: TLS111"), false),
+        (tls(", more: 1"), false),
+        ("tls_server_config: {cert_file: cert.pem}".to_owned(), false),
+        ("tls_server_config: {cert_file: none.pem, key_file: key.pem}".to_owned(), false),
+        ("tls_server_config: {cert_file: cert.pem, key_file: ca.pem}".to_owned(), false),
+        ("basic_auth_users: {ann: secret}".to_owned(), false),
+        ("http_server_config: {headers: {X-Frame-Options: perhaps}}".to_owned(), false),
+        ("http_server_config: {headers: {X-Mine: a}}".to_owned(), false),
+        ("unknown: 1".to_owned(), false),
+    ];
+    for (text, is_good) in all {
+        let file = dir.path().join("web.yaml");
+        fs::write(&file, &text)?;
+        let theirs = Command::new("promtool").args(["check", "web-config"]).arg(&file).output()?;
+        let ours = Command::new(BINARY).arg("check-web-config").arg(&file).output()?;
+        let said = String::from_utf8_lossy(&ours.stderr);
+        ensure!(ours.status.success() == is_good, "{text}: {said}");
+        let their_words = String::from_utf8_lossy(&theirs.stderr);
+        ensure!(theirs.status.success() == is_good, "promtool differs: {text}: {their_words}");
+    }
+    Ok(())
+}

@@ -1,0 +1,8 @@
+//! Tests of startup, settings, memory use and self-monitoring of a process.
+
+pub(crate) mod memory;
+mod self_monitoring;
+mod settings;
+mod single_process;
+mod startup;
+mod yaml_files;

@@ -1,0 +1,170 @@
+//! Settings and flags that people, files and manifests use go on working, and the page about them is current.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use serde_yaml_ng::Value;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+/// Nothing may ever be removed from here.
+const RELEASED: &str = include_str!("settings/released.yaml");
+/// What it means: the same settings as they are printed today.
+const PRINTED: &str = include_str!("settings/printed.yaml");
+
+/// Command lines with every flag of the first release that is not a setting, and every setting that commands of
+/// `tricord cluster` take.
+const COMMANDS: [&str; 20] = [
+    "--version",
+    "all --parent-pid=1",
+    "ingester --parent-pid=1",
+    "querier --parent-pid=1",
+    "proxy --parent-pid=1",
+    "metadata --parent-pid=1",
+    "local-cluster --metadata=1 --data-nodes=1 --ingesters=1 --proxies=1 --base-port=20000 --data-dir=x --replicas=1 \
+     --min-insync=1 --shards=1 --ready-timeout-s=5 --no-restart --add-node --parent-pid=1",
+    "query up --config=x --url=a:1 --time=1 --start=1 --end=1 --step=1 --tenant=a --json --allow-partial --explain",
+    "check x --json",
+    "cluster init --config=x --metadata=a:1 --replicas=1 --min-insync=1 --shards=1 --if-absent --timeout-s=5 --json",
+    "cluster status --config=x --metadata=a:1 --timeout-s=5 --json",
+    "cluster backup --config=x --metadata=a:1 --rpc-listen=a:1 --into=x --data-nodes=a:1,b:1 --partial \
+     --max-bytes-per-s=131072 --part-bytes=65536 --timeout-s=5",
+    "cluster restore --config=x --metadata=a:1 --rpc-listen=a:1 --from=x --partial --max-bytes-per-s=131072 --wait-s=5 \
+     --timeout-s=5",
+    "cluster recover --config=x --metadata=a:1 --data-nodes=a:1,b:1 --confirm=x --timeout-s=5",
+    "cluster limits shop --config=x --metadata=a:1 --rpc-listen=a:1 --rate=1 --burst=1 --max-labels=1 \
+     --max-label-name-bytes=1 --max-label-value-bytes=1 --clear --timeout-s=5 --json",
+    "cluster gone 1 --config=x --metadata=a:1 --timeout-s=5",
+    "cluster join a:1 --config=x --metadata=a:1 --timeout-s=5",
+    "cluster remove 1 --config=x --metadata=a:1 --timeout-s=5",
+    "cluster replace 1 a:1 --config=x --metadata=a:1 --timeout-s=5",
+    "cluster drain 1 --config=x --metadata=a:1 --undo --no-wait --wait-s=5 --allow-fewer-copies --timeout-s=5",
+];
+
+fn tricord(args: &[String], variables: &[(String, String)]) -> Output {
+    let mut command = Command::new(BINARY);
+    for (variable, _) in std::env::vars().filter(|(variable, _)| variable.starts_with("TRICORD_")) {
+        command.env_remove(variable);
+    }
+    command.args(args).envs(variables.iter().cloned()).output().expect("tricord starts")
+}
+
+fn config(args: &[String], variables: &[(String, String)]) -> String {
+    let output = tricord(&[&["config".to_owned()][..], args].concat(), variables);
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && !error.contains("has no effect"), "{error}");
+    String::from_utf8(output.stdout).expect("settings are text")
+}
+
+/// Each setting of a file with the text that a flag or a variable has for it.
+fn flat(yaml: &str) -> BTreeMap<String, String> {
+    fn walk(prefix: &str, value: &Value, settings: &mut BTreeMap<String, String>) {
+        let is_section = !["retention_classes", "ingester.limits.tenants"].contains(&prefix);
+        let text =
+            |value: &Value| serde_yaml_ng::to_string(value).unwrap().trim().trim_matches('\'').to_owned();
+        let text = match value {
+            Value::Mapping(fields) if is_section => {
+                for (name, value) in fields {
+                    let name = name.as_str().unwrap();
+                    let path = if prefix.is_empty() { name.to_owned() } else { format!("{prefix}.{name}") };
+                    walk(&path, value, settings);
+                }
+                return;
+            }
+            Value::Sequence(values) if !values.iter().any(Value::is_mapping) => {
+                values.iter().map(text).collect::<Vec<_>>().join(",")
+            }
+            value => text(value),
+        };
+        settings.insert(prefix.to_owned(), text);
+    }
+    let mut settings = BTreeMap::new();
+    walk("", &serde_yaml_ng::from_str(yaml).unwrap(), &mut settings);
+    settings
+}
+
+#[test]
+fn every_released_setting_has_its_key_its_flag_and_its_variable() {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("integration/server/settings/released.yaml");
+    assert_eq!(config(&[format!("--config={}", file.display())], &[]), PRINTED);
+
+    let released = flat(RELEASED);
+    let flags: Vec<String> =
+        released.iter().map(|(path, text)| format!("--{}={text}", path.replace(['.', '_'], "-"))).collect();
+    assert_eq!(config(&flags, &[]), PRINTED);
+
+    let variable = |path: &str| format!("TRICORD_{}", path.replace('.', "_").to_uppercase());
+    let variables: Vec<(String, String)> =
+        released.iter().map(|(path, text)| (variable(path), text.clone())).collect();
+    assert_eq!(config(&[], &variables), PRINTED);
+
+    // One that is the same as by default would not be missed above.
+    let defaults = flat(&config(&[], &[]));
+    let printed = flat(PRINTED);
+    assert_eq!(printed.len(), released.len());
+    for (path, text) in printed {
+        assert_ne!(defaults.get(&path), Some(&text), "{path}");
+    }
+}
+
+#[test]
+fn a_setting_is_given_by_one_of_its_names() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("tricord.yaml");
+    std::fs::write(&file, "querier: { lease: 1s, lease_ms: 2000 }").unwrap();
+    let output = tricord(&["config".to_owned(), format!("--config={}", file.display())], &[]);
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains("are the same setting"), "{error}");
+
+    // Of flags the last one counts, whatever it is called and wherever it stands.
+    for (flags, lease) in [
+        (["--querier-lease-ms=1200", "--querier-lease=1s"], "lease: 1s"),
+        (["--querier-lease=1s", "--querier-lease-ms=1200"], "lease: 1200ms"),
+    ] {
+        let flags = flags.map(str::to_owned);
+        assert!(config(&flags, &[]).contains(lease), "{flags:?}");
+        let [before, behind] = flags;
+        let output = tricord(&[before, "config".to_owned(), behind], &[]);
+        assert!(String::from_utf8_lossy(&output.stdout).contains(lease), "{output:?}");
+    }
+}
+
+#[test]
+fn passwords_in_urls_are_not_printed() {
+    let flags =
+        ["--alertmanager=http://a:9093,http://ops:hunter2@b:9093", "--external-url=https://ops:hunter2@c"];
+    let printed = config(&flags.map(str::to_owned), &[]);
+    assert!(printed.contains("http://ops:xxxxx@b:9093") && !printed.contains("hunter2"), "{printed}");
+
+    let variables = [("TRICORD_URL".to_owned(), "http://ops:hunter2@c".to_owned())];
+    let help = tricord(&["query", "--help"].map(str::to_owned), &variables);
+    let help = String::from_utf8_lossy(&help.stdout);
+    assert!(help.contains("TRICORD_URL") && !help.contains("hunter2"), "{help}");
+
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("tricord.yaml");
+    std::fs::write(&file, "alertmanager: http://ops:hunter2@b:9093").unwrap();
+    let output = tricord(&["config".to_owned(), format!("--config={}", file.display())], &[]);
+    assert!(!String::from_utf8_lossy(&output.stderr).contains("hunter2"), "{output:?}");
+}
+
+#[test]
+fn every_released_flag_of_a_command_is_known() {
+    for line in COMMANDS {
+        let args: Vec<String> = line.split_whitespace().chain(["--help"]).map(str::to_owned).collect();
+        let output = tricord(&args, &[]);
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+/// `UPDATE_DOCS=1` writes the page.
+#[test]
+fn the_page_of_settings_is_current() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md");
+    let page = config(&["--page".to_owned()], &[]);
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        std::fs::write(&path, &page).expect("the page is written");
+    }
+    let written = std::fs::read_to_string(&path).unwrap_or_default();
+    assert!(written == page, "{} is not current: run this test with UPDATE_DOCS=1", path.display());
+}

@@ -1,0 +1,7 @@
+//! Tests of stored data: deletes, retention, corruption and the formats of released builds.
+
+mod check;
+mod deletes;
+mod released;
+mod retention;
+mod spill_files;

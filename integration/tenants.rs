@@ -1,0 +1,4 @@
+//! Tests of per-tenant limits and of queries over several tenants.
+
+mod limits;
+mod multi_tenant_queries;

@@ -1,0 +1,10 @@
+//! Tests of trace ingestion, TraceQL and the Tempo, Jaeger and Zipkin APIs.
+
+pub(crate) mod apis;
+mod filters;
+mod grpc;
+mod large;
+mod sampling;
+mod search;
+pub(crate) mod span_metrics;
+mod tempo_compat;

@@ -1,0 +1,206 @@
+//! Templates against the recorded answers of a real server: the lines of one stream, whose labels are made here.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use tricord_logql::template::{Scope, Template};
+
+const SELECTOR: &str = r#"{service_name="units"} | logfmt"#;
+
+/// Midnight of some day: recorded times count from there.
+const MIDNIGHT_NS: i64 = 1_772_668_800_000_000_000;
+
+#[derive(Clone, Debug, PartialEq)]
+struct Line {
+    text: String,
+    time_ns: i64,
+    labels: BTreeMap<String, String>,
+}
+
+impl Scope for Line {
+    fn label(&self, name: &str) -> Option<&str> {
+        self.labels.get(name).map(String::as_str)
+    }
+
+    fn labels(&self, visit: &mut dyn FnMut(&str, &str)) {
+        self.labels.iter().for_each(|(name, value)| visit(name, value));
+    }
+
+    fn line(&self) -> &str {
+        &self.text
+    }
+
+    fn time_ns(&self) -> i64 {
+        MIDNIGHT_NS + self.time_ns
+    }
+
+    fn now_ns(&self) -> i64 {
+        MIDNIGHT_NS
+    }
+}
+
+fn recorded(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/logql").join(name)
+}
+
+fn json_lines(name: &str) -> Vec<Value> {
+    let text = std::fs::read_to_string(recorded(name)).unwrap();
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// The stream's lines with their labels; in this stream no key comes twice and no value has escapes.
+fn lines() -> Vec<Line> {
+    let stream =
+        json_lines("data.jsonl").into_iter().find(|stream| stream["stream"]["service_name"] == "units");
+    let stream = stream.unwrap();
+    let mut labels: BTreeMap<String, String> = serde_json::from_value(stream["stream"].clone()).unwrap();
+    labels.insert("detected_level".into(), "unknown".into());
+    let line = |value: &Value| {
+        let text = value[1].as_str().unwrap();
+        let mut labels = labels.clone();
+        let mut rest = text;
+        while let Some((name, after)) = rest.split_once('=') {
+            let (value, after) = match after.strip_prefix('"') {
+                Some(quoted) => quoted.split_once('"').unwrap(),
+                None => after.split_at(after.find(' ').unwrap_or(after.len())),
+            };
+            if !value.is_empty() {
+                labels.insert(name.trim().into(), value.into());
+            }
+            rest = after;
+        }
+        Line { text: text.into(), time_ns: value[0].as_i64().unwrap(), labels }
+    };
+    stream["values"].as_array().unwrap().iter().map(line).collect()
+}
+
+/// A text at the start of a query, and what follows it.
+fn text(query: &str) -> Option<(String, &str)> {
+    if let Some(raw) = query.strip_prefix('`') {
+        let (text, rest) = raw.split_once('`')?;
+        return Some((text.into(), rest));
+    }
+    let mut escaped = false;
+    let end = query.strip_prefix('"')?.find(|character| {
+        let ends = character == '"' && !escaped;
+        escaped = character == '\\' && !escaped;
+        ends
+    })?;
+    // In these queries the escapes are those of JSON.
+    Some((serde_json::from_str(&query[..end + 2]).ok()?, &query[end + 2..]))
+}
+
+enum Stage {
+    Line(String),
+    Label(String, String),
+    Rename(String, String),
+}
+
+/// The stages behind the parser; none where there are others than formats.
+fn stages(query: &str) -> Option<Vec<Stage>> {
+    let mut stages = Vec::new();
+    let mut rest = query.strip_prefix(SELECTOR)?.trim();
+    while !rest.is_empty() {
+        rest = rest.strip_prefix('|')?.trim_start();
+        if let Some(line) = rest.strip_prefix("line_format") {
+            let (template, after) = text(line.trim_start())?;
+            stages.push(Stage::Line(template));
+            rest = after.trim_start();
+            continue;
+        }
+        rest = rest.strip_prefix("label_format")?;
+        loop {
+            let (name, after) = rest.trim_start().split_once('=')?;
+            if let Some((template, after)) = text(after) {
+                stages.push(Stage::Label(name.into(), template));
+                rest = after.trim_start();
+            } else {
+                let end = after.find([',', ' ', '|']).unwrap_or(after.len());
+                stages.push(Stage::Rename(name.into(), after[..end].into()));
+                rest = after[end..].trim_start();
+            }
+            let Some(next) = rest.strip_prefix(',') else { break };
+            rest = next;
+        }
+    }
+    (!stages.is_empty()).then_some(stages)
+}
+
+fn apply(stages: &[Stage], line: &mut Line) {
+    for stage in stages {
+        let (name, text) = match stage {
+            Stage::Line(text) => ("line", text),
+            Stage::Label(_, text) => ("label", text),
+            Stage::Rename(to, from) => {
+                if let Some(value) = line.labels.remove(from) {
+                    line.labels.insert(to.clone(), value);
+                }
+                continue;
+            }
+        };
+        let mut out = String::new();
+        match (Template::parse_named(name, text).unwrap().render(line, &mut out), stage) {
+            (Ok(()), Stage::Label(name, _)) => drop(line.labels.insert(name.clone(), out)),
+            (Ok(()), _) => line.text = out,
+            (Err(error), _) => {
+                line.labels.insert("__error__".into(), "TemplateFormatErr".into());
+                line.labels.insert("__error_details__".into(), error.0);
+            }
+        }
+    }
+}
+
+#[test]
+#[cfg_attr(not(recorded_answers), ignore = "needs the recorded answers")]
+fn templates_answer_as_recorded() {
+    let lines = lines();
+    let (mut compared, mut refused, mut wrong) = (0, 0, Vec::new());
+    for case in json_lines("cases.jsonl") {
+        let query = case["params"]["query"].as_str().unwrap_or_default();
+        let error = case["answer"]["error"].as_str().unwrap_or_default();
+        if case["kind"] != "range" || !error.is_empty() && !error.contains("invalid line template: ") {
+            continue;
+        }
+        let Some(stages) = stages(query) else { continue };
+        if let Some((_, reason)) = error.split_once("invalid line template: ") {
+            let Stage::Line(template) = &stages[0] else { panic!("{query}") };
+            let found = Template::parse(template).map(|_| ()).map_err(|error| error.0);
+            if found != Err(reason.trim().to_owned()) {
+                wrong.push(format!("{query}\n  expected {reason}\n  found    {found:?}"));
+            }
+            refused += 1;
+            continue;
+        }
+        let mut expected: Vec<Line> = Vec::new();
+        for stream in case["answer"]["result"].as_array().unwrap() {
+            let labels: BTreeMap<String, String> = serde_json::from_value(stream["stream"].clone()).unwrap();
+            for value in stream["values"].as_array().unwrap() {
+                let text = value[1].as_str().unwrap().to_owned();
+                expected.push(Line { text, time_ns: value[0].as_i64().unwrap(), labels: labels.clone() });
+            }
+        }
+        expected.sort_by_key(|line| line.time_ns);
+        let mut found = lines.clone();
+        let seconds = |name: &str| case["params"][name].as_i64().map(|seconds| seconds * 1_000_000_000);
+        found.retain(|line| {
+            seconds("start").is_none_or(|start| line.time_ns >= start)
+                && seconds("end").is_none_or(|end| line.time_ns < end)
+        });
+        let limit = case["params"]["limit"].as_u64().unwrap_or(100) as usize;
+        if found.len() > limit {
+            let is_forward = case["params"]["direction"] == "forward";
+            let first = if is_forward { 0 } else { found.len() - limit };
+            found = found[first..first + limit].to_vec();
+        }
+        found.iter_mut().for_each(|line| apply(&stages, line));
+        if expected.len() != found.len() {
+            wrong.push(format!("{query}\n  {} lines, not {}", found.len(), expected.len()));
+        } else if let Some((expected, found)) = expected.iter().zip(&found).find(|(a, b)| a != b) {
+            wrong.push(format!("{query}\n  expected {expected:?}\n  found    {found:?}"));
+        }
+        compared += 1;
+    }
+    assert!(wrong.is_empty(), "{} of {compared} differ:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(compared >= 188 && refused >= 3, "only {compared} and {refused} cases were found");
+}

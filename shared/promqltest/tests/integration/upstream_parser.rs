@@ -1,0 +1,46 @@
+//! The parser over the queries of Prometheus' own cases, beside another parser.
+
+use tricord_promql::ast::Expr;
+use tricord_promql::parser::{ParserOptions, parse};
+use tricord_promqltest::{Command, parse_script};
+
+use crate::cases;
+
+#[test]
+#[cfg_attr(
+    not(upstream_cases),
+    ignore = "needs the cases of Prometheus: see PROMQLTEST_DIR in CONTRIBUTING.md"
+)]
+fn upstream_cases_parse_and_print_losslessly() {
+    let options = ParserOptions::default();
+    let (mut parsed, mut compared) = (0, 0);
+    for (name, text) in cases::upstream() {
+        for command in parse_script(&text).unwrap_or_else(|error| panic!("{name}: {error}")) {
+            let Command::Eval(eval) = command else { continue };
+            let query = eval.query;
+            let expr = match parse(&query, &options) {
+                Ok(expr) => expr,
+                Err(_) if !eval.fail.is_empty() => continue,
+                Err(error) => panic!("{query}\n{error}"),
+            };
+            parsed += 1;
+            let printed = expr.to_string();
+            assert_eq!(parse(&printed, &options).as_ref(), Ok(&expr), "{query}\n{printed}");
+            let pretty = tricord_promql::format::pretty(&expr);
+            assert_eq!(parse(&pretty, &options).as_ref(), Ok(&expr), "{query}\n{pretty}");
+            compared += usize::from(agrees_with_peer(&query, &expr));
+        }
+    }
+    println!("{parsed} upstream queries parsed, {compared} compared with promql-parser");
+    assert!(parsed > 1000 && compared > 500, "{parsed} parsed, {compared} compared");
+}
+
+/// Whether the other parser reads the query; where it does, both print the same.
+#[track_caller]
+fn agrees_with_peer(query: &str, expr: &Expr) -> bool {
+    let Ok(theirs) = promql_parser::parser::parse(query) else { return false };
+    // Both printed forms are read again by both: it prints some floats and matchers in another way.
+    let Ok(printed) = promql_parser::parser::parse(&expr.to_string()) else { return false };
+    assert_eq!(printed.to_string(), theirs.to_string(), "{query}");
+    true
+}
