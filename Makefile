@@ -5,7 +5,7 @@ TRICORD_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tricord
 CARGO_TARGET_DIR ?= $(TRICORD_CACHE)/target
 export TRICORD_CACHE CARGO_TARGET_DIR
 # A shell that was opened before rustup was installed does not have it yet.
-export PATH := $(PATH):$(HOME)/.cargo/bin
+export PATH := $(PATH):$(HOME)/.cargo/bin:$(TRICORD_CACHE)/nextest/bin
 
 # RocksDB is built by scripts/rocksdb.sh and linked, which takes a quarter of the time that its crate takes to compile it.
 # ROCKSDB_COMPILE=1 lets the crate do it all the same; a ROCKSDB_LIB_DIR of your own is left as it is.
@@ -19,12 +19,15 @@ endif
 
 TRICORD = $(CARGO_TARGET_DIR)/release/tricord
 VENV = $(TRICORD_CACHE)/venv
+TEST_ENV = PATH="$(VENV)/bin:$$PATH" TRICORD_VENV="$(VENV)"
+# With the same packages as in scripts/test.sh, Cargo enables the same features and reuses what `make test` has compiled.
+CARGO_TEST = cargo test --release --locked --workspace --exclude tricord-bench
 ARGS ?=
 
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run build test simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql lint fmt package deploy-check deps test-deps rocksdb env clean-data
+.PHONY: help run build test test-unit simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql lint fmt package deploy-check deps test-deps rocksdb env clean-data
 
 help: ## shows this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -39,51 +42,47 @@ package: build ## makes a Debian package and a tarball of the release binary in 
 	@scripts/install-deps.sh package
 	TRICORD="$(TRICORD)" deploy/packages/make.sh
 
-test: test-deps rocksdb ## all tests: units, upstream PromQL cases where their folder is there, real processes, manifests
-	PATH="$(VENV)/bin:$$PATH" TRICORD_VENV="$(VENV)" cargo test --release --locked --workspace
-	@set --; \
-	if unshare -n ip netns list >/dev/null 2>&1; then set -- in_its_own_network; fi; \
-	if [ -d ../shared/logql ]; then set -- "$$@" recorded_answers; fi; \
-	if [ -n "$$PROMTOOL_DIR" ]; then set -- "$$@" promtools_own_files; fi; \
-	if [ -w /sys/fs/cgroup/blkio/cgroup.procs ]; then set -- "$$@" a_slow_disk; fi; \
-	if [ -x "$(TRICORD_CACHE)/s3/bin/minio" ]; then set -- "$$@" object_storage; else echo "object storage is not tested: there is no server for it" >&2; fi; \
-	[ $$# = 0 ] || cargo test --release --locked --workspace --test integration -- --ignored --test-threads 1 "$$@"
-	@if [ -x deploy/check.sh ]; then PATH="$(VENV)/bin:$$PATH" deploy/check.sh; fi
+test: test-deps rocksdb ## runs all tests: unit tests, end-to-end tests and the checks of deploy/
+	$(TEST_ENV) scripts/test.sh
+	$(TEST_ENV) deploy/check.sh
+
+test-unit: rocksdb ## runs the unit tests of one crate (CRATE=proxy ARGS=part_of_a_name)
+	@scripts/install-deps.sh nextest
+	cargo nextest run --release --locked --package tricord-$(CRATE) --lib $(ARGS)
 
 fuzz-promql: test-deps rocksdb ## random queries against Debian's Prometheus, random texts for the parser (SEEDS=1..30 QUERIES=400)
 	FUZZ_SEED=$(firstword $(subst ., ,$(SEEDS))) FUZZ_TEXTS=5000000 \
-		cargo test --release --locked --workspace --test parser_fuzz -- --nocapture
+		$(CARGO_TEST) --test parser_fuzz -- --nocapture
 	FUZZ_SEEDS=$(SEEDS) FUZZ_QUERIES=$(QUERIES) \
-		cargo test --release --locked --workspace --test integration differential -- --nocapture
+		$(CARGO_TEST) --test integration differential -- --nocapture
 
 fuzz: SECONDS = 600
-fuzz: rocksdb ## random input for all that reads what comes from outside (SECONDS=600 TARGET=promql SEED=1)
-	FUZZ_TARGET=$(TARGET) FUZZ_SECONDS=$(SECONDS) FUZZ_SEED=$(SEED) \
-		cargo test --release --locked --workspace --bin tricord fuzz:: -- --nocapture
+fuzz: rocksdb ## fuzzes the decoders and parsers with libFuzzer (SECONDS=600 TARGET=promql)
+	scripts/fuzz.sh
 
 simulate: SEEDS = 1..20000
 simulate: rocksdb ## the shard protocol and placement under random faults (SEEDS=1..20000), with bugs put in on purpose
-	SIMULATE_SEEDS=$(SEEDS) cargo test --release --locked --workspace --test simulation -- --nocapture
+	SIMULATE_SEEDS=$(SEEDS) $(CARGO_TEST) --test simulation -- --nocapture
 
 soak: test-deps rocksdb ## kills, partitions, moves and upgrades of real processes for many minutes (SOAK_KILLS=100 SOAK_MOVES=20 SOAK_SEED=1 SOAK_OLD_BINARY=…)
-	PATH="$(VENV)/bin:$$PATH" TRICORD_VENV="$(VENV)" \
-		cargo test --release --locked --workspace --test integration faults -- --ignored --nocapture --test-threads 1 \
+	$(TEST_ENV) $(CARGO_TEST) --test integration faults -- --ignored --nocapture --test-threads 1 \
 		$(if $(SOAK_OLD_BINARY),,--skip an_older_build) \
 		$(shell [ -w /sys/fs/cgroup/blkio/cgroup.procs ] || echo --skip a_slow_disk)
 
-bench: rocksdb ## beside VictoriaMetrics and Prometheus: load, queries, memory, restart (ARGS="--parts query --asks 25")
+bench: build ## beside VictoriaMetrics and Prometheus: load, queries, memory, restart (ARGS="--parts query --asks 25")
 	@scripts/install-deps.sh bench
-	cargo build --release --locked --workspace
+	cargo test --release --locked --package tricord-bench --bin tricord-bench
+	cargo build --release --locked --package tricord-bench
 	$(CARGO_TARGET_DIR)/release/tricord-bench --tricord $(TRICORD) --dir $(TRICORD_CACHE)/bench $(ARGS)
 
 bench-parts: rocksdb ## decoding, codecs, the head and selecting series, each alone (ARGS=head runs a part, ARGS=--quick all once)
-	cargo bench --profile release --locked --workspace --bench decode --bench storage -- $(ARGS)
+	cargo bench --profile release --locked --package tricord-bench --bench decode --bench storage -- $(ARGS)
 
 bench-choices: rocksdb ## what the log and the order of series in blocks rest on: entries a second, bytes, reading
-	cargo bench --profile release --locked --workspace --bench choices
+	cargo bench --profile release --locked --package tricord-bench --bench choices
 
 bench-promql: rocksdb ## the PromQL engine in memory (ARGS=range/1000/ runs a part, ARGS=--quick all once)
-	cargo bench --profile release --locked --workspace --bench promql -- $(ARGS)
+	cargo bench --profile release --locked --package tricord-bench --bench promql -- $(ARGS)
 
 lint: rocksdb ## formatting, clippy with warnings as errors, and what dependencies are allowed (deny.toml)
 	cargo fmt --all --check
@@ -105,7 +104,7 @@ env: ## prints the variables for cargo by hand: eval "$$(make -s env)"
 	@[ -z "$(ROCKSDB_BUILT)" ] || echo 'export ROCKSDB_LIB_DIR="$(ROCKSDB_LIB_DIR)" ROCKSDB_STATIC=1'
 
 test-deps:
-	@scripts/install-deps.sh build test kube s3
+	@scripts/install-deps.sh build test nextest kube s3
 
 clean-data: ## removes ./tricord-data
 	rm -rf tricord-data

@@ -1,8 +1,8 @@
 #!/bin/sh
 # Installs what is missing on Debian and Ubuntu: `build` (a C++ compiler, libclang, …), `test` (prometheus, faketime, a Python
-# environment with the SDKs that tests drive), `lint` (cargo-deny), `package` (debhelper), `bench` (the servers that Tricord is
-# measured beside), `kube` (Kubernetes' API server and Helm) and `s3` (a server for object storage). Some come from conda-forge,
-# where there is a conda. Nothing is touched when everything is there.
+# environment with the SDKs that tests drive), `nextest` (cargo-nextest), `lint` (cargo-deny), `package` (debhelper), `bench` (the
+# servers that Tricord is measured beside), `kube` (Kubernetes' API server and Helm) and `s3` (a server for object storage). Some
+# come from conda-forge, where there is a conda. Nothing is touched when everything is there.
 set -eu
 
 say() { echo "tricord: $*" >&2; }
@@ -120,6 +120,13 @@ conda_environment() {
         say "$program cannot be installed: what needs it is skipped"
 }
 
+# Installs the test runner from conda-forge if possible, because compiling it takes minutes.
+nextest() {
+    command -v cargo-nextest >/dev/null 2>&1 && return 0
+    ! command -v micromamba >/dev/null 2>&1 || conda_environment nextest cargo-nextest cargo-nextest
+    [ -x "$TRICORD_CACHE/nextest/bin/cargo-nextest" ] || cargo install --locked --root "$TRICORD_CACHE/nextest" cargo-nextest
+}
+
 cd "$(dirname "$0")/.."
 : "${TRICORD_CACHE:=${XDG_CACHE_HOME:-$HOME/.cache}/tricord}"
 for part in "$@"; do
@@ -128,12 +135,13 @@ for part in "$@"; do
         test) test_packages ;;
         package) package_packages ;;
         bench) bench_packages ;;
-        kube | s3) ;;
+        kube | s3 | nextest) ;;
         lint) lint_tools ;;
         *) fail "unknown part $part" ;;
     esac
 done
 install_packages
 case " $* " in *" test "*) python_environment ;; esac
+case " $* " in *" nextest "*) nextest ;; esac
 case " $* " in *" kube "*) conda_environment kube kube-apiserver kubernetes-server etcd kubernetes-helm ;; esac
 case " $* " in *" s3 "*) conda_environment s3 minio minio-server ;; esac

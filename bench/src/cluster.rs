@@ -10,7 +10,7 @@ use std::fmt::Write as _;
 use anyhow::{Context, Result, bail};
 use tricord_testkit::LocalCluster;
 
-use self::answers::Likeness;
+use self::compare_results::Likeness;
 pub(crate) use self::traffic::Traffic;
 use crate::ingest::{self, Acked, Load, TICKS_TOGETHER};
 use crate::load::{Scenario, Wire};

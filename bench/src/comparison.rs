@@ -15,7 +15,7 @@ use tricord_testkit::Client;
 
 use self::peer::{Peer, Recipe};
 use self::report::Table;
-use self::said::Said;
+use self::result_digest::Said;
 use crate::proc;
 use crate::server::post;
 

@@ -1,6 +1,6 @@
 //! Blocks of log records: their size, and how fast they are sealed and read.
 //!
-//! `cargo bench --profile release -p tricord-storage --bench events` prints what docs/internals/decisions.md quotes.
+//! `cargo bench --profile release -p tricord-bench --bench events` prints what docs/internals/decisions.md quotes.
 
 #![expect(clippy::print_stdout, reason = "tables for people are what this is for")]
 #![expect(clippy::expect_used, reason = "a block that cannot be read back ends the benchmark")]
