@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use tricord_model::{FloatHistogram, Labels, STALE_NAN};
+use tricord_series::step_count;
 
 pub use crate::kernels::quantile::{almost_equal, quantile};
 
 /// The evaluation times of a query: `start`, `start + step`, … up to `end`, in milliseconds.
+///
+/// Unlike [`tricord_series::StepGrid`], it is serialized in fragments, so its field names and unit are a wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct Grid {
     /// First evaluation time, in milliseconds since the Unix epoch.
@@ -28,10 +31,7 @@ impl Grid {
     #[must_use]
     #[inline]
     pub fn steps(&self) -> usize {
-        if self.end_ms < self.start_ms {
-            return 0;
-        }
-        (self.end_ms.abs_diff(self.start_ms) / self.step_ms.max(1) as u64) as usize + 1
+        step_count(self.start_ms, self.end_ms, self.step_ms)
     }
 
     /// The evaluation time of a step.

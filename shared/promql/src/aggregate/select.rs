@@ -1,23 +1,14 @@
 //! Aggregations that choose series: `topk`, `bottomk`, `limitk`, `limit_ratio`.
 
-use std::cmp::Ordering;
-
 use tricord_model::Labels;
+use tricord_series::Ranking;
 
 use crate::ast::AggregateOp;
 use crate::value::{ABSENT, Column, is_absent};
 
-/// Higher values first for `topk`, lower first for `bottomk`; NaN last.
-fn by_rank(op: AggregateOp, a: f64, b: f64) -> Ordering {
-    match (a.is_nan(), b.is_nan()) {
-        (true, true) => Ordering::Equal,
-        (true, false) => Ordering::Greater,
-        (false, true) => Ordering::Less,
-        (false, false) => {
-            let order = a.partial_cmp(&b).unwrap_or(Ordering::Equal);
-            if op == AggregateOp::Topk { order.reverse() } else { order }
-        }
-    }
+/// Returns the order of values for `topk` or `bottomk`.
+fn ranking(op: AggregateOp) -> Ranking {
+    Ranking { descending: op == AggregateOp::Topk, signed_zeros: false }
 }
 
 /// Where in 0..1 a label set lies, for `limit_ratio`.
@@ -59,14 +50,13 @@ pub(crate) fn keep_ranked(op: AggregateOp, mut columns: Vec<Column>, params: &[f
                 candidates.push((at, 0.0));
             }
         }
-        if op != AggregateOp::Limitk {
-            // Ties stay in the order of labels, which is that of the places.
-            let order = |a: &(usize, f64), b: &(usize, f64)| by_rank(op, a.1, b.1).then(a.0.cmp(&b.0));
-            if wanted > 0 && wanted < candidates.len() {
-                candidates.select_nth_unstable_by(wanted - 1, order);
-            }
-        }
-        candidates.iter().take(wanted).for_each(|(at, _)| chosen[*at][step] = true);
+        let selected = if op == AggregateOp::Limitk {
+            &candidates[..wanted.min(candidates.len())]
+        } else {
+            // Columns are sorted by labels, so the lesser labels win a tie.
+            ranking(op).split_top_k(&mut candidates, wanted, |(_, value)| *value, |a, b| a.0.cmp(&b.0)).0
+        };
+        selected.iter().for_each(|(at, _)| chosen[*at][step] = true);
     }
     for (column, chosen) in columns.iter_mut().zip(&chosen) {
         keep_steps(column, |step| chosen[step]);
@@ -87,7 +77,7 @@ fn keep_steps(column: &mut Column, keep: impl Fn(usize) -> bool) {
 /// The order of an instant `topk` or `bottomk` within a group.
 pub(super) fn sort_instant(op: AggregateOp, columns: &mut [Column]) {
     let value = |column: &Column| column.floats.first().copied().unwrap_or(f64::NAN);
-    columns.sort_by(|a, b| by_rank(op, value(a), value(b)).then_with(|| a.labels.cmp(&b.labels)));
+    columns.sort_by(|a, b| ranking(op).compare(value(a), value(b)).then_with(|| a.labels.cmp(&b.labels)));
 }
 
 #[cfg(test)]

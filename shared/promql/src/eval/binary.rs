@@ -9,7 +9,7 @@ use super::notes::{HistogramOp, Notes};
 use super::{EvalError, Evaluator, Result, merge_same_labels};
 use crate::ast::{Binary, BinaryOp, Pos};
 use crate::histogram::{self, Combined, Incompatible};
-use crate::kernels::math::{compare, scalar_operator};
+use crate::kernels::math::float_operator;
 use crate::value::{ABSENT, Column, Grid, QueryValue, is_absent};
 
 /// A value of a vector at one step.
@@ -71,11 +71,11 @@ pub(super) fn operate(
         histogram(value)
     };
     match (lhs, rhs) {
-        (Cell::Float(a), Cell::Float(b)) if !matches!(op, B::TrimUpper | B::TrimLower) => {
-            return Some(match op.is_comparison() {
-                true => (Cell::Float(*a), compare(op, *a, *b)),
-                false => (Cell::Float(scalar_operator(op, *a, *b)), true),
-            });
+        (Cell::Float(a), Cell::Float(b)) => {
+            if let Some(operator) = float_operator(op, false) {
+                let value = operator.apply(*a, *b, *a);
+                return Some((Cell::Float(value.unwrap_or(*a)), value.is_some()));
+            }
         }
         (Cell::Float(factor), Cell::Histogram(h)) | (Cell::Histogram(h), Cell::Float(factor))
             if op == B::Mul =>
@@ -145,7 +145,10 @@ impl Evaluator<'_> {
         let rhs = self.eval(&binary.rhs, grid)?;
         match (lhs, rhs) {
             (QueryValue::Scalar(mut a), QueryValue::Scalar(b)) => {
-                a.iter_mut().zip(b).for_each(|(a, b)| *a = scalar_operator(binary.op, *a, b));
+                let operator = float_operator(binary.op, true);
+                for (a, b) in a.iter_mut().zip(b) {
+                    *a = operator.and_then(|operator| operator.apply(*a, b, *a)).unwrap_or(0.0);
+                }
                 Ok(QueryValue::Scalar(a))
             }
             (QueryValue::Vector(columns), QueryValue::Scalar(scalar)) => {
@@ -188,22 +191,15 @@ impl Evaluator<'_> {
         pos: Pos,
     ) {
         let op = binary.op;
-        let trims = matches!(op, BinaryOp::TrimUpper | BinaryOp::TrimLower);
-        for (step, value) in column.floats.iter_mut().enumerate() {
-            if is_absent(*value) || trims {
-                continue;
+        if let Some(operator) = float_operator(op, binary.return_bool) {
+            for (step, value) in column.floats.iter_mut().enumerate() {
+                if is_absent(*value) {
+                    continue;
+                }
+                let (a, b) = if swapped { (scalar[step], *value) } else { (*value, scalar[step]) };
+                *value = operator.apply(a, b, *value).unwrap_or(ABSENT);
             }
-            let (a, b) = if swapped { (scalar[step], *value) } else { (*value, scalar[step]) };
-            if !op.is_comparison() {
-                *value = scalar_operator(op, a, b);
-            } else if binary.return_bool {
-                *value = f64::from(u8::from(compare(op, a, b)));
-            } else if !compare(op, a, b) {
-                // The series' own value stays, whichever side it stands on.
-                *value = ABSENT;
-            }
-        }
-        if trims {
+        } else {
             if column.floats.iter().any(|value| !is_absent(*value)) {
                 self.notes.incompatible_types(pos, "float", op.as_str(), "float");
             }

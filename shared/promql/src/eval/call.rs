@@ -11,6 +11,7 @@ use crate::histogram;
 use crate::kernels::math::elementwise;
 use crate::value::{ABSENT, Column, Grid, QueryValue, is_absent};
 use tricord_model::{FloatHistogram, Labels, METRIC_NAME};
+use tricord_series::Ranking;
 
 impl Evaluator<'_> {
     pub(super) fn call(&mut self, call: &Call, pos: Pos, grid: Grid) -> Result<QueryValue> {
@@ -169,15 +170,9 @@ impl Evaluator<'_> {
         columns.iter_mut().for_each(|column| column.histograms.clear());
         columns.retain(|column| !column.is_empty());
         if grid.steps() == 1 {
-            let descending = call.func == Function::SortDesc;
+            let ranking = Ranking { descending: call.func == Function::SortDesc, signed_zeros: true };
             columns.sort_by(|a, b| {
-                let (x, y) = (a.floats[0], b.floats[0]);
-                let by_value = match (x.is_nan(), y.is_nan()) {
-                    (false, false) if descending => y.total_cmp(&x),
-                    (false, false) => x.total_cmp(&y),
-                    (x, y) => x.cmp(&y),
-                };
-                by_value.then_with(|| a.labels.cmp(&b.labels))
+                ranking.compare(a.floats[0], b.floats[0]).then_with(|| a.labels.cmp(&b.labels))
             });
         }
         Ok(QueryValue::Vector(columns))

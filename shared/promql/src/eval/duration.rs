@@ -1,8 +1,10 @@
 //! Durations and times of a query in milliseconds, and the grids of subqueries.
 
-use super::EvalError;
-use super::EvalOptions;
+use tricord_series::FloatOperator;
+
+use super::{EvalError, EvalOptions};
 use crate::ast::{AtModifier, BinaryOp, Duration, DurationExpr, Subquery, UnaryOp};
+use crate::kernels::math::float_operator;
 use crate::value::Grid;
 
 /// A duration in milliseconds, with `step()` and `range()` of the whole query.
@@ -44,17 +46,18 @@ fn duration_seconds(expr: &DurationExpr, options: &EvalOptions) -> Result<f64, E
         DurationExpr::Unary(UnaryOp::Minus, a) => -duration_seconds(a, options)?,
         DurationExpr::Binary(op, a, b) => {
             let (a, b) = (duration_seconds(a, options)?, duration_seconds(b, options)?);
-            match op {
-                BinaryOp::Add => a + b,
-                BinaryOp::Sub => a - b,
-                BinaryOp::Mul => a * b,
-                BinaryOp::Div if b == 0.0 => return Err(EvalError::BadData("division by zero".to_owned())),
-                BinaryOp::Div => a / b,
-                BinaryOp::Mod if b == 0.0 => return Err(EvalError::BadData("modulo by zero".to_owned())),
-                BinaryOp::Mod => a % b,
-                BinaryOp::Pow => a.powf(b),
-                other => {
-                    let text = format!("unexpected duration expression operator {:?}", other.as_str());
+            match float_operator(*op, false) {
+                _ if *op == BinaryOp::Div && b == 0.0 => {
+                    return Err(EvalError::BadData("division by zero".to_owned()));
+                }
+                _ if *op == BinaryOp::Mod && b == 0.0 => {
+                    return Err(EvalError::BadData("modulo by zero".to_owned()));
+                }
+                Some(FloatOperator::Arithmetic(arithmetic)) if op.is_duration_operator() => {
+                    arithmetic.apply(a, b)
+                }
+                _ => {
+                    let text = format!("unexpected duration expression operator {:?}", op.as_str());
                     return Err(EvalError::BadData(text));
                 }
             }

@@ -4,12 +4,13 @@ use std::collections::HashMap;
 
 use smallvec::SmallVec;
 use tricord_model::{Labels, METRIC_NAME};
+use tricord_series::FloatOperator;
 
 use super::binary::{Cell, changes_schema, operate};
 use super::naming::is_metric_schema_label;
 use super::{DUPLICATE_LABELSET, EvalError, Evaluator, Result};
 use crate::ast::{Binary, BinaryOp, Cardinality, Matching, Pos};
-use crate::kernels::math::{compare, scalar_operator};
+use crate::kernels::math::float_operator;
 use crate::value::{ABSENT, Column, is_absent};
 
 /// The labels by which a series is matched.
@@ -266,11 +267,13 @@ impl Join<'_> {
         delayed: bool,
     ) -> Result<bool> {
         let [at_one] = *of_one else { return Ok(of_one.is_empty()) };
-        let trims = matches!(self.binary.op, BinaryOp::TrimUpper | BinaryOp::TrimLower);
+        let Some(operator) = float_operator(self.binary.op, self.binary.return_bool) else {
+            return Ok(false);
+        };
         let ambiguous = self.matching.card == Cardinality::OneToOne && of_many.len() > 1;
         let of_floats = |column: &Column| column.histograms.is_empty();
         let one = &one[at_one];
-        if trims || ambiguous || !of_floats(one) || !of_many.iter().all(|at| of_floats(&many[*at])) {
+        if ambiguous || !of_floats(one) || !of_many.iter().all(|at| of_floats(&many[*at])) {
             return Ok(false);
         }
         let mut places: SmallVec<[(usize, usize); 4]> = SmallVec::new();
@@ -283,20 +286,23 @@ impl Join<'_> {
         if places.windows(2).any(|pair| pair[0].0 == pair[1].0) {
             return Ok(false);
         }
-        places.into_iter().try_for_each(|(place, at)| self.whole_column(place, &many[at], one)).map(|()| true)
+        for (place, at) in places {
+            self.whole_column(operator, place, &many[at], one)?;
+        }
+        Ok(true)
     }
 
-    fn whole_column(&mut self, place: usize, many: &Column, one: &Column) -> Result<()> {
-        let op = self.binary.op;
+    fn whole_column(
+        &mut self,
+        operator: FloatOperator,
+        place: usize,
+        many: &Column,
+        one: &Column,
+    ) -> Result<()> {
         let (lhs, rhs) = if self.swapped { (one, many) } else { (many, one) };
         let pairs = lhs.floats.iter().zip(&rhs.floats).enumerate();
         for (step, (a, b)) in pairs.filter(|(_, (a, b))| !is_absent(**a) && !is_absent(**b)) {
-            let value = match (op.is_comparison(), self.binary.return_bool) {
-                (false, _) => scalar_operator(op, *a, *b),
-                (true, true) => f64::from(u8::from(compare(op, *a, *b))),
-                (true, false) if compare(op, *a, *b) => *a,
-                (true, false) => continue,
-            };
+            let Some(value) = operator.apply(*a, *b, *a) else { continue };
             self.output.put(place, step, Cell::Float(value))?;
         }
         Ok(())

@@ -1,5 +1,7 @@
 //! Element-wise functions over floats.
 
+use tricord_series::{Arithmetic, Comparison, FloatOperator};
+
 use super::calendar::{civil_of_value, days_in_month};
 use crate::ast::BinaryOp;
 use crate::functions::Function;
@@ -62,31 +64,26 @@ fn date(function: Function) -> Option<fn(f64) -> f64> {
     })
 }
 
-/// An arithmetic operator, or a comparison as 0 or 1.
+/// Returns the operator to apply to two floats, or `None` for the set and trim operators.
 #[inline]
-pub(crate) fn scalar_operator(op: BinaryOp, a: f64, b: f64) -> f64 {
-    match op {
-        BinaryOp::Add => a + b,
-        BinaryOp::Sub => a - b,
-        BinaryOp::Mul => a * b,
-        BinaryOp::Div => a / b,
-        BinaryOp::Mod => a % b,
-        BinaryOp::Pow => a.powf(b),
-        BinaryOp::Atan2 => a.atan2(b),
-        other => f64::from(u8::from(compare(other, a, b))),
-    }
-}
-
-/// A comparison; false for other operators.
-#[inline]
-pub(crate) fn compare(op: BinaryOp, a: f64, b: f64) -> bool {
-    match op {
-        BinaryOp::Eql => a == b,
-        BinaryOp::Neq => a != b,
-        BinaryOp::Lss => a < b,
-        BinaryOp::Lte => a <= b,
-        BinaryOp::Gtr => a > b,
-        BinaryOp::Gte => a >= b,
-        _ => false,
-    }
+pub(crate) fn float_operator(op: BinaryOp, return_bool: bool) -> Option<FloatOperator> {
+    let compare = |comparison| FloatOperator::from_comparison(comparison, return_bool);
+    Some(match op {
+        BinaryOp::Add => FloatOperator::Arithmetic(Arithmetic::Add),
+        BinaryOp::Sub => FloatOperator::Arithmetic(Arithmetic::Sub),
+        BinaryOp::Mul => FloatOperator::Arithmetic(Arithmetic::Mul),
+        BinaryOp::Div => FloatOperator::Arithmetic(Arithmetic::Div),
+        BinaryOp::Mod => FloatOperator::Arithmetic(Arithmetic::Mod),
+        BinaryOp::Pow => FloatOperator::Arithmetic(Arithmetic::Pow),
+        BinaryOp::Atan2 => FloatOperator::Arithmetic(Arithmetic::Atan2),
+        BinaryOp::Eql => compare(Comparison::Equal),
+        BinaryOp::Neq => compare(Comparison::NotEqual),
+        BinaryOp::Lss => compare(Comparison::Less),
+        BinaryOp::Lte => compare(Comparison::LessOrEqual),
+        BinaryOp::Gtr => compare(Comparison::Greater),
+        BinaryOp::Gte => compare(Comparison::GreaterOrEqual),
+        BinaryOp::And | BinaryOp::Or | BinaryOp::Unless | BinaryOp::TrimUpper | BinaryOp::TrimLower => {
+            return None;
+        }
+    })
 }
