@@ -27,45 +27,6 @@ pub use parts::parts;
 /// Labels with their values, sorted by name.
 type Labels = Vec<(String, String)>;
 
-/// The times of evaluation, in nanoseconds: from the first to the last, both included.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Steps {
-    /// The first.
-    pub start_ns: i64,
-    /// The last.
-    pub end_ns: i64,
-    /// The distance; 1 for an instant.
-    pub step_ns: i64,
-}
-
-impl Steps {
-    /// One time alone.
-    #[must_use]
-    pub fn instant(time_ns: i64) -> Self {
-        Self { start_ns: time_ns, end_ns: time_ns, step_ns: 1 }
-    }
-
-    /// How many there are; none where the end lies before the start.
-    #[must_use]
-    pub fn count(&self) -> u64 {
-        let Some(length) = self.end_ns.checked_sub(self.start_ns) else { return 0 };
-        // So that the place of a step always fits 32 bits.
-        u64::try_from(length / self.step_ns.max(1)).map_or(0, |steps| steps.min(u64::from(u32::MAX) - 1) + 1)
-    }
-
-    /// The time of a step, counted from 0.
-    fn time(&self, step: u64) -> i64 {
-        let step = i64::try_from(step).unwrap_or(i64::MAX);
-        self.start_ns.saturating_add(step.saturating_mul(self.step_ns.max(1)))
-    }
-
-    /// All times, ascending.
-    pub fn times(&self) -> impl Iterator<Item = i64> + use<> {
-        let steps = *self;
-        (0..steps.count()).map(move |step| steps.time(step))
-    }
-}
-
 /// A part of a query for data nodes: a range aggregation, and how far its series may be put together there already.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Part {

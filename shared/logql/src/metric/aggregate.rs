@@ -1,18 +1,18 @@
 //! Aggregations over series: `sum by (a) (…)`, `topk`, `sort`.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use tricord_promql::aggregate::{ExactSum, Moments};
+use tricord_series::{Ranking, StepGrid};
 
-use super::{Labels, Series, Steps};
+use super::{Labels, Series};
 use crate::ast::{VectorAggregation, VectorOp};
 
 /// A value and the place of its series.
 type Entry = (i64, usize, f64);
 
 /// Aggregates series that are sorted by labels; so are the results, unless they are sorted by value.
-pub(super) fn aggregate(agg: &VectorAggregation, steps: Steps, series: Vec<Series>) -> Vec<Series> {
+pub(super) fn aggregate(agg: &VectorAggregation, steps: StepGrid, series: Vec<Series>) -> Vec<Series> {
     match agg.op {
         VectorOp::Sort | VectorOp::SortDesc => sort(series, agg.op, steps),
         VectorOp::Topk | VectorOp::ApproxTopk | VectorOp::Bottomk => select(agg, series),
@@ -63,24 +63,15 @@ fn reduce(op: VectorOp, step: &[Entry]) -> f64 {
     }
 }
 
-/// The order of values from the wanted end on; NaN comes last at either end.
-fn ranked(a: f64, b: f64, descending: bool) -> Ordering {
-    match (a.is_nan(), b.is_nan()) {
-        (false, false) if descending => b.total_cmp(&a),
-        (false, false) => a.total_cmp(&b),
-        (a, b) => a.cmp(&b),
-    }
-}
-
 /// Keeps the first k of each group at each time; among equal values those whose labels come first.
 fn select(agg: &VectorAggregation, mut series: Vec<Series>) -> Vec<Series> {
     let wanted = agg.param.map_or(0, |wanted| usize::try_from(wanted).unwrap_or(usize::MAX));
-    let descending = agg.op != VectorOp::Bottomk;
+    let ranking = Ranking { descending: agg.op != VectorOp::Bottomk, signed_zeros: true };
     let mut kept: Vec<Vec<(i64, f64)>> = vec![Vec::new(); series.len()];
     for mut entries in groups(agg, &series).into_values() {
         for step in entries.chunk_by_mut(|a, b| a.0 == b.0) {
-            step.sort_by(|a, b| ranked(a.2, b.2, descending));
-            step.iter().take(wanted).for_each(|(time, place, value)| kept[*place].push((*time, *value)));
+            let (selected, _) = ranking.split_top_k(step, wanted, |entry| entry.2, |a, b| a.1.cmp(&b.1));
+            selected.iter().for_each(|(time, place, value)| kept[*place].push((*time, *value)));
         }
     }
     series.iter_mut().zip(kept).for_each(|(one, points)| one.points = points);
@@ -89,10 +80,11 @@ fn select(agg: &VectorAggregation, mut series: Vec<Series>) -> Vec<Series> {
 }
 
 /// Sorts an instant's series by value. Over several steps there is no such order, and that of the labels stays.
-fn sort(mut series: Vec<Series>, op: VectorOp, steps: Steps) -> Vec<Series> {
-    if steps.count() == 1 {
+fn sort(mut series: Vec<Series>, op: VectorOp, steps: StepGrid) -> Vec<Series> {
+    if steps.points == 1 {
+        let ranking = Ranking { descending: op == VectorOp::SortDesc, signed_zeros: true };
         let value = |one: &Series| one.points.first().map_or(f64::NAN, |(_, value)| *value);
-        series.sort_by(|a, b| ranked(value(a), value(b), op == VectorOp::SortDesc));
+        series.sort_by(|a, b| ranking.compare(value(a), value(b)));
     }
     series
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use tricord_series::{Arithmetic, FloatOperator};
+
 use super::{EvalError, Labels, Series, Value, join_equal};
 use crate::ast::{Binary, BinaryOp, Matching, Side};
 
@@ -16,8 +18,12 @@ pub(super) fn binary(expr: &Binary, left: Value, right: Value) -> Result<Value, 
     };
     match (left, right) {
         (Value::Scalar(a), Value::Scalar(b)) => Ok(Value::Scalar(of_numbers(expr.op, a, b))),
-        (Value::Series(series), Value::Scalar(b)) => Ok(over(series, &|a| apply(expr, a, b, a))),
-        (Value::Scalar(a), Value::Series(series)) => Ok(over(series, &|b| apply(expr, a, b, b))),
+        (Value::Series(series), Value::Scalar(b)) => {
+            Ok(over(series, &|a| apply(expr.op, expr.return_bool, a, b, a)))
+        }
+        (Value::Scalar(a), Value::Series(series)) => {
+            Ok(over(series, &|b| apply(expr.op, expr.return_bool, a, b, b)))
+        }
         (Value::Series(left), Value::Series(right)) => match expr.op {
             BinaryOp::And | BinaryOp::Or | BinaryOp::Unless => Ok(Value::Series(set(expr, left, right))),
             _ => matched(expr, &left, &right).map(Value::Series),
@@ -25,34 +31,24 @@ pub(super) fn binary(expr: &Binary, left: Value, right: Value) -> Result<Value, 
     }
 }
 
-/// The result of two numbers.
+/// Applies an operator to two scalars. A comparison returns 0 or 1.
 pub(crate) fn of_numbers(op: BinaryOp, a: f64, b: f64) -> f64 {
-    match op {
-        BinaryOp::Compare(comparison) => f64::from(u8::from(comparison.holds(&a, &b))),
-        op => arithmetic(op, a, b),
-    }
+    apply(op, true, a, b, a).unwrap_or(f64::NAN)
 }
 
-fn arithmetic(op: BinaryOp, a: f64, b: f64) -> f64 {
-    match op {
-        BinaryOp::Add => a + b,
-        BinaryOp::Sub => a - b,
-        BinaryOp::Mul => a * b,
-        // Not infinite, as it is in PromQL.
-        BinaryOp::Div if b == 0.0 => f64::NAN,
-        BinaryOp::Div => a / b,
-        BinaryOp::Mod => a % b,
-        BinaryOp::Pow => a.powf(b),
-        BinaryOp::Or | BinaryOp::And | BinaryOp::Unless | BinaryOp::Compare(_) => f64::NAN,
-    }
-}
-
-/// The result of two values; a comparison that fails has none, and one that holds has `kept`.
-fn apply(expr: &Binary, a: f64, b: f64, kept: f64) -> Option<f64> {
-    match expr.op {
-        BinaryOp::Compare(comparison) if !expr.return_bool => comparison.holds(&a, &b).then_some(kept),
-        op => Some(of_numbers(op, a, b)),
-    }
+/// Applies an operator to two values, as [`FloatOperator::apply`] does. A set operator returns NaN.
+fn apply(op: BinaryOp, return_bool: bool, a: f64, b: f64, sample: f64) -> Option<f64> {
+    let operator = match op {
+        BinaryOp::Add => FloatOperator::Arithmetic(Arithmetic::Add),
+        BinaryOp::Sub => FloatOperator::Arithmetic(Arithmetic::Sub),
+        BinaryOp::Mul => FloatOperator::Arithmetic(Arithmetic::Mul),
+        BinaryOp::Div => FloatOperator::Arithmetic(Arithmetic::DivOrNan),
+        BinaryOp::Mod => FloatOperator::Arithmetic(Arithmetic::Mod),
+        BinaryOp::Pow => FloatOperator::Arithmetic(Arithmetic::Pow),
+        BinaryOp::Compare(comparison) => FloatOperator::from_comparison(comparison, return_bool),
+        BinaryOp::Or | BinaryOp::And | BinaryOp::Unless => return Some(f64::NAN),
+    };
+    operator.apply(a, b, sample)
 }
 
 /// The labels by which a series finds its partners.
@@ -121,7 +117,7 @@ fn matched(expr: &Binary, left: &[Series], right: &[Series]) -> Result<Vec<Serie
                 let Ok(at) = partners.binary_search_by_key(time, |(time, ..)| *time) else { continue };
                 let (_, other, partner) = partners[at];
                 let (a, b) = if swapped { (other, *value) } else { (*value, other) };
-                let Some(value) = apply(expr, a, b, a) else { continue };
+                let Some(value) = apply(expr.op, expr.return_bool, a, b, a) else { continue };
                 let labels = match group {
                     None => key.clone(),
                     Some((_, included)) => with_included(&series.labels, &partner.labels, included),

@@ -2,19 +2,20 @@
 
 use tricord_model::{MatchOp, Matcher, compile_anchored};
 use tricord_promql::eval::expand;
+use tricord_series::StepGrid;
 
 use super::aggregate::aggregate;
 use super::binary::binary;
 use super::folded::Folded;
 use super::windows::series_of;
-use super::{EvalError, Labels, Series, Steps, Value};
+use super::{EvalError, Labels, Series, Value};
 use crate::ast::{LabelReplace, LogExpr, MetricExpr, VectorOp};
 
 /// Evaluates an expression over what its [`parts`](super::parts) gave, merged over all shards.
 ///
 /// # Errors
 /// [`EvalError`]
-pub fn evaluate(expr: &MetricExpr, steps: Steps, parts: Vec<Folded>) -> Result<Value, EvalError> {
+pub fn evaluate(expr: &MetricExpr, steps: StepGrid, parts: Vec<Folded>) -> Result<Value, EvalError> {
     let value = value_of(expr, steps, &mut parts.into_iter())?;
     let by_value =
         matches!(expr, MetricExpr::Vector(agg) if matches!(agg.op, VectorOp::Sort | VectorOp::SortDesc));
@@ -26,7 +27,7 @@ pub fn evaluate(expr: &MetricExpr, steps: Steps, parts: Vec<Folded>) -> Result<V
 
 fn value_of(
     expr: &MetricExpr,
-    steps: Steps,
+    steps: StepGrid,
     parts: &mut impl Iterator<Item = Folded>,
 ) -> Result<Value, EvalError> {
     match expr {

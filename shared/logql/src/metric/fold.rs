@@ -7,11 +7,12 @@ use std::collections::{HashMap, VecDeque};
 use std::mem::size_of;
 
 use foldhash::fast::RandomState;
+use tricord_series::StepGrid;
 
 use super::folded::{Bucket, Folded, FoldedSeries};
 use super::key::Projection;
 use super::state::{Kind, Sample, State};
-use super::{EvalError, Part, Steps};
+use super::{EvalError, Part};
 use crate::ast::RangeOp;
 use crate::pipeline::{LineLabels, Needs};
 
@@ -64,22 +65,19 @@ pub struct Place(usize);
 /// Which steps a time counts for.
 #[derive(Clone, Copy, Debug)]
 struct Windows {
-    /// The end of the first window, as a time of lines.
-    first_ns: i64,
-    step_ns: i64,
+    /// The ends of the windows: the query's grid, shifted by the offset.
+    grid: StepGrid,
     range_ns: i64,
-    count: u64,
     /// The steps of the last time, and between which two it lay: after the first and up to the second they are the same.
     near: (i64, i64, Option<(u32, u32)>),
 }
 
 impl Windows {
-    fn new(part: &Part, steps: Steps) -> Self {
+    fn new(part: &Part, steps: StepGrid) -> Self {
+        let start_ns = steps.start_ns.saturating_sub(part.range.offset_ns);
         Self {
-            first_ns: steps.start_ns.saturating_sub(part.range.offset_ns),
-            step_ns: steps.step_ns.max(1),
+            grid: StepGrid::with_points(start_ns, steps.step_ns.max(1), steps.points),
             range_ns: part.range.range_ns.max(0),
-            count: steps.count(),
             near: (0, 0, None),
         }
     }
@@ -93,25 +91,20 @@ impl Windows {
         }
         let steps = self.find(time_ns);
         // Windows begin and end at whole steps, but for what the range has beyond them.
-        let until = |after_ns: i64| ceiling(time_ns.saturating_sub(after_ns), self.step_ns);
-        let ends = [self.first_ns, self.first_ns.saturating_sub(self.range_ns)]
-            .map(|from_ns| until(from_ns).saturating_mul(self.step_ns).saturating_add(from_ns));
+        let until = |after_ns: i64| ceiling(time_ns.saturating_sub(after_ns), self.grid.step_ns);
+        let ends = [self.grid.start_ns, self.grid.start_ns.saturating_sub(self.range_ns)]
+            .map(|from_ns| until(from_ns).saturating_mul(self.grid.step_ns).saturating_add(from_ns));
         let until = ends[0].min(ends[1]);
-        self.near = (ends[0].max(ends[1]).saturating_sub(self.step_ns), until, steps);
+        self.near = (ends[0].max(ends[1]).saturating_sub(self.grid.step_ns), until, steps);
         steps
     }
 
     fn find(&self, time_ns: i64) -> Option<(u32, u32)> {
-        let after = time_ns.saturating_sub(self.first_ns);
-        let from = ceiling(after, self.step_ns).max(0);
-        let to = ceiling(after.saturating_add(self.range_ns), self.step_ns) - 1;
-        let to = to.min(i64::try_from(self.count).unwrap_or(i64::MAX) - 1);
+        let after = time_ns.saturating_sub(self.grid.start_ns);
+        let from = ceiling(after, self.grid.step_ns).max(0);
+        let to = ceiling(after.saturating_add(self.range_ns), self.grid.step_ns) - 1;
+        let to = to.min(i64::try_from(self.grid.points).unwrap_or(i64::MAX) - 1);
         if from > to { None } else { Some((u32::try_from(from).ok()?, u32::try_from(to).ok()?)) }
-    }
-
-    fn end_ns(&self) -> i64 {
-        let steps = i64::try_from(self.count.saturating_sub(1)).unwrap_or(i64::MAX);
-        self.first_ns.saturating_add(steps.saturating_mul(self.step_ns))
     }
 }
 
@@ -123,7 +116,7 @@ fn ceiling(dividend: i64, divisor: i64) -> i64 {
 impl Folder {
     /// Begins a part.
     #[must_use]
-    pub fn new(part: &Part, steps: Steps) -> Self {
+    pub fn new(part: &Part, steps: StepGrid) -> Self {
         Self {
             kind: Kind::of(&part.range),
             counts_bytes: matches!(part.range.op, RangeOp::Bytes | RangeOp::BytesRate),
@@ -140,7 +133,7 @@ impl Folder {
     /// The times of lines that matter, in nanoseconds: after the first, up to the second.
     #[must_use]
     pub fn times(&self) -> (i64, i64) {
-        (self.windows.first_ns.saturating_sub(self.windows.range_ns), self.windows.end_ns())
+        (self.windows.grid.start_ns.saturating_sub(self.windows.range_ns), self.windows.grid.end_ns)
     }
 
     /// Which labels of lines are looked at.
@@ -204,8 +197,10 @@ impl Folder {
     /// Whether lines of one part of time, as long as `unit_ns` and ending at a whole number of them, count for the same steps.
     #[must_use]
     pub fn is_by(&self, unit_ns: i64) -> bool {
-        let Windows { first_ns, step_ns, range_ns, count, .. } = self.windows;
-        first_ns % unit_ns == 0 && range_ns % unit_ns == 0 && (count == 1 || step_ns % unit_ns == 0)
+        let Windows { grid, range_ns, .. } = self.windows;
+        grid.start_ns % unit_ns == 0
+            && range_ns % unit_ns == 0
+            && (grid.points == 1 || grid.step_ns % unit_ns == 0)
     }
 
     /// Refuses a line with an error; but who groups by the error wants to see it.

@@ -1,13 +1,15 @@
 //! Puts the windows of a range aggregation together out of its buckets, and finishes its function over each.
 
+use tricord_series::StepGrid;
+
+use super::Series;
 use super::folded::{Bucket, Folded};
 use super::key::unpack;
 use super::state::{Sample, State};
-use super::{Series, Steps};
 use crate::ast::{RangeAggregation, RangeOp};
 
 /// The series of a range aggregation, sorted by labels.
-pub(super) fn series_of(range: &RangeAggregation, steps: Steps, folded: &Folded) -> Vec<Series> {
+pub(super) fn series_of(range: &RangeAggregation, steps: StepGrid, folded: &Folded) -> Vec<Series> {
     if range.op == RangeOp::Absent {
         return absent(range, steps, folded);
     }
@@ -27,7 +29,7 @@ pub(super) fn series_of(range: &RangeAggregation, steps: Steps, folded: &Folded)
 }
 
 /// One wherever no line counts, under the labels that the selector fixes.
-fn absent(range: &RangeAggregation, steps: Steps, folded: &Folded) -> Vec<Series> {
+fn absent(range: &RangeAggregation, steps: StepGrid, folded: &Folded) -> Vec<Series> {
     let mut covered: Vec<(u32, u32)> =
         folded.series.iter().flat_map(|series| series.buckets.iter().map(Bucket::steps)).collect();
     covered.sort_unstable();
@@ -45,17 +47,16 @@ fn absent(range: &RangeAggregation, steps: Steps, folded: &Folded) -> Vec<Series
 }
 
 /// The values at the steps that have lines.
-fn points(buckets: &[Bucket], steps: Steps, finish: &Finish) -> Vec<(i64, f64)> {
-    let count = steps.count();
+fn points(buckets: &[Bucket], steps: StepGrid, finish: &Finish) -> Vec<(i64, f64)> {
     let mut points = Vec::new();
     let mut windows = Sliding::new(buckets);
     let (mut first, mut next, mut step) = (0, 0, 0);
     while first < buckets.len() {
-        // Steps without lines are passed over.
+        // StepGrid without lines are passed over.
         if first == next {
             step = step.max(buckets[first].from);
         }
-        if u64::from(step) >= count {
+        if step as usize >= steps.points {
             break;
         }
         while buckets.get(next).is_some_and(|bucket| bucket.from <= step) {
@@ -71,7 +72,7 @@ fn points(buckets: &[Bucket], steps: Steps, finish: &Finish) -> Vec<(i64, f64)> 
                 state if first + 1 == next => finish.value(state),
                 _ => windows.over(first, next).map_or(f64::NAN, |state| finish.value(&state)),
             };
-            points.push((steps.time(u64::from(step)), value));
+            points.push((steps.time(step as usize), value));
             step += 1;
         }
     }

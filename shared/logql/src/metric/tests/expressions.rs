@@ -1,6 +1,7 @@
 //! Expressions over a few lines, beyond what the recorded answers have.
 
 use tricord_model::Labels;
+use tricord_series::StepGrid;
 
 use super::super::*;
 use crate::ast::Expr;
@@ -21,7 +22,7 @@ const LINES: [(i64, &str); 8] = [
     (22, "b= n=5"),
 ];
 
-fn folded(part: &Part, steps: Steps) -> Result<Folded, EvalError> {
+fn folded(part: &Part, steps: StepGrid) -> Result<Folded, EvalError> {
     let mut folder = Folder::new(part, steps);
     let mut pipeline = Pipeline::of_range(&part.range, &folder.needs(), 0).unwrap();
     pipeline.set_stream(&Labels::from_pairs([("app", "shop")]));
@@ -35,7 +36,7 @@ fn folded(part: &Part, steps: Steps) -> Result<Folded, EvalError> {
 }
 
 /// A query's series, one a line, with their values by seconds. `$` stands for the selector with a parser.
-fn ask(query: &str, steps: Steps) -> String {
+fn ask(query: &str, steps: StepGrid) -> String {
     let query = query.replace('$', "{app=\"shop\"} | logfmt | drop app");
     let Expr::Metric(expr) = parse(&query).unwrap() else { panic!("{query} has no numbers") };
     let value = || {
@@ -58,7 +59,7 @@ fn ask(query: &str, steps: Steps) -> String {
 
 #[track_caller]
 fn check(query: &str, expected: &[&str]) {
-    let steps = Steps { start_ns: 10 * SECOND, end_ns: 30 * SECOND, step_ns: 10 * SECOND };
+    let steps = StepGrid::from_range(10 * SECOND, 30 * SECOND, 10 * SECOND);
     assert_eq!(ask(query, steps), expected.join("\n"), "{query}");
 }
 
@@ -97,7 +98,7 @@ fn the_first_of_equal_values_are_those_whose_labels_come_first() {
 
 #[test]
 fn instants_are_sorted_by_value() {
-    let at = Steps::instant(20 * SECOND);
+    let at = StepGrid::instant(20 * SECOND);
     let sum = "sum by (a) (sum_over_time($ | unwrap n [20s]))";
     assert_eq!(ask(&format!("sort({sum})"), at), "{a=y} -1@20\n{a=z} 3@20\n{a=x} 11@20");
     assert_eq!(ask(&format!("sort_desc({sum} / 0)"), at), "{a=x} NaN@20\n{a=y} NaN@20\n{a=z} NaN@20");
@@ -144,7 +145,7 @@ fn series_that_a_replacement_makes_equal_add_up() {
 
 #[test]
 fn counters_rise_over_their_resets() {
-    let steps = Steps::instant(20 * SECOND);
+    let steps = StepGrid::instant(20 * SECOND);
     let rate: f64 = ask("rate_counter($ | drop a, b | unwrap n [20s])", steps)[3..]
         .split('@')
         .next()

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 use tricord_model::Matcher;
 use tricord_model::codec::{Reader, Writer};
+use tricord_series::StepGrid;
 
 use super::super::*;
 use crate::ast::*;
@@ -28,7 +29,7 @@ fn range(op: RangeOp, range_ns: i64, offset_ns: i64) -> RangeAggregation {
 }
 
 /// What shards send: the lines dealt out, folded, encoded and decoded again.
-fn shards(part: &Part, steps: Steps, lines: &[Line], count: usize) -> Vec<Folded> {
+fn shards(part: &Part, steps: StepGrid, lines: &[Line], count: usize) -> Vec<Folded> {
     let fold = |shard: usize| {
         let mut folder = Folder::new(part, steps);
         for (time, order, value) in lines.iter().skip(shard).step_by(count) {
@@ -55,7 +56,7 @@ fn merged(shards: impl IntoIterator<Item = Folded>) -> Folded {
     all
 }
 
-fn points(expr: &MetricExpr, steps: Steps, folded: Folded) -> Vec<(i64, u64)> {
+fn points(expr: &MetricExpr, steps: StepGrid, folded: Folded) -> Vec<(i64, u64)> {
     let Value::Series(series) = evaluate(expr, steps, vec![folded]).unwrap() else { panic!("a number") };
     assert!(series.len() <= 1);
     series.into_iter().flat_map(|one| one.points).map(|(time, value)| (time, value.to_bits())).collect()
@@ -115,7 +116,7 @@ proptest! {
         (range_ns, offset) in (1i64..150, -30i64..30),
         lines in prop::collection::vec((-250i64..300, -99i32..99), 0..60),
     ) {
-        let steps = Steps { start_ns: start, end_ns: start + length, step_ns: step };
+        let steps = StepGrid::from_range(start, start + length, step);
         let mut lines: Vec<Line> =
             (0..).zip(lines).map(|(order, (time, value))| (time, order, f64::from(value) / 8.0)).collect();
         let expr = MetricExpr::Range(range(op, range_ns, offset));
@@ -146,7 +147,7 @@ proptest! {
         lines in prop::collection::vec((0i64..100, -9i32..9), 1..20),
         damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
-        let steps = Steps { start_ns: 0, end_ns: 100, step_ns: 7 };
+        let steps = StepGrid::from_range(0, 100, 7);
         let part = parts(&MetricExpr::Range(range(op, 20, 0))).remove(0);
         let lines: Vec<Line> = lines.into_iter().map(|(time, value)| (time, 0, f64::from(value))).collect();
         let mut bytes = Vec::new();
@@ -165,7 +166,7 @@ proptest! {
 
     #[test]
     fn absence_is_the_steps_without_lines(times in prop::collection::vec(0i64..200, 0..6), range_ns in 1i64..60) {
-        let steps = Steps { start_ns: 0, end_ns: 200, step_ns: 9 };
+        let steps = StepGrid::from_range(0, 200, 9);
         let lines: Vec<Line> = times.iter().map(|time| (*time, 0, 0.0)).collect();
         let expr = MetricExpr::Range(range(RangeOp::Absent, range_ns, 0));
         let part = parts(&expr).remove(0);
@@ -180,7 +181,7 @@ proptest! {
 fn a_long_range_does_not_multiply_the_work() {
     let (minute, hour) = (60_000_000_000, 3_600_000_000_000);
     let expr = MetricExpr::Range(range(RangeOp::Count, hour, 0));
-    let steps = Steps { start_ns: 0, end_ns: 24 * hour, step_ns: minute };
+    let steps = StepGrid::from_range(0, 24 * hour, minute);
     let mut folder = Folder::new(&parts(&expr)[0], steps);
     assert_eq!(folder.times(), (-hour, 24 * hour));
     for second in 0..86_400 {
