@@ -1,7 +1,6 @@
 //! TraceQL as a tree.
 
-use std::fmt;
-
+pub use crate::operator::Op;
 use crate::value::Value;
 
 /// A whole query.
@@ -138,28 +137,6 @@ pub enum Expr {
     OfOne(Scope, Box<Self>),
     /// Two of them.
     Binary(Op, Box<Self>, Box<Self>),
-}
-
-/// An operator between expressions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "they are what they are called")]
-pub enum Op {
-    And,
-    Or,
-    Equal,
-    NotEqual,
-    Less,
-    LessOrEqual,
-    Greater,
-    GreaterOrEqual,
-    Regex,
-    NotRegex,
-    Add,
-    Subtract,
-    Multiply,
-    Divide,
-    Modulo,
-    Power,
 }
 
 /// What a span has: a field, or an attribute by its name.
@@ -429,55 +406,5 @@ impl Attribute {
                         | Intrinsic::NestedSetParent
                 )
         )
-    }
-}
-
-impl Op {
-    /// Whether both sides are compared.
-    #[must_use]
-    pub fn is_comparison(self) -> bool {
-        use Op::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual, NotRegex, Regex};
-        matches!(self, Equal | NotEqual | Less | LessOrEqual | Greater | GreaterOrEqual | Regex | NotRegex)
-    }
-
-    /// The same comparison with its sides changed.
-    #[must_use]
-    pub fn mirrored(self) -> Self {
-        match self {
-            Self::Less => Self::Greater,
-            Self::LessOrEqual => Self::GreaterOrEqual,
-            Self::Greater => Self::Less,
-            Self::GreaterOrEqual => Self::LessOrEqual,
-            other => other,
-        }
-    }
-
-    /// Its sign.
-    #[must_use]
-    pub fn sign(self) -> &'static str {
-        match self {
-            Self::And => "&&",
-            Self::Or => "||",
-            Self::Equal => "=",
-            Self::NotEqual => "!=",
-            Self::Less => "<",
-            Self::LessOrEqual => "<=",
-            Self::Greater => ">",
-            Self::GreaterOrEqual => ">=",
-            Self::Regex => "=~",
-            Self::NotRegex => "!~",
-            Self::Add => "+",
-            Self::Subtract => "-",
-            Self::Multiply => "*",
-            Self::Divide => "/",
-            Self::Modulo => "%",
-            Self::Power => "^",
-        }
-    }
-}
-
-impl fmt::Display for Op {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.sign())
     }
 }

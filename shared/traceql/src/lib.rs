@@ -5,6 +5,7 @@ pub mod ast;
 pub mod columns;
 mod filter;
 pub mod metric;
+mod operator;
 mod parser;
 mod print;
 pub mod rows;

@@ -21,49 +21,6 @@ pub use finish::{Line, finish};
 pub use fold::{Counted, Fold, labels, trace_hash};
 pub use second::evaluate;
 
-/// The times of points. Each stands for the moments behind the one before it, up to its own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grid {
-    /// The first time, in nanoseconds.
-    pub first_ns: i64,
-    /// Their distance.
-    pub step_ns: i64,
-    /// How many there are.
-    pub points: usize,
-}
-
-impl Grid {
-    /// Whole steps that cover a range.
-    #[must_use]
-    pub fn covering(start_ns: i64, end_ns: i64, step_ns: i64) -> Self {
-        let step_ns = step_ns.max(1);
-        let first_ns = start_ns.div_euclid(step_ns).saturating_mul(step_ns);
-        let steps = end_ns.saturating_sub(first_ns).max(0) / step_ns;
-        let is_whole = end_ns.saturating_sub(first_ns) % step_ns == 0;
-        Self { first_ns, step_ns, points: (steps + 1 + i64::from(!is_whole)) as usize }
-    }
-
-    /// The point that a moment counts for.
-    #[must_use]
-    pub fn place(&self, time_ns: i64) -> Option<usize> {
-        let behind = time_ns.checked_sub(self.begin_ns())?;
-        let place = usize::try_from(behind.checked_sub(1)?.div_euclid(self.step_ns)).ok()?;
-        (place < self.points).then_some(place)
-    }
-
-    /// The moment behind which the first point begins.
-    #[must_use]
-    pub fn begin_ns(&self) -> i64 {
-        self.first_ns.saturating_sub(self.step_ns)
-    }
-
-    /// The last moment that counts.
-    #[must_use]
-    pub fn end_ns(&self) -> i64 {
-        self.begin_ns().saturating_add(self.step_ns.saturating_mul(self.points as i64))
-    }
-}
-
 /// What a data node makes of its spans.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Folded {

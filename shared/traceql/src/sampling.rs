@@ -60,7 +60,7 @@ impl Rule {
         if matching.as_deref().is_some_and(|text| text.trim().is_empty()) {
             return Err("match is empty: leave it out where the rule is for all traces".to_owned());
         }
-        let stages = match matching.as_deref().map(crate::parse) {
+        let stages = match matching.as_deref().map(crate::parser::parse) {
             None => None,
             Some(Ok(query)) => match query.body {
                 Body::Spans(stages) => Some(stages).filter(|stages| !is_all(stages)),
@@ -78,7 +78,7 @@ impl Rule {
 
     /// What keeps traces with a span between two times that a query finds, whatever rules say. One that cannot be read keeps all.
     fn pin((from_ns, until_ns): (u64, u64), query: &str) -> Self {
-        let stages = match crate::parse(query).map(|query| query.body) {
+        let stages = match crate::parser::parse(query).map(|query| query.body) {
             Ok(Body::Spans(stages)) => Some(stages),
             _ => None,
         };

@@ -7,7 +7,7 @@ use std::hash::{Hash, Hasher};
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 
-use crate::ast::Op;
+use crate::operator::Op;
 
 /// A value. It is equal to another one only if their types are the same too; [`Value::holds`] compares as queries do.
 #[derive(Clone, Debug)]
@@ -178,15 +178,7 @@ impl<'a> Value<'a> {
             // NaN is not equal to anything.
             return op == Op::NotEqual && are_numbers();
         };
-        match op {
-            Op::Equal => order.is_eq(),
-            Op::NotEqual => order.is_ne(),
-            Op::Less => order.is_lt(),
-            Op::LessOrEqual => order.is_le(),
-            Op::Greater => order.is_gt(),
-            Op::GreaterOrEqual => order.is_ge(),
-            _ => false,
-        }
+        op.comparison().is_some_and(|comparison| comparison.holds(&order, &Ordering::Equal))
     }
 
     /// What arithmetic makes of two numbers; nothing of anything else, of a division by a whole zero, and of what is too
@@ -207,19 +199,7 @@ impl<'a> Value<'a> {
             (Self::Int(a) | Self::Duration(a), Value::Int(b) | Value::Duration(b)) => {
                 whole(*a, *b).map(Value::Duration)
             }
-            _ => {
-                let (a, b) = (self.number()?, other.number()?);
-                let number = match op {
-                    Op::Add => a + b,
-                    Op::Subtract => a - b,
-                    Op::Multiply => a * b,
-                    Op::Divide => a / b,
-                    Op::Modulo => a % b,
-                    Op::Power => a.powf(b),
-                    _ => return None,
-                };
-                Some(Value::Float(number))
-            }
+            _ => Some(Value::Float(op.arithmetic()?.apply(self.number()?, other.number()?))),
         }
     }
 

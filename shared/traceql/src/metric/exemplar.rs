@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use tricord_model::codec::{CodecError, Reader, Writer};
+use tricord_series::StepGrid;
 
-use super::{Grid, decode_values, encode_values};
+use super::{decode_values, encode_values};
 use crate::value::Value;
 
 /// Names with their values.
@@ -35,10 +36,10 @@ pub struct Exemplar {
 
 impl Exemplars {
     /// The slice of a moment, where so many are wanted.
-    pub(super) fn slice(grid: &Grid, wanted: usize, time_ns: i64) -> u64 {
+    pub(super) fn slice(grid: &StepGrid, wanted: usize, time_ns: i64) -> u64 {
         let slices = wanted.div_ceil(PER_SLICE).max(1) as i128;
-        let length = i128::from(grid.end_ns()) - i128::from(grid.begin_ns());
-        ((i128::from(time_ns) - i128::from(grid.begin_ns())) * slices / length.max(1)).max(0) as u64
+        let length = i128::from(grid.until_ns()) - i128::from(grid.after_ns());
+        ((i128::from(time_ns) - i128::from(grid.after_ns())) * slices / length.max(1)).max(0) as u64
     }
 
     /// Whether a span would be among those chosen.

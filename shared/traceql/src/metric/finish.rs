@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use tricord_series::StepGrid;
+
+use super::Folded;
 use super::column::Column;
 use super::exemplar::{Exemplar, Named};
 use super::fold::SELECTION;
-use super::{Folded, Grid};
 use crate::ast::{Attribute, Compare, Intrinsic, Metric, MetricFunction};
 use crate::value::Value;
 
@@ -33,7 +35,7 @@ fn unit(of: &Attribute, is_counted: bool) -> f64 {
 
 /// The series of a metric, and at most so many spans that stand for them.
 #[must_use]
-pub fn finish(metric: &Metric, grid: &Grid, mut folded: Folded, exemplars: usize) -> Vec<Line> {
+pub fn finish(metric: &Metric, grid: &StepGrid, mut folded: Folded, exemplars: usize) -> Vec<Line> {
     let chosen = folded.exemplars.take(exemplars);
     let groups = |key: &[Value<'static>]| -> Named {
         let label = |(of, value): (&Attribute, &Value<'static>)| (of.label(), value.clone());
@@ -113,7 +115,7 @@ pub fn finish(metric: &Metric, grid: &Grid, mut folded: Folded, exemplars: usize
         let Some((_, line)) = of.next() else { continue };
         exemplar.value = match exemplar.value {
             Some(value) => Some(value / measured(&metric.function).map_or(1.0, |of| unit(of, true))),
-            None => grid.place(exemplar.time_ns).and_then(|place| line.points.get(place)).copied(),
+            None => grid.bucket_index(exemplar.time_ns).and_then(|place| line.points.get(place)).copied(),
         };
         line.exemplars.push(exemplar);
     }

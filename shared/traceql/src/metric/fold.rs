@@ -5,9 +5,11 @@ mod counted;
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
+use tricord_series::StepGrid;
+
+use super::Folded;
 use super::column::{Column, Kind};
 use super::exemplar::{Exemplar, Exemplars, Named};
-use super::{Folded, Grid};
 use crate::ast::{Attribute, Expr, Intrinsic, Metric, MetricFunction, Scope};
 use crate::columns::Columns;
 use crate::filter::Filter;
@@ -35,7 +37,7 @@ pub struct Fold {
     kind: Kind,
     is_by_power: bool,
     comparison: Option<(Filter, Option<(i64, i64)>)>,
-    grid: Grid,
+    grid: StepGrid,
     exemplars: usize,
     /// Whether spans count for those that samplers left out.
     is_weighed: bool,
@@ -58,12 +60,12 @@ struct Near {
 
 impl Near {
     #[inline]
-    fn place(&mut self, grid: &Grid, time_ns: i64) -> Option<usize> {
+    fn place(&mut self, grid: &StepGrid, time_ns: i64) -> Option<usize> {
         if self.after_ns < time_ns && time_ns <= self.until_ns {
             return Some(self.place);
         }
-        let place = grid.place(time_ns)?;
-        let after_ns = grid.begin_ns().saturating_add(grid.step_ns.saturating_mul(place as i64));
+        let place = grid.bucket_index(time_ns)?;
+        let after_ns = grid.after_ns().saturating_add(grid.step_ns.saturating_mul(place as i64));
         *self = Self { after_ns, until_ns: after_ns.saturating_add(grid.step_ns), place };
         Some(place)
     }
@@ -79,7 +81,7 @@ pub(super) const SELECTION: i64 = 1;
 impl Fold {
     /// Prepares a metric; so many spans are to stand for its series.
     #[must_use]
-    pub fn new(metric: &Metric, grid: Grid, exemplars: usize) -> Self {
+    pub fn new(metric: &Metric, grid: StepGrid, exemplars: usize) -> Self {
         let asked = |attribute: &Attribute| Filter::new(&Expr::Attribute(attribute.clone()));
         let (kind, measured) = match &metric.function {
             MetricFunction::Rate | MetricFunction::CountOverTime | MetricFunction::Compare(_) => {
@@ -171,7 +173,7 @@ impl Fold {
     /// Adds a span that the pipeline finds. Its trace may be missing where nothing asks for it.
     fn add(&mut self, spans: &dyn Spans, tree: Option<&Tree>, span: usize) {
         let time_ns = i64::try_from(spans.head(span).start_ns).unwrap_or(i64::MAX);
-        let Some(place) = self.grid.place(time_ns) else { return };
+        let Some(place) = self.grid.bucket_index(time_ns) else { return };
         let times = if self.is_weighed { spans.weight(span) } else { 1 };
         if self.comparison.is_some() {
             return self.compare(spans, tree, span, (place, times), time_ns);

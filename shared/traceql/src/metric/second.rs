@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use tricord_series::Ranking;
+
 use super::Line;
 use crate::ast::{Metric, Op, Second, Series};
 use crate::value::Value;
@@ -52,15 +54,9 @@ fn evaluated<E>(series: &Series, of: &mut impl FnMut(&Metric) -> Result<Vec<Line
     })
 }
 
-/// Arithmetic; nothing where that has no finite result.
+/// Applies an arithmetic operator. A result that is not finite becomes NaN, which marks a missing point.
 fn computed(op: Op, left: f64, right: f64) -> f64 {
-    let number = match op {
-        Op::Add => left + right,
-        Op::Subtract => left - right,
-        Op::Multiply => left * right,
-        Op::Divide => left / right,
-        _ => f64::NAN,
-    };
+    let number = op.arithmetic().map_or(f64::NAN, |arithmetic| arithmetic.apply(left, right));
     if number.is_finite() { number } else { f64::NAN }
 }
 
@@ -103,27 +99,34 @@ fn joined(op: Op, left: Vec<Line>, right: Vec<Line>) -> Vec<Line> {
 fn apply(second: &Second, lines: &mut Vec<Line>) {
     match second {
         Second::Filter(op, with) => {
-            let holds = |value: f64| Value::Float(value).holds(*op, &Value::Float(*with));
+            let holds = |value: f64| op.comparison().is_some_and(|comparison| comparison.holds(&value, with));
             for line in &mut *lines {
                 line.points.iter_mut().filter(|value| !holds(**value)).for_each(|value| *value = f64::NAN);
             }
         }
-        Second::TopK(count) | Second::BottomK(count) => {
-            let is_top = matches!(second, Second::TopK(_));
-            let points = lines.iter().map(|line| line.points.len()).max().unwrap_or(0);
-            for place in 0..points {
-                let mut there: Vec<usize> =
-                    (0..lines.len()).filter(|line| !lines[*line].points[place].is_nan()).collect();
-                // Of equal ones the first by their labels stay at the top, and the last at the bottom.
-                there.sort_by(|a, b| {
-                    let (a, b) = (&lines[*a], &lines[*b]);
-                    let order =
-                        b.points[place].total_cmp(&a.points[place]).then_with(|| a.labels.cmp(&b.labels));
-                    if is_top { order } else { order.reverse() }
-                });
-                there.into_iter().skip(*count).for_each(|line| lines[line].points[place] = f64::NAN);
-            }
-        }
+        Second::TopK(count) => keep_top_k(lines, *count, true),
+        Second::BottomK(count) => keep_top_k(lines, *count, false),
     }
     lines.retain(|line| line.points.iter().any(|value| !value.is_nan()));
+}
+
+/// Keeps the `k` largest or smallest values at each point and replaces the others with NaN.
+///
+/// The lesser labels win a tie in `topk`, and the greater labels in `bottomk`.
+fn keep_top_k(lines: &mut [Line], k: usize, descending: bool) {
+    let ranking = Ranking { descending, signed_zeros: true };
+    let points = lines.iter().map(|line| line.points.len()).max().unwrap_or(0);
+    let mut candidates: Vec<usize> = Vec::with_capacity(lines.len());
+    for point in 0..points {
+        let value = |line: &usize| lines[*line].points[point];
+        let tie_break = |a: &usize, b: &usize| {
+            let by_labels = lines[*a].labels.cmp(&lines[*b].labels);
+            let by_labels = if descending { by_labels } else { by_labels.reverse() };
+            by_labels.then(a.cmp(b))
+        };
+        candidates.clear();
+        candidates.extend((0..lines.len()).filter(|line| !value(line).is_nan()));
+        let (_, dropped) = ranking.split_top_k(&mut candidates, k, value, tie_break);
+        dropped.iter().for_each(|line| lines[*line].points[point] = f64::NAN);
+    }
 }

@@ -1,3 +1,5 @@
+use tricord_series::StepGrid;
+
 use super::*;
 use crate::ast::{Body, Metric, Series};
 
@@ -45,7 +47,7 @@ impl crate::spans::Spans for Few {
     }
 }
 
-const GRID: Grid = Grid { first_ns: 0, step_ns: 10_000_000_000, points: 3 };
+const GRID: StepGrid = StepGrid::with_points(0, 10_000_000_000, 3);
 
 /// Folds spans as two shards would, and finishes the states after they have travelled.
 fn lines(text: &str, spans: &[(u64, u64, &'static str)]) -> Vec<(String, Vec<f64>)> {
@@ -87,17 +89,6 @@ fn spans_become_series() {
     assert_eq!(buckets.len(), 3, "1 ns is too short for a bucket");
     let quantiles = lines("{} | quantile_over_time(duration, 1)", &spans);
     assert_eq!(quantiles, [line("p=1.0", [4e-9, 16e-9, 4e-9])]);
-}
-
-#[test]
-fn points_cover_the_time_up_to_them() {
-    let grid = Grid::covering(301, 599, 60);
-    assert_eq!((grid.first_ns, grid.points, grid.begin_ns(), grid.end_ns()), (300, 6, 240, 600));
-    assert_eq!(
-        [240, 241, 300, 301, 600, 601].map(|at| grid.place(at)),
-        [None, Some(0), Some(0), Some(1), Some(5), None]
-    );
-    assert_eq!(Grid::covering(0, 1800, 300).points, 7);
 }
 
 #[test]

@@ -43,7 +43,7 @@ impl Fold {
         let (name, service) = (Attribute::Intrinsic(Intrinsic::Name), service_name());
         let told = [Intrinsic::Kind, Intrinsic::Status].map(Attribute::Intrinsic);
         let is_told = |of: &&Attribute| **of == name || **of == service || told.contains(of);
-        let unit_ns = common_divisor(self.grid.step_ns.unsigned_abs(), self.grid.begin_ns().unsigned_abs());
+        let unit_ns = common_divisor(self.grid.step_ns.unsigned_abs(), self.grid.after_ns().unsigned_abs());
         // Nothing but services has texts here.
         let service = self.local.as_ref()?.texts().first().map(|(_, text)| (*text).to_owned());
         (is_all && asked.iter().all(is_told)).then(|| Counted {
@@ -67,7 +67,7 @@ impl Fold {
         }
         let mut series = None;
         for (time_ns, spans) in counts {
-            let Some(place) = self.grid.place(time_ns) else { continue };
+            let Some(place) = self.grid.bucket_index(time_ns) else { continue };
             let slot = *series.get_or_insert_with(|| {
                 let mut key = self.groups(alike, None, 0);
                 key.extend(power.filter(|_| self.is_by_power).map(|power| Value::Int(i64::from(power))));

@@ -1,0 +1,105 @@
+//! TraceQL's binary operators.
+
+use std::fmt;
+
+use tricord_series::{Arithmetic, Comparison};
+
+/// An operator between expressions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "they are what they are called")]
+pub enum Op {
+    And,
+    Or,
+    Equal,
+    NotEqual,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+    Regex,
+    NotRegex,
+    Add,
+    Subtract,
+    Multiply,
+    Divide,
+    Modulo,
+    Power,
+}
+
+impl Op {
+    /// Whether both sides are compared.
+    #[must_use]
+    pub fn is_comparison(self) -> bool {
+        use Op::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual, NotRegex, Regex};
+        matches!(self, Equal | NotEqual | Less | LessOrEqual | Greater | GreaterOrEqual | Regex | NotRegex)
+    }
+
+    /// Returns the comparison that the operator stands for. Regex matches have none.
+    #[inline]
+    pub(crate) fn comparison(self) -> Option<Comparison> {
+        Some(match self {
+            Self::Equal => Comparison::Equal,
+            Self::NotEqual => Comparison::NotEqual,
+            Self::Less => Comparison::Less,
+            Self::LessOrEqual => Comparison::LessOrEqual,
+            Self::Greater => Comparison::Greater,
+            Self::GreaterOrEqual => Comparison::GreaterOrEqual,
+            _ => return None,
+        })
+    }
+
+    /// Returns the float arithmetic that the operator stands for, if any.
+    #[inline]
+    pub(crate) fn arithmetic(self) -> Option<Arithmetic> {
+        Some(match self {
+            Self::Add => Arithmetic::Add,
+            Self::Subtract => Arithmetic::Sub,
+            Self::Multiply => Arithmetic::Mul,
+            Self::Divide => Arithmetic::Div,
+            Self::Modulo => Arithmetic::Mod,
+            Self::Power => Arithmetic::Pow,
+            _ => return None,
+        })
+    }
+
+    /// The same comparison with its sides changed.
+    #[must_use]
+    pub fn mirrored(self) -> Self {
+        match self {
+            Self::Less => Self::Greater,
+            Self::LessOrEqual => Self::GreaterOrEqual,
+            Self::Greater => Self::Less,
+            Self::GreaterOrEqual => Self::LessOrEqual,
+            other => other,
+        }
+    }
+
+    /// Its sign.
+    #[must_use]
+    pub fn sign(self) -> &'static str {
+        match self {
+            Self::And => "&&",
+            Self::Or => "||",
+            Self::Equal => "=",
+            Self::NotEqual => "!=",
+            Self::Less => "<",
+            Self::LessOrEqual => "<=",
+            Self::Greater => ">",
+            Self::GreaterOrEqual => ">=",
+            Self::Regex => "=~",
+            Self::NotRegex => "!~",
+            Self::Add => "+",
+            Self::Subtract => "-",
+            Self::Multiply => "*",
+            Self::Divide => "/",
+            Self::Modulo => "%",
+            Self::Power => "^",
+        }
+    }
+}
+
+impl fmt::Display for Op {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.sign())
+    }
+}
