@@ -5,7 +5,7 @@ mod column;
 mod exemplar;
 mod finish;
 mod fold;
-mod second;
+mod second_stage;
 #[cfg(test)]
 mod tests;
 
@@ -19,7 +19,7 @@ use exemplar::Exemplars;
 pub use exemplar::{Exemplar, Named};
 pub use finish::{Line, finish};
 pub use fold::{Counted, Fold, labels, trace_hash};
-pub use second::evaluate;
+pub use second_stage::evaluate;
 
 /// What a data node makes of its spans.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -1,4 +1,4 @@
-//! What is done with finished series.
+//! The second stage of a metrics query: arithmetic, filters, `topk` and `bottomk` on finished series.
 
 use std::collections::BTreeMap;
 
