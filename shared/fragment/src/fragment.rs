@@ -5,9 +5,10 @@ use tricord_model::{Matcher, PastLogs, with_regex_budget};
 use tricord_promql::ast::{AggregateOp, Grouping};
 use tricord_promql::value::Grid;
 
+use crate::error::Error;
+use crate::limits::{QueryLimits, is_default};
 use crate::log::{LogLinesQuery, LogSeriesQuery, LogStreamsQuery};
 use crate::trace::{Condition, Field, SearchQuery, TraceById, TraceqlSearch, TraceqlSeries, TraceqlValues};
-use crate::{Error, QueryLimits, is_default};
 
 /// The version that this build writes. Fields may be added with a default under the same version; anything else
 /// raises it.

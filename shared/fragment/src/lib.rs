@@ -4,6 +4,7 @@
 //! merges the [`Partial`]s. Both sides of that contract live here, with the laws of merging, so that neither role
 //! knows the other.
 
+mod error;
 mod fragment;
 mod limits;
 pub mod log;
@@ -12,6 +13,7 @@ pub mod trace;
 
 use tricord_model::{Epoch, ShardId, Tenant};
 
+pub use error::Error;
 pub use fragment::{AggregateSpec, FRAGMENT_VERSION, Fragment, FragmentBody, LabelQuery, PromqlFragment};
 pub use limits::{Estimate, FragmentStats, QueryLimits};
 pub use partial::{Cardinality, Partial, PartialBody};
@@ -26,32 +28,4 @@ pub trait LocalNode: Send + Sync {
         shards: &[(ShardId, Epoch)],
         fragment: &Fragment,
     ) -> Option<(Partial, u64)>;
-}
-
-/// Why a fragment or partial could not be read.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
-    /// The bytes are not what this build writes, nor what an older one wrote.
-    #[error("cannot read a {what}: {why}")]
-    Encoding {
-        /// fragment or partial.
-        what: &'static str,
-        /// What was found.
-        why: String,
-    },
-    /// A newer build sent it.
-    #[error("{what} has version {found}, this build knows versions up to {known}: upgrade this node")]
-    Version {
-        /// fragment or partial.
-        what: &'static str,
-        /// The sender's version.
-        found: u8,
-        /// The newest one known here.
-        known: u8,
-    },
-}
-
-/// Whether a field need not be sent: all builds take its default where it is missing.
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }

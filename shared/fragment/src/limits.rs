@@ -3,8 +3,6 @@
 use serde::{Deserialize, Serialize};
 use tricord_promql::eval::StepSamples;
 
-use crate::is_default;
-
 /// What a fragment may use on one data node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryLimits {
@@ -91,4 +89,9 @@ impl FragmentStats {
         self.micros += other.micros;
         self.peak_samples += other.peak_samples;
     }
+}
+
+/// Whether a field need not be sent: all builds take its default where it is missing.
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }

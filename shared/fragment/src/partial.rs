@@ -14,9 +14,10 @@ use tricord_promql::eval::Notes;
 use tricord_promql::value::Column;
 use tricord_traceql::metric::Folded as SpanSeries;
 
+use crate::error::Error;
+use crate::limits::{Estimate, FragmentStats};
 use crate::log::{LogLines, LogStreamSummary, LogTotals};
 use crate::trace::{Operation, TraceSummary};
-use crate::{Error, Estimate, FragmentStats};
 
 mod bulk;
 
