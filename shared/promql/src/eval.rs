@@ -10,12 +10,10 @@ mod call;
 mod classic;
 mod count_values;
 mod duration;
-mod error;
 mod info;
 mod invariant;
 mod matching;
 mod naming;
-pub(crate) mod notes;
 mod range;
 mod relabel;
 mod result;
@@ -35,7 +33,6 @@ use crate::value::{Annotations, Column, Grid, QueryValue, is_absent};
 
 pub use aggregate::{AggregateParam, PartialSpec};
 pub use duration::{resolve_duration_ms, subquery_grid};
-pub use error::{ErrorKind, EvalError};
 pub use info::first_selector;
 pub use invariant::{depends_on_time, is_fixed};
 pub use naming::{drop_metric_schema, is_metric_schema_label};
@@ -46,7 +43,8 @@ pub use result::{
 pub use selector::instant_range;
 pub use tally::StepSamples;
 
-pub use notes::Notes;
+pub use crate::annotations::Notes;
+pub use crate::error::{ErrorKind, EvalError};
 use tally::Tally;
 
 /// What an evaluation may use, and the query that it belongs to.

@@ -1,6 +1,5 @@
 //! What functions compute from the samples of one window: pure arithmetic without labels or steps.
 
-pub(crate) mod calendar;
 pub(crate) mod changes;
 pub(crate) mod extended;
 pub(crate) mod math;
@@ -12,15 +11,14 @@ pub(crate) mod rate_columns;
 mod rate_layout;
 pub(crate) mod regression;
 pub(crate) mod sliding;
-pub(crate) mod summation;
 
 use std::sync::Arc;
 
 use tricord_model::FloatHistogram;
 
+use crate::annotations::Notes;
 use crate::ast::{Pos, RangeMode};
-use crate::eval::EvalError;
-use crate::eval::notes::Notes;
+use crate::error::EvalError;
 use crate::functions::Function;
 
 /// The samples of one series in one range, floats and histograms apart, each ascending by time.

@@ -4,7 +4,10 @@
 //! and a test run exactly the same code.
 
 pub mod aggregate;
+mod annotations;
 pub mod ast;
+mod calendar;
+mod error;
 pub mod eval;
 pub mod format;
 pub mod functions;
@@ -15,8 +18,8 @@ mod lexer;
 pub mod parser;
 pub mod seasonal;
 pub mod storage;
+mod summation;
 mod text;
-mod typecheck;
 pub mod value;
 mod value_codec;
 mod visit;

@@ -9,6 +9,7 @@ mod expr;
 mod literal;
 mod modifiers;
 mod selector;
+mod typecheck;
 
 pub use error::ParseError;
 pub(crate) use selector::NAME_LABEL;
@@ -77,7 +78,7 @@ fn read_query(input: &str, options: &ParserOptions) -> Result<Expr, ParseError> 
         return Err(parser.unexpected_here());
     }
     parser.refuse_invalid_strings()?;
-    crate::typecheck::check(input, &mut expr)?;
+    typecheck::check(input, &mut expr)?;
     Ok(expr)
 }
 

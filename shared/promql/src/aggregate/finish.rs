@@ -5,9 +5,9 @@ use std::sync::Arc;
 use super::select::{keep_ranked, sort_instant};
 use super::state::Sums;
 use super::{GroupState, StateError, StepStates};
+use crate::annotations::{HistogramOp, Notes};
 use crate::ast::{AggregateOp, Pos};
 use crate::eval::PartialSpec;
-use crate::eval::notes::{HistogramOp, Notes};
 use crate::kernels::quantile::quantile;
 use crate::value::{ABSENT, Column, Grid};
 

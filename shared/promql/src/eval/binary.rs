@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tricord_model::{CounterResetHint, FloatHistogram};
 
 use super::naming::drop_name;
-use super::notes::{HistogramOp, Notes};
 use super::{EvalError, Evaluator, Result, merge_same_labels};
+use crate::annotations::{HistogramOp, Notes};
 use crate::ast::{Binary, BinaryOp, Pos};
 use crate::histogram::{self, Combined, Incompatible};
 use crate::kernels::math::float_operator;

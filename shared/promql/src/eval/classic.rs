@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use tricord_model::Labels;
 
 use super::naming::drop_name;
-use super::notes::Monotonicity;
 use super::{Evaluator, Result, merge_same_labels, string_arg};
+use crate::annotations::Monotonicity;
 use crate::ast::{Call, Pos};
 use crate::functions::Function;
 use crate::histogram::{self, NanNote};

@@ -4,7 +4,7 @@ use tricord_model::{CounterResetHint, FloatHistogram};
 
 use super::buckets::{coarser_index, exponential_bound, negative_bucket, positive_bucket};
 use super::{Sparse, compact, dense, sparse};
-use crate::kernels::summation::Compensated;
+use crate::summation::KahanSum;
 
 /// One histogram has exponential buckets, the other custom ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -181,7 +181,7 @@ pub(crate) fn zero_count_within(histogram: &FloatHistogram, mut threshold: f64) 
     let positive = sparse(&histogram.positive_spans, &histogram.positive_buckets);
     let negative = sparse(&histogram.negative_spans, &histogram.negative_buckets);
     'wider: loop {
-        let mut count = Compensated { sum: histogram.zero_count, error: 0.0 };
+        let mut count = KahanSum { sum: histogram.zero_count, error: 0.0 };
         for (index, population) in &positive {
             let bucket = positive_bucket(*index, *population, histogram);
             if bucket.lower >= threshold {
@@ -252,7 +252,7 @@ fn combine_custom(target: &mut FloatHistogram, other: &FloatHistogram, sign: f64
     }
     let common: Vec<f64> =
         target.custom_values.iter().filter(|bound| other.custom_values.contains(bound)).copied().collect();
-    let mut totals = vec![Compensated::default(); common.len() + 1];
+    let mut totals = vec![KahanSum::default(); common.len() + 1];
     for (buckets, bounds, sign) in [(own, &target.custom_values, 1.0), (others, &other.custom_values, sign)] {
         for (index, population) in buckets {
             let bound = usize::try_from(index).ok().and_then(|at| bounds.get(at));

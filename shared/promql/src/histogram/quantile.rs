@@ -3,7 +3,7 @@
 use tricord_model::FloatHistogram;
 
 use super::buckets::{Bucket, all_buckets};
-use crate::kernels::summation::Compensated;
+use crate::summation::KahanSum;
 
 /// What a result hides because NaN was observed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,7 +141,7 @@ fn rank_of(value: f64, histogram: &FloatHistogram, buckets: &[Bucket]) -> Option
 /// The variance, with every observation in the middle of its bucket.
 pub(crate) fn variance(histogram: &FloatHistogram) -> f64 {
     let mean = histogram.sum / histogram.count;
-    let mut sum = Compensated::default();
+    let mut sum = KahanSum::default();
     for bucket in all_buckets(histogram).iter().filter(|bucket| bucket.count != 0.0) {
         let value = if histogram.uses_custom_buckets() {
             (bucket.upper + bucket.lower) / 2.0

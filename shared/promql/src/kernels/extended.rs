@@ -7,8 +7,8 @@ use tricord_model::{CounterResetHint, FloatHistogram};
 
 use super::rate::{add, subtract};
 use super::{KernelContext, Out, Window};
+use crate::annotations::{HistogramOp, Notes};
 use crate::ast::{Pos, RangeMode};
-use crate::eval::notes::{HistogramOp, Notes};
 use crate::histogram;
 
 /// The value at `t` on the line between two samples; a counter that fell starts from zero.

@@ -2,8 +2,8 @@
 
 use tricord_series::{Arithmetic, Comparison, FloatOperator};
 
-use super::calendar::{civil_of_value, days_in_month};
 use crate::ast::BinaryOp;
+use crate::calendar::{civil_of_value, days_in_month};
 use crate::functions::Function;
 
 /// The function of one float behind a PromQL function, where there is one.

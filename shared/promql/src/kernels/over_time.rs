@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::summation::Compensated;
 use super::{KernelContext, Out, Window};
 use crate::aggregate::HistogramSum;
-use crate::eval::notes::HistogramOp;
+use crate::annotations::HistogramOp;
 use crate::functions::Function;
+use crate::summation::KahanSum;
 
 pub(crate) fn sum(context: &mut KernelContext<'_>, window: &Window<'_>) -> Option<Out> {
     if window.is_mixed() {
@@ -15,7 +15,7 @@ pub(crate) fn sum(context: &mut KernelContext<'_>, window: &Window<'_>) -> Optio
     if window.floats.is_empty() {
         return histogram_total(context, window, false);
     }
-    let mut sum = Compensated::default();
+    let mut sum = KahanSum::default();
     window.floats.iter().for_each(|value| sum.add(*value));
     Some(Out::Float(sum.value()))
 }
@@ -32,8 +32,8 @@ pub(crate) fn avg(context: &mut KernelContext<'_>, window: &Window<'_>) -> Optio
 
 /// The mean; where the sum passes the largest float, a mean that is moved from value to value.
 fn mean(values: &[f64]) -> f64 {
-    let mut sum = Compensated { sum: values[0], error: 0.0 };
-    let mut moving: Option<Compensated> = None;
+    let mut sum = KahanSum { sum: values[0], error: 0.0 };
+    let mut moving: Option<KahanSum> = None;
     let mut count = 1.0;
     for (i, value) in values.iter().enumerate().skip(1) {
         count = (i + 1) as f64;
@@ -46,11 +46,11 @@ fn mean(values: &[f64]) -> f64 {
                     sum = next;
                     continue;
                 }
-                Compensated { sum: sum.sum / (count - 1.0), error: sum.error / (count - 1.0) }
+                KahanSum { sum: sum.sum / (count - 1.0), error: sum.error / (count - 1.0) }
             }
         };
         let keep = (count - 1.0) / count;
-        mean = Compensated { sum: keep * mean.sum, error: keep * mean.error };
+        mean = KahanSum { sum: keep * mean.sum, error: keep * mean.error };
         mean.add(value / count);
         moving = Some(mean);
     }
@@ -160,7 +160,7 @@ pub(crate) fn variance(context: &mut KernelContext<'_>, window: &Window<'_>) -> 
     if !floats_only(context, window) {
         return None;
     }
-    let (mut mean, mut squares) = (Compensated::default(), Compensated::default());
+    let (mut mean, mut squares) = (KahanSum::default(), KahanSum::default());
     let mut count = 0.0;
     for value in window.floats {
         count += 1.0;

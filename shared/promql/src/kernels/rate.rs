@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tricord_model::{CounterResetHint, FloatHistogram};
 
 use super::{KernelContext, Out, Window, extended};
+use crate::annotations::HistogramOp;
 use crate::ast::RangeMode;
-use crate::eval::notes::HistogramOp;
 use crate::histogram::{self, Combined};
 
 /// Whether a start timestamp tells that the counter was reset between two samples.

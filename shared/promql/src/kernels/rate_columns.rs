@@ -146,8 +146,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::annotations::Notes;
     use crate::ast::{Pos, RangeMode};
-    use crate::eval::notes::Notes;
     use crate::kernels::{KernelContext, Out, Window, apply};
 
     /// The value of one window as the plain kernel has it.

@@ -1,13 +1,13 @@
 //! Trends: linear regression and double exponential smoothing.
 
-use super::summation::Compensated;
 use super::{KernelContext, Out, Window};
-use crate::eval::EvalError;
+use crate::error::EvalError;
+use crate::summation::KahanSum;
 
 /// Slope per second, and the value at `intercept_ms`.
 fn linear_regression(t_ms: &[i64], values: &[f64], intercept_ms: i64) -> (f64, f64) {
-    let (mut sum_x, mut sum_y) = (Compensated::default(), Compensated::default());
-    let (mut sum_xy, mut sum_x2) = (Compensated::default(), Compensated::default());
+    let (mut sum_x, mut sum_y) = (KahanSum::default(), KahanSum::default());
+    let (mut sum_xy, mut sum_x2) = (KahanSum::default(), KahanSum::default());
     let first = values[0];
     for (t, y) in t_ms.iter().zip(values) {
         let x = (t - intercept_ms) as f64 / 1e3;
@@ -20,7 +20,7 @@ fn linear_regression(t_ms: &[i64], values: &[f64], intercept_ms: i64) -> (f64, f
         return if first.is_infinite() { (f64::NAN, f64::NAN) } else { (0.0, first) };
     }
     let n = values.len() as f64;
-    let total = |sum: Compensated| sum.sum + sum.error;
+    let total = |sum: KahanSum| sum.sum + sum.error;
     let (sum_x, sum_y, sum_xy, sum_x2) = (total(sum_x), total(sum_y), total(sum_xy), total(sum_x2));
     let covariance = sum_xy - sum_x * sum_y / n;
     let variance = sum_x2 - sum_x * sum_x / n;

@@ -1,4 +1,4 @@
-//! Why an evaluation has no answer.
+//! Evaluation errors and their kinds.
 
 use crate::storage::StorageError;
 

@@ -1,13 +1,13 @@
-//! Compensated summation after Kahan and Neumaier, for sums along one series' time.
+//! Kahan-Neumaier summation, for sums within one series or histogram.
 
 /// A running sum with the error that rounding has left behind.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Compensated {
+pub(crate) struct KahanSum {
     pub(crate) sum: f64,
     pub(crate) error: f64,
 }
 
-impl Compensated {
+impl KahanSum {
     #[inline]
     pub(crate) fn add(&mut self, value: f64) {
         let total = self.sum + value;

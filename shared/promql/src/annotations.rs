@@ -1,8 +1,7 @@
-//! Notes on an answer: the warnings and infos of Prometheus, collected while evaluating and rendered at its end.
+//! Collects the warnings and infos of Prometheus during evaluation and renders them at the end.
 //!
-//! As in Prometheus, notes with one text are one note, and the position of the latest one counts. The latest is told by
-//! the nodes that notes come from, children before their parents, so that notes of parts that were evaluated elsewhere
-//! can be joined in any order.
+//! As in Prometheus, annotations with the same text are deduplicated, and the position of the last one is reported. The order
+//! is derived from the syntax nodes, children before parents, so that annotations from data nodes merge in any order.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::ast::Pos;
-use crate::kernels::calendar;
+use crate::calendar;
 use crate::text::{float_g, float_g2, quoted};
 use crate::value::Annotations;
 
@@ -41,7 +40,7 @@ pub(crate) struct Monotonicity {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Note {
+struct RawAnnotation {
     /// The node that it comes from.
     node: Pos,
     /// What it points at: that node or a part of it.
@@ -54,7 +53,7 @@ fn order(pos: Pos) -> (u32, Reverse<u32>) {
     (pos.end, Reverse(pos.start))
 }
 
-impl Note {
+impl RawAnnotation {
     /// Takes in another note of the same text.
     fn join(&mut self, other: Self) {
         if (order(other.node), order(other.pos)) > (order(self.node), order(self.pos)) {
@@ -85,7 +84,7 @@ impl Monotonicity {
 /// ([`Expr::number_nodes`](crate::ast::Expr::number_nodes)), which the query's own evaluation turns into positions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Notes {
-    entries: BTreeMap<(Level, String), Note>,
+    entries: BTreeMap<(Level, String), RawAnnotation>,
     /// The node that is being evaluated.
     #[serde(skip)]
     node: Pos,
@@ -130,7 +129,7 @@ impl Notes {
         let place = |pos: Pos| places.get(pos.start as usize).copied().unwrap_or_default();
         for (key, note) in &part.entries {
             let (node, pos) = (place(note.node), place(note.pos));
-            self.put(key.clone(), Note { node, pos, detail: note.detail.clone() });
+            self.put(key.clone(), RawAnnotation { node, pos, detail: note.detail.clone() });
         }
     }
 
@@ -139,7 +138,7 @@ impl Notes {
         std::mem::replace(&mut self.node, node)
     }
 
-    fn put(&mut self, key: (Level, String), note: Note) {
+    fn put(&mut self, key: (Level, String), note: RawAnnotation) {
         match self.entries.get_mut(&key) {
             Some(known) => known.join(note),
             None => drop(self.entries.insert(key, note)),
@@ -151,7 +150,7 @@ impl Notes {
             Level::Warning => format!("PromQL warning: {text}"),
             Level::Info => format!("PromQL info: {text}"),
         };
-        self.put((level, text), Note { node: self.node, pos, detail });
+        self.put((level, text), RawAnnotation { node: self.node, pos, detail });
     }
 
     fn warn(&mut self, pos: Pos, text: String) {
@@ -286,7 +285,7 @@ impl Notes {
     }
 }
 
-fn with_position(text: &str, note: &Note, query: &str) -> String {
+fn with_position(text: &str, note: &RawAnnotation, query: &str) -> String {
     let at = line_and_column(query, note.pos.start as usize);
     match &note.detail {
         Detail::None => format!("{text} ({at})"),

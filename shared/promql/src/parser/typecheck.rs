@@ -3,15 +3,15 @@
 //! As in Prometheus it also settles how a binary operator matches: set operators are many-to-many, and an operator
 //! with a scalar side has no matching at all.
 
+use super::ParseError;
 use crate::ast::{AggregateOp, Binary, Call, Cardinality, Expr, ExprKind, Pos, ValueType, VectorSelector};
 use crate::eval::string_arg;
 use crate::format::text::quote;
 use crate::functions::Function;
-use crate::parser::ParseError;
 use crate::seasonal::{Seasons, is_seasonal};
 
 /// Checks a tree that was read from that text.
-pub(crate) fn check(input: &str, expr: &mut Expr) -> Result<(), ParseError> {
+pub(super) fn check(input: &str, expr: &mut Expr) -> Result<(), ParseError> {
     Checker { input }.expr(expr).map(|_| ())
 }
 
@@ -19,15 +19,15 @@ struct Checker<'a> {
     input: &'a str,
 }
 
-type Checked<T = ()> = Result<T, ParseError>;
+type CheckResult<T = ()> = Result<T, ParseError>;
 
 impl Checker<'_> {
-    fn refuse<T>(&self, pos: Pos, message: impl Into<String>) -> Checked<T> {
+    fn refuse<T>(&self, pos: Pos, message: impl Into<String>) -> CheckResult<T> {
         Err(ParseError::new(self.input, pos, message.into()))
     }
 
     /// Checks an expression, children first, and gives its type.
-    fn expr(&self, expr: &mut Expr) -> Checked<ValueType> {
+    fn expr(&self, expr: &mut Expr) -> CheckResult<ValueType> {
         let pos = expr.pos;
         match &mut expr.kind {
             ExprKind::Paren(inner) => return self.expr(inner),
@@ -68,7 +68,7 @@ impl Checker<'_> {
         Ok(expr.value_type())
     }
 
-    fn expect(&self, expr: &mut Expr, wanted: ValueType, context: &str) -> Checked {
+    fn expect(&self, expr: &mut Expr, wanted: ValueType, context: &str) -> CheckResult {
         let found = self.expr(expr)?;
         if found == wanted {
             return Ok(());
@@ -79,7 +79,7 @@ impl Checker<'_> {
         )
     }
 
-    fn binary(&self, binary: &mut Binary, pos: Pos) -> Checked<ValueType> {
+    fn binary(&self, binary: &mut Binary, pos: Pos) -> CheckResult<ValueType> {
         let (left, right) = (self.expr(&mut binary.lhs)?, self.expr(&mut binary.rhs)?);
         let op = binary.op;
         if binary.return_bool && !op.is_comparison() {
@@ -108,7 +108,7 @@ impl Checker<'_> {
         Ok(if scalars { ValueType::Scalar } else { ValueType::Vector })
     }
 
-    fn matching(&self, binary: &mut Binary, vectors: bool, pos: Pos) -> Checked {
+    fn matching(&self, binary: &mut Binary, vectors: bool, pos: Pos) -> CheckResult {
         let op = binary.op;
         let Some(matching) = &mut binary.matching else { return Ok(()) };
         let fills = matching.fill_left.is_some() || matching.fill_right.is_some();
@@ -149,7 +149,7 @@ impl Checker<'_> {
         Pos { start: start + blanks as u32, end: start + end.max(blanks) as u32 }
     }
 
-    fn call(&self, call: &mut Call, pos: Pos) -> Checked {
+    fn call(&self, call: &mut Call, pos: Pos) -> CheckResult {
         let signature = call.func.signature();
         let (name, found) = (quote(signature.name), call.args.len());
         let declared = signature.args.len();
@@ -195,7 +195,7 @@ impl Checker<'_> {
         Ok(())
     }
 
-    fn info_selector(&self, arg: &Expr, pos: Pos) -> Checked {
+    fn info_selector(&self, arg: &Expr, pos: Pos) -> CheckResult {
         let found = arg.value_type();
         if found != ValueType::Vector {
             let message = format!(
@@ -214,7 +214,7 @@ impl Checker<'_> {
         }
     }
 
-    fn selector(&self, selector: &VectorSelector, pos: Pos) -> Checked {
+    fn selector(&self, selector: &VectorSelector, pos: Pos) -> CheckResult {
         if selector.name.is_empty() {
             if selector.matchers.iter().all(tricord_model::Matcher::matches_empty) {
                 return self.refuse(pos, "vector selector must contain at least one non-empty matcher");

@@ -1,4 +1,4 @@
-//! The proleptic Gregorian calendar in UTC, for the date functions.
+//! The proleptic Gregorian calendar in UTC, for the date functions and for timestamps in annotations.
 
 /// A moment as year, month, day and time of day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
