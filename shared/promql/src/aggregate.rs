@@ -9,6 +9,7 @@ mod finish;
 mod histograms;
 mod moments;
 mod select;
+mod spec;
 mod state;
 mod sums;
 
@@ -17,6 +18,7 @@ pub use finish::finish;
 pub(crate) use finish::finish_groups;
 pub use histograms::HistogramSum;
 pub use moments::Moments;
+pub use spec::{AggregateParam, PartialSpec};
 pub use state::{GroupState, MergedGroups, StateError};
 
 pub(crate) use select::keep_ranked;

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use tricord_model::Matcher;
 
+pub use crate::value_type::ValueType;
+
 /// A byte range of the query's text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct Pos {
@@ -11,43 +13,6 @@ pub struct Pos {
     pub start: u32,
     /// One past the last byte.
     pub end: u32,
-}
-
-/// The type of an expression.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ValueType {
-    /// A number at each step.
-    Scalar,
-    /// A text.
-    String,
-    /// A value per series at each step.
-    Vector,
-    /// A range of samples per series at each step.
-    Matrix,
-}
-
-impl ValueType {
-    /// The word that error texts use.
-    #[must_use]
-    pub fn describe(self) -> &'static str {
-        match self {
-            Self::Scalar => "scalar",
-            Self::String => "string",
-            Self::Vector => "instant vector",
-            Self::Matrix => "range vector",
-        }
-    }
-
-    /// The word that the HTTP API uses.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Scalar => "scalar",
-            Self::String => "string",
-            Self::Vector => "vector",
-            Self::Matrix => "matrix",
-        }
-    }
 }
 
 /// A node with its place in the text.

@@ -31,7 +31,6 @@ use crate::histogram::sample_weight;
 use crate::storage::Storage;
 use crate::value::{Annotations, Column, Grid, QueryValue, is_absent};
 
-pub use aggregate::{AggregateParam, PartialSpec};
 pub use duration::{resolve_duration_ms, subquery_grid};
 pub use info::first_selector;
 pub use invariant::{depends_on_time, is_fixed};
@@ -43,6 +42,7 @@ pub use result::{
 pub use selector::instant_range;
 pub use tally::StepSamples;
 
+pub use crate::aggregate::{AggregateParam, PartialSpec};
 pub use crate::annotations::Notes;
 pub use crate::error::{ErrorKind, EvalError};
 use tally::Tally;
@@ -181,7 +181,7 @@ pub fn evaluate(
     if options.query.start_ms != options.query.end_ms {
         check_range_type(expr)?;
     }
-    evaluator.counts_are_result = matches!(&unwrap_parens(expr).kind,
+    evaluator.counts_are_result = matches!(&expr.without_parens().kind,
         ExprKind::Aggregate(aggregate) if aggregate.op == AggregateOp::CountValues);
     let value = evaluator.eval(expr, grid)?;
     let value = result::finish(value, expr, grid, options.delayed_name_removal)?;
@@ -462,17 +462,9 @@ pub fn reads_stats_only<'e>(path: impl IntoIterator<Item = &'e Expr>) -> bool {
     path.into_iter().fold(Reading::default(), Reading::within).stats_only()
 }
 
-/// An expression without the parentheses around it.
-fn unwrap_parens(mut expr: &Expr) -> &Expr {
-    while let ExprKind::Paren(inner) = &expr.kind {
-        expr = inner;
-    }
-    expr
-}
-
 /// The text of a string argument.
-pub(crate) fn string_arg(expr: Option<&Expr>) -> Result<&str> {
-    match expr.map(|expr| &unwrap_parens(expr).kind) {
+fn string_arg(expr: Option<&Expr>) -> Result<&str> {
+    match expr.map(|expr| &expr.without_parens().kind) {
         Some(ExprKind::String(text)) => Ok(text),
         _ => Err(EvalError::BadData("expected a string literal".to_owned())),
     }

@@ -13,11 +13,12 @@ pub use crate::text::float_g;
 
 use std::fmt::{self, Display, Formatter, Write as _};
 
+use tricord_model::METRIC_NAME;
+
 use crate::ast::{
     Aggregate, AtModifier, Binary, BinaryOp, Cardinality, Duration, DurationExpr, Expr, ExprKind, Grouping,
     Matching, MatrixSelector, NumberLiteral, RangeMode, Subquery, UnaryOp, VectorSelector,
 };
-use crate::parser::NAME_LABEL;
 
 impl Display for Expr {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -289,7 +290,7 @@ fn offset(f: &mut Formatter<'_>, offset: &Duration) -> fmt::Result {
 fn bare_selector(f: &mut Formatter<'_>, selector: &VectorSelector) -> fmt::Result {
     let plain = text::is_plain_metric(&selector.name);
     let named = |m: &&tricord_model::Matcher| {
-        plain && m.name == NAME_LABEL && m.op == tricord_model::MatchOp::Equal && m.value == selector.name
+        plain && m.name == METRIC_NAME && m.op == tricord_model::MatchOp::Equal && m.value == selector.name
     };
     let mut matchers: Vec<String> = selector
         .matchers

@@ -1,6 +1,6 @@
 //! The table of functions: names, argument types, result types.
 
-use crate::ast::ValueType;
+use crate::value_type::ValueType;
 
 /// What a function takes and yields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

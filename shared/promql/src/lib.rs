@@ -22,4 +22,5 @@ mod summation;
 mod text;
 pub mod value;
 mod value_codec;
+mod value_type;
 mod visit;

@@ -12,7 +12,6 @@ mod selector;
 mod typecheck;
 
 pub use error::ParseError;
-pub(crate) use selector::NAME_LABEL;
 
 use crate::ast::{Expr, ExprKind, Pos};
 use crate::lexer::{self, Kind, Token, Tokens};

@@ -3,8 +3,8 @@
 //!
 //! Period and count are literals, as what a query reads must be known when it is planned.
 
-use crate::ast::{Call, Duration, Expr, ExprKind, Pos, Subquery, ValueType};
-use crate::eval::{EvalError, EvalOptions, resolve_duration_ms};
+use crate::ast::{Call, Expr, ExprKind, Pos, ValueType};
+use crate::error::EvalError;
 use crate::functions::Function;
 
 /// How many periods may be read: a year of weeks and some.
@@ -58,20 +58,6 @@ impl Seasons {
             return Err(EvalError::BadData(text));
         }
         Ok((1..=self.count).map(move |periods| periods * self.period_ms))
-    }
-
-    /// The same subquery for each of the periods.
-    ///
-    /// # Errors
-    /// [`EvalError::BadData`] where a duration is wrong, and as [`Seasons::shifts`].
-    pub fn subqueries(self, subquery: &Subquery, options: &EvalOptions) -> Result<Vec<Subquery>, EvalError> {
-        let offset_ms = resolve_duration_ms(&subquery.offset, true, options)?;
-        let range_ms = resolve_duration_ms(&subquery.range, false, options)?;
-        let earlier = |shift_ms: i64| Subquery {
-            offset: Duration::Constant(offset_ms.saturating_add(shift_ms)),
-            ..subquery.clone()
-        };
-        Ok(self.shifts(range_ms)?.map(earlier).collect())
     }
 }
 

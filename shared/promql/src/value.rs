@@ -1,11 +1,10 @@
 //! What evaluation yields: columns of steps per series.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
-use tricord_model::{FloatHistogram, Labels, STALE_NAN};
+use tricord_model::{FloatHistogram, Labels, STALE_NAN, is_stale};
 use tricord_series::step_count;
-
-pub use crate::kernels::quantile::{almost_equal, quantile};
 
 /// The evaluation times of a query: `start`, `start + step`, … up to `end`, in milliseconds.
 ///
@@ -49,7 +48,7 @@ pub const ABSENT: f64 = STALE_NAN;
 #[must_use]
 #[inline]
 pub fn is_absent(value: f64) -> bool {
-    tricord_model::is_stale(value)
+    is_stale(value)
 }
 
 /// A series over the steps of a grid.
@@ -122,5 +121,64 @@ impl Annotations {
             texts.into_iter().take(max).chain(rest).collect()
         };
         Self { warnings: limit(self.warnings, "warning"), infos: limit(self.infos, "info") }
+    }
+}
+
+/// The quantile of values, interpolated linearly between neighbours; NaN sorts first. The values are put into another
+/// order on the way.
+pub fn quantile(q: f64, values: &mut [f64]) -> f64 {
+    if values.is_empty() || q.is_nan() {
+        return f64::NAN;
+    }
+    if q < 0.0 {
+        return f64::NEG_INFINITY;
+    }
+    if q > 1.0 {
+        return f64::INFINITY;
+    }
+    let last = values.len() - 1;
+    let rank = q * last as f64;
+    let lower = (rank.floor() as usize).min(last);
+    let weight = rank - rank.floor();
+    // Two neighbours of the sorted values are wanted, not all of them sorted.
+    let (_, below, above) = values.select_nth_unstable_by(lower, by_value);
+    let below = *below;
+    let above = above.iter().copied().min_by(by_value).unwrap_or(below);
+    below * (1.0 - weight) + above * weight
+}
+
+fn by_value(a: &f64, b: &f64) -> Ordering {
+    match (a.is_nan(), b.is_nan()) {
+        (false, false) => a.total_cmp(b),
+        (a, b) => b.cmp(&a),
+    }
+}
+
+/// Whether two numbers differ by less than their sum times `tolerance`; of stale markers and NaN each equals its like.
+#[must_use]
+pub fn almost_equal(a: f64, b: f64, tolerance: f64) -> bool {
+    if is_stale(a) || is_stale(b) {
+        return is_stale(a) && is_stale(b);
+    }
+    if (a.is_nan() && b.is_nan()) || a == b {
+        return true;
+    }
+    let sum = a.abs() + b.abs();
+    let difference = (a - b).abs();
+    if a == 0.0 || b == 0.0 || sum < f64::MIN_POSITIVE {
+        return difference < tolerance * f64::MIN_POSITIVE;
+    }
+    difference / sum.min(f64::MAX) < tolerance
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quantile_interpolates_and_sorts_nan_first() {
+        assert_eq!(quantile(0.5, &mut [3.0, 1.0, 2.0, f64::NAN]), 1.5);
+        assert_eq!((quantile(0.0, &mut [3.0, 1.0]), quantile(1.0, &mut [3.0, 1.0])), (1.0, 3.0));
+        assert!(quantile(0.1, &mut [3.0, 1.0, f64::NAN]).is_nan());
     }
 }

@@ -4,12 +4,10 @@ use std::sync::Arc;
 
 use super::select::{keep_ranked, sort_instant};
 use super::state::Sums;
-use super::{GroupState, StateError, StepStates};
+use super::{GroupState, PartialSpec, StateError, StepStates};
 use crate::annotations::{HistogramOp, Notes};
 use crate::ast::{AggregateOp, Pos};
-use crate::eval::PartialSpec;
-use crate::kernels::quantile::quantile;
-use crate::value::{ABSENT, Column, Grid};
+use crate::value::{ABSENT, Column, Grid, quantile};
 
 /// Turns the groups of a whole aggregation, merged over all nodes, into its series; they come sorted by labels, or for
 /// an instant `topk` or `bottomk` by value within each group. Notes have the positions of the spec.

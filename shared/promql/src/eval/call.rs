@@ -4,7 +4,7 @@ use super::duration::{go_max, go_min, step_seconds};
 use super::naming::drop_name;
 use super::relabel::labels_of_absence;
 use super::selector::Facet;
-use super::{EvalError, Evaluator, Result, merge_same_labels, unwrap_parens};
+use super::{EvalError, Evaluator, Result, merge_same_labels};
 use crate::ast::{Call, Expr, ExprKind, Pos};
 use crate::functions::Function;
 use crate::histogram;
@@ -17,7 +17,7 @@ impl Evaluator<'_> {
     pub(super) fn call(&mut self, call: &Call, pos: Pos, grid: Grid) -> Result<QueryValue> {
         use Function as F;
         let is_range = |arg: &Expr| {
-            matches!(unwrap_parens(arg).kind, ExprKind::MatrixSelector(_) | ExprKind::Subquery(_))
+            matches!(arg.without_parens().kind, ExprKind::MatrixSelector(_) | ExprKind::Subquery(_))
         };
         if let Some(at) = call.args.iter().position(is_range) {
             return self.range_call(call, at, pos, grid);
@@ -196,7 +196,7 @@ impl Evaluator<'_> {
 
     fn timestamps(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
         let starts = call.func == Function::StartTimestamp;
-        let arg = unwrap_parens(&call.args[0]);
+        let arg = call.args[0].without_parens();
         let mut columns = match &arg.kind {
             // The samples' own times are known for selectors alone.
             ExprKind::VectorSelector(selector) => {

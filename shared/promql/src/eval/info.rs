@@ -7,7 +7,7 @@ use tricord_model::{Labels, METRIC_NAME, MatchOp, Matcher, escape_regexp};
 use super::binary::Cell;
 use super::matching::Output;
 use super::selector::{Facet, Reference};
-use super::{EvalError, Evaluator, Result, unwrap_parens};
+use super::{EvalError, Evaluator, Result};
 use crate::ast::{Call, Expr, ExprKind, VectorSelector};
 use crate::value::{Column, Grid, QueryValue, is_absent};
 
@@ -25,7 +25,7 @@ impl InfoMatchers {
         let Some(arg) = call.args.get(1) else {
             return Ok(Self { names: vec![by_default()], labels: vec![] });
         };
-        let ExprKind::VectorSelector(selector) = &unwrap_parens(arg).kind else {
+        let ExprKind::VectorSelector(selector) = &arg.without_parens().kind else {
             return Err(EvalError::BadData(
                 "expected label selectors only in info's second argument".to_owned(),
             ));

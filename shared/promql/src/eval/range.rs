@@ -7,7 +7,7 @@ use tricord_model::{FloatHistogram, Labels, Points, Sample, Value};
 use super::naming::drop_metric_schema;
 use super::selector::{Reference, clean};
 use super::tally::Around;
-use super::{EvalError, Evaluator, Result, require_unique_labels, unwrap_parens};
+use super::{EvalError, Evaluator, Result, require_unique_labels};
 use crate::ast::{Call, Expr, ExprKind, MatrixSelector, Pos, RangeMode};
 use crate::eval::duration::{at_ms, resolve_duration_ms};
 use crate::functions::Function;
@@ -233,7 +233,7 @@ impl Evaluator<'_> {
                 scalars.push(self.eval_scalar(arg, grid)?);
             }
         }
-        let arg = unwrap_parens(&call.args[at]);
+        let arg = call.args[at].without_parens();
         let (spec, series) = self.range_input(call, arg, grid)?;
         if self.tally.is_on() {
             let reads = matches!(arg.kind, ExprKind::MatrixSelector(_));

@@ -6,7 +6,7 @@ use regex_automata::meta::Regex;
 use regex_automata::util::captures::Captures;
 use tricord_model::{Labels, METRIC_NAME, MatchOp, compile_anchored};
 
-use super::{EvalError, Evaluator, Result, merge_same_labels, string_arg, unwrap_parens};
+use super::{EvalError, Evaluator, Result, merge_same_labels, string_arg};
 use crate::ast::{Call, Expr, ExprKind};
 use crate::functions::Function;
 use crate::kernels::natural;
@@ -130,7 +130,7 @@ fn set_label(column: &mut Column, name: &str, value: &str) {
 
 /// The labels that `absent` can tell from a selector: those that one equality matcher fixes.
 pub(super) fn labels_of_absence(expr: &Expr) -> Labels {
-    let matchers = match &unwrap_parens(expr).kind {
+    let matchers = match &expr.without_parens().kind {
         ExprKind::VectorSelector(selector) => &selector.matchers,
         ExprKind::MatrixSelector(matrix) => &matrix.selector.matchers,
         _ => return Labels::empty(),

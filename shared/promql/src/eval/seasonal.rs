@@ -6,13 +6,28 @@
 use super::duration::resolve_duration_ms;
 use super::naming::drop_metric_schema;
 use super::range::{RangeSeries, RangeSpec, Slide, check_mode};
-use super::{EvalError, Evaluator, Result, require_unique_labels, unwrap_parens};
-use crate::ast::{Call, Expr, ExprKind, MatrixSelector};
+use super::{EvalError, EvalOptions, Evaluator, Result, require_unique_labels};
+use crate::ast::{Call, Duration, Expr, ExprKind, MatrixSelector, Subquery};
 use crate::functions::Function;
 use crate::kernels::over_time::median_deviation;
-use crate::kernels::quantile::quantile;
 use crate::seasonal::Seasons;
-use crate::value::{ABSENT, Column, Grid, QueryValue};
+use crate::value::{ABSENT, Column, Grid, QueryValue, quantile};
+
+impl Seasons {
+    /// The same subquery for each of the periods.
+    ///
+    /// # Errors
+    /// [`EvalError::BadData`] where a duration is wrong, and as [`Seasons::shifts`].
+    pub fn subqueries(self, subquery: &Subquery, options: &EvalOptions) -> Result<Vec<Subquery>> {
+        let offset_ms = resolve_duration_ms(&subquery.offset, true, options)?;
+        let range_ms = resolve_duration_ms(&subquery.range, false, options)?;
+        let earlier = |shift_ms: i64| Subquery {
+            offset: Duration::Constant(offset_ms.saturating_add(shift_ms)),
+            ..subquery.clone()
+        };
+        Ok(self.shifts(range_ms)?.map(earlier).collect())
+    }
+}
 
 /// The ranges of all periods.
 #[derive(Default)]
@@ -32,7 +47,7 @@ struct Track<'a> {
 
 impl Evaluator<'_> {
     pub(super) fn seasonal_call(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
-        let Some(first) = call.args.first().map(unwrap_parens) else {
+        let Some(first) = call.args.first().map(Expr::without_parens) else {
             return Err(EvalError::BadData("expected a range vector".to_owned()));
         };
         let periods = self.periods(call, first, grid)?;

@@ -148,7 +148,7 @@ prop_compose! {
         let reserved = ["on", "ignoring", "bool", "inf", "nan", "fill", "atan2"];
         let name = if reserved.contains(&name.as_str()) { String::new() } else { name };
         if !name.is_empty() {
-            matchers.retain(|(label, _, _)| label != NAME_LABEL);
+            matchers.retain(|(label, _, _)| label != METRIC_NAME);
         }
         let mut matchers: Vec<_> = matchers
             .into_iter()
@@ -159,7 +159,7 @@ prop_compose! {
         if name.is_empty() {
             matchers.push(Matcher::new("r", MatchOp::Regex, "a.+").unwrap());
         } else {
-            matchers.push(Matcher::equal(NAME_LABEL, &name));
+            matchers.push(Matcher::equal(METRIC_NAME, &name));
         }
         VectorSelector { name, matchers, offset, at, mode }
     }

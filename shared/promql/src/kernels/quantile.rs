@@ -1,36 +1,6 @@
-//! Quantiles of values, and of classic histograms.
+//! Quantiles and fractions of classic histograms.
 
-use std::cmp::Ordering;
-
-/// The quantile of values, interpolated linearly between neighbours; NaN sorts first. The values are put into another
-/// order on the way.
-pub fn quantile(q: f64, values: &mut [f64]) -> f64 {
-    if values.is_empty() || q.is_nan() {
-        return f64::NAN;
-    }
-    if q < 0.0 {
-        return f64::NEG_INFINITY;
-    }
-    if q > 1.0 {
-        return f64::INFINITY;
-    }
-    let last = values.len() - 1;
-    let rank = q * last as f64;
-    let lower = (rank.floor() as usize).min(last);
-    let weight = rank - rank.floor();
-    // Two neighbours of the sorted values are wanted, not all of them sorted.
-    let (_, below, above) = values.select_nth_unstable_by(lower, by_value);
-    let below = *below;
-    let above = above.iter().copied().min_by(by_value).unwrap_or(below);
-    below * (1.0 - weight) + above * weight
-}
-
-fn by_value(a: &f64, b: &f64) -> Ordering {
-    match (a.is_nan(), b.is_nan()) {
-        (false, false) => a.total_cmp(b),
-        (a, b) => b.cmp(&a),
-    }
-}
+use crate::value::almost_equal;
 
 /// A bucket of a classic histogram.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -50,24 +20,6 @@ pub(crate) struct Forced {
 
 /// Counts that differ by less than this part of their sum are taken for equal: float sums of shards differ so.
 const SMALL_DELTA_TOLERANCE: f64 = 1e-12;
-
-/// Whether two numbers differ by less than their sum times `tolerance`; of stale markers and NaN each equals its like.
-#[must_use]
-pub fn almost_equal(a: f64, b: f64, tolerance: f64) -> bool {
-    use tricord_model::is_stale;
-    if is_stale(a) || is_stale(b) {
-        return is_stale(a) && is_stale(b);
-    }
-    if (a.is_nan() && b.is_nan()) || a == b {
-        return true;
-    }
-    let sum = a.abs() + b.abs();
-    let difference = (a - b).abs();
-    if a == 0.0 || b == 0.0 || sum < f64::MIN_POSITIVE {
-        return difference < tolerance * f64::MIN_POSITIVE;
-    }
-    difference / sum.min(f64::MAX) < tolerance
-}
 
 fn sort_buckets(buckets: &mut [ClassicBucket]) -> bool {
     buckets.sort_by(|a, b| a.upper.partial_cmp(&b.upper).unwrap_or(std::cmp::Ordering::Equal));
@@ -213,9 +165,6 @@ mod tests {
         let mut classic = buckets(&[(f64::INFINITY, 4.0), (1.0, 2.0), (2.0, 4.0)]);
         assert_eq!(bucket_quantile(0.75, &mut classic), (1.5, None));
         assert!(bucket_quantile(0.5, &mut buckets(&[(1.0, 2.0)])).0.is_nan());
-        assert_eq!(quantile(0.5, &mut [3.0, 1.0, 2.0, f64::NAN]), 1.5);
-        assert_eq!((quantile(0.0, &mut [3.0, 1.0]), quantile(1.0, &mut [3.0, 1.0])), (1.0, 3.0));
-        assert!(quantile(0.1, &mut [3.0, 1.0, f64::NAN]).is_nan());
     }
 
     #[test]

@@ -3,10 +3,7 @@
 use super::{MAX_REGEX_MATCHERS, Parsed, Parser, error, merge};
 use crate::ast::{BinaryOp, Expr, ExprKind, Pos, VectorSelector};
 use crate::lexer::Kind;
-use tricord_model::{MatchOp, Matcher};
-
-/// The label that holds a metric's name.
-pub(crate) const NAME_LABEL: &str = "__name__";
+use tricord_model::{METRIC_NAME, MatchOp, Matcher};
 
 impl Parser<'_> {
     /// `name`, `{…}` or `name{…}`.
@@ -25,7 +22,7 @@ impl Parser<'_> {
             pos = merge(pos, close);
         }
         if !selector.name.is_empty() {
-            selector.matchers.push(Matcher::equal(NAME_LABEL, &selector.name));
+            selector.matchers.push(Matcher::equal(METRIC_NAME, &selector.name));
         }
         Ok(Expr { pos, kind: ExprKind::VectorSelector(selector) })
     }
@@ -56,7 +53,7 @@ impl Parser<'_> {
             Kind::Op(BinaryOp::Neq) => MatchOp::NotEqual,
             Kind::EqlRegex => MatchOp::Regex,
             Kind::NeqRegex => MatchOp::NotRegex,
-            _ if quoted => return Ok(Matcher::equal(NAME_LABEL, &name)),
+            _ if quoted => return Ok(Matcher::equal(METRIC_NAME, &name)),
             _ => return Err(self.unexpected("label matching", "label matching operator")),
         };
         self.bump();

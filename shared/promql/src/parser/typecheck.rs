@@ -5,7 +5,6 @@
 
 use super::ParseError;
 use crate::ast::{AggregateOp, Binary, Call, Cardinality, Expr, ExprKind, Pos, ValueType, VectorSelector};
-use crate::eval::string_arg;
 use crate::format::text::quote;
 use crate::functions::Function;
 use crate::seasonal::{Seasons, is_seasonal};
@@ -184,7 +183,7 @@ impl Checker<'_> {
             }
         }
         if call.func == Function::LabelReplace
-            && let Ok(pattern) = string_arg(call.args.get(4))
+            && let Some(ExprKind::String(pattern)) = call.args.get(4).map(|arg| &arg.without_parens().kind)
         {
             // Charges the query's regex budget. An invalid pattern fails only in evaluation, as in Prometheus.
             let _ = tricord_model::compile_anchored(pattern);
@@ -223,7 +222,7 @@ impl Checker<'_> {
         }
         // The last matcher is the one made from the name in front of the braces.
         let others = &selector.matchers[..selector.matchers.len().saturating_sub(1)];
-        match others.iter().find(|m| m.name == crate::parser::NAME_LABEL) {
+        match others.iter().find(|m| m.name == tricord_model::METRIC_NAME) {
             Some(twice) => {
                 let message = format!(
                     "metric name must not be set twice: {} or {}",

@@ -1,0 +1,38 @@
+//! The four types of PromQL expressions.
+
+/// The type of an expression.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum ValueType {
+    /// A number at each step.
+    Scalar,
+    /// A text.
+    String,
+    /// A value per series at each step.
+    Vector,
+    /// A range of samples per series at each step.
+    Matrix,
+}
+
+impl ValueType {
+    /// The word that error texts use.
+    #[must_use]
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Scalar => "scalar",
+            Self::String => "string",
+            Self::Vector => "instant vector",
+            Self::Matrix => "range vector",
+        }
+    }
+
+    /// The word that the HTTP API uses.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Scalar => "scalar",
+            Self::String => "string",
+            Self::Vector => "vector",
+            Self::Matrix => "matrix",
+        }
+    }
+}
