@@ -252,7 +252,7 @@ impl Evaluator<'_> {
             let column = self.slide(call, arg, pos, &series, spec, grid, &scalars, &mut scratch)?;
             self.live -= series.held();
             if !column.is_empty() {
-                self.charge(super::held_by(&column))?;
+                self.charge(super::limits::held_by(&column))?;
                 columns.push(column);
             }
         }

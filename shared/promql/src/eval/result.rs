@@ -107,7 +107,7 @@ pub fn finish_columns(
     grid: Grid,
     options: &EvalOptions,
 ) -> std::result::Result<(QueryValue, EvalStats), EvalError> {
-    let peak_samples = columns.iter().map(super::held_by).sum();
+    let peak_samples = columns.iter().map(super::limits::held_by).sum();
     if peak_samples > options.max_samples {
         return Err(EvalError::TooManySamples("query execution"));
     }

@@ -72,7 +72,7 @@ impl Evaluator<'_> {
             self.check_cancelled()?;
             let column = self.season(call, first, &periods.ranges, reads, grid, &mut values);
             if !column.is_empty() {
-                self.charge(super::held_by(&column))?;
+                self.charge(super::limits::held_by(&column))?;
                 columns.push(column);
             }
         }

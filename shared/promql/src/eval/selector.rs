@@ -72,7 +72,7 @@ impl Evaluator<'_> {
         let any_order = self.any_order;
         let selection = Selection { matchers, after_ms, until_ms, max_samples, any_order };
         let mut series = self.storage.select(&selection)?;
-        if self.reading.stats_only() {
+        if self.histogram_usage.stats_only() {
             series.iter_mut().for_each(|(_, points)| histogram::stats_only(points));
         }
         self.stats.series += series.len() as u64;

@@ -17,12 +17,12 @@ impl Evaluator<'_> {
     fn subquery_columns(&mut self, subquery: &Subquery, around: Around) -> Result<(Grid, Vec<Column>, u64)> {
         let inner = subquery_grid(subquery, around.grid, self.options)?;
         self.check_cells(1, inner.steps())?;
-        let reading = self.reading;
+        let histogram_usage = self.histogram_usage;
         // Resets between the steps of a subquery are found by comparing buckets.
-        self.reading.buckets = true;
+        self.histogram_usage.buckets = true;
         let (value, samples) =
             self.tally_subquery(inner, around, |evaluator| evaluator.eval(&subquery.expr, inner));
-        self.reading = reading;
+        self.histogram_usage = histogram_usage;
         let columns = match value? {
             QueryValue::Vector(columns) => columns,
             QueryValue::Scalar(floats) => {

@@ -1,0 +1,64 @@
+//! Enforces cancellation and the limits on samples and cells in memory.
+
+use std::sync::atomic::Ordering;
+
+use super::{EvalError, Evaluator, Result};
+use crate::histogram::sample_weight;
+use crate::value::{Column, QueryValue, is_absent};
+
+/// A cell of a column takes half of what a sample is counted for, and columns may be mostly empty.
+const CELLS_PER_SAMPLE: u64 = 4;
+/// 32 MiB are always allowed.
+const MIN_CELL_LIMIT: u64 = 4 << 20;
+
+impl Evaluator<'_> {
+    pub(super) fn check_cancelled(&self) -> Result<()> {
+        self.storage.between();
+        match &self.options.cancelled {
+            Some(flag) if flag.load(Ordering::Relaxed) => Err(EvalError::Cancelled("expression evaluation")),
+            _ => Ok(()),
+        }
+    }
+
+    /// Counts samples that are now held.
+    pub(super) fn charge(&mut self, samples: u64) -> Result<()> {
+        self.live += samples;
+        self.stats.peak_samples = self.stats.peak_samples.max(self.live);
+        if self.live > self.options.max_samples {
+            return Err(EvalError::TooManySamples("query execution"));
+        }
+        Ok(())
+    }
+
+    /// Refuses columns whose memory is out of proportion to the samples that the query may hold: series with few
+    /// values on a grid of many steps.
+    pub(super) fn check_cells(&self, series: usize, steps: usize) -> Result<()> {
+        let allowed = self.options.max_samples.saturating_mul(CELLS_PER_SAMPLE).max(MIN_CELL_LIMIT);
+        match (series as u64).checked_mul(steps as u64) {
+            Some(cells) if cells <= allowed => Ok(()),
+            _ => Err(EvalError::TooManySamples("query execution")),
+        }
+    }
+}
+
+/// How many samples a series counts for.
+pub(super) fn held_by(column: &Column) -> u64 {
+    let floats = column.floats.iter().filter(|value| !is_absent(**value)).count() as u64;
+    floats + column.histograms.iter().map(|(_, histogram)| sample_weight(histogram)).sum::<u64>()
+}
+
+/// How many samples a value counts for.
+pub(super) fn held(value: &QueryValue) -> u64 {
+    match value {
+        QueryValue::Scalar(values) => values.len() as u64,
+        QueryValue::String(_) => 0,
+        QueryValue::Vector(columns) => columns.iter().map(held_by).sum(),
+        QueryValue::Matrix(series) => series
+            .iter()
+            .map(|(_, points)| {
+                let floats = (points.len() - points.histograms.len()) as u64;
+                floats + points.histograms.iter().map(|(_, histogram)| sample_weight(histogram)).sum::<u64>()
+            })
+            .sum(),
+    }
+}
