@@ -11,6 +11,8 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 use tricord_model::{Labels, Points, Sample};
 use tricord_promql::eval::{EvalOptions, NoSources, evaluate};
 use tricord_promql::parser::{ParserOptions, parse};
@@ -60,14 +62,13 @@ impl Fleet {
         };
         let counters = (0..series).map(|at| (labels("requests_total", at, "mode", MODES[at % 10]), at % 97));
         let buckets = (0..series).map(|at| (labels("latency_bucket", at, "le", BOUNDS[at % 10]), at % 10));
-        let shapes = (0..97).map(|shape| {
-            let mut state = shape as u64 + 1;
+        let shapes = (0..97_u64).map(|shape| {
+            let mut rng = SmallRng::seed_from_u64(shape);
             let mut value = 0.0;
             let samples = (0..samples).map(|n| {
-                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+                let increase = f64::from(rng.random_range(0..1024_u32)) + 100.0 * shape as f64;
                 // A counter that is reset now and then; later shapes grow faster, as buckets with higher bounds do.
-                value =
-                    if state >> 57 == 0 { 0.0 } else { value + (state >> 54) as f64 + 100.0 * shape as f64 };
+                value = if rng.random_ratio(1, 128) { 0.0 } else { value + increase };
                 Sample::float(START_MS + n * SCRAPE_MS, value)
             });
             samples.collect()

@@ -13,6 +13,8 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 use tricord_promql::ast::{Duration, Expr, ExprKind};
 use tricord_promql::format::pretty;
 use tricord_promql::json::to_json;
@@ -158,20 +160,16 @@ const PIECES: &[&str] = &[
     "9223372036854775808y",
 ];
 
-/// SplitMix64: what is needed here is that a seed says everything.
-struct Random(u64);
+/// Generates mutated queries. A seed reproduces a run.
+struct QueryMutator(SmallRng);
 
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+impl QueryMutator {
+    fn new(seed: u64) -> Self {
+        Self(SmallRng::seed_from_u64(seed))
     }
 
     fn below(&mut self, end: usize) -> usize {
-        (self.next() % end.max(1) as u64) as usize
+        self.0.random_range(0..end)
     }
 
     fn pick(&mut self, list: &[&'static str]) -> &'static str {
@@ -216,7 +214,7 @@ impl Random {
                     let mut bytes = std::mem::take(&mut text).into_bytes();
                     if !bytes.is_empty() {
                         let at = self.below(bytes.len());
-                        bytes[at] = self.next() as u8;
+                        bytes[at] = self.0.random();
                     }
                     text = String::from_utf8_lossy(&bytes).into_owned();
                 }
@@ -275,13 +273,13 @@ fn check(text: &str) -> bool {
 #[test]
 fn texts_made_by_chance_are_read_or_refused() {
     let (seed, texts) = (setting("FUZZ_SEED", 1), setting("FUZZ_TEXTS", TEXTS));
-    let mut random = Random(seed);
+    let mut mutator = QueryMutator::new(seed);
     let mut read = 0;
     for _ in 0..texts {
-        let text = random.text();
+        let text = mutator.text();
         read += u64::from(check(&text));
         // With parts switched off it is enough that nothing breaks.
-        let _ = parse(&text, &options(random.next()));
+        let _ = parse(&text, &options(mutator.0.random()));
     }
     println!("seed {seed}: {texts} texts, {read} of them queries");
     assert!(read > texts / 20, "too few texts are queries: the corpus is off");
@@ -434,11 +432,11 @@ fn without_ms(text: &str) -> String {
 fn another_parser_agrees_wherever_it_reads() {
     hide_their_panics();
     let (seed, texts) = (setting("FUZZ_SEED", 1), setting("FUZZ_TEXTS", TEXTS) / 4);
-    let mut random = Random(seed ^ 0xa9ee);
+    let mut mutator = QueryMutator::new(seed ^ 0xa9ee);
     let mut counts = BTreeMap::new();
     let mut wrong = Vec::new();
     for _ in 0..texts {
-        let text = random.text();
+        let text = mutator.text();
         let found = agreement(&text);
         *counts.entry(found).or_insert(0) += 1;
         if found >= Agreement::OnlyTheirs {
