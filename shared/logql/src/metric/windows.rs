@@ -52,7 +52,7 @@ fn points(buckets: &[Bucket], steps: StepGrid, finish: &Finish) -> Vec<(i64, f64
     let mut windows = Sliding::new(buckets);
     let (mut first, mut next, mut step) = (0, 0, 0);
     while first < buckets.len() {
-        // StepGrid without lines are passed over.
+        // Steps without lines are passed over.
         if first == next {
             step = step.max(buckets[first].from);
         }

@@ -9,7 +9,7 @@ use super::{EvalError, Evaluator, Result, string_arg};
 use crate::aggregate::{
     AggregateParam, GroupState, PartialSpec, StepStates, finish_groups, group_labels, keep_ranked,
 };
-use crate::ast::{Aggregate, AggregateOp, Expr, ExprKind, Grouping, Pos};
+use crate::ast::{Aggregate, AggregateOp, Expr, ExprKind, Pos};
 use crate::value::{Column, Grid, QueryValue};
 
 type Groups = HashMap<Labels, GroupState, foldhash::fast::RandomState>;
