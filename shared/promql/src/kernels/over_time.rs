@@ -7,7 +7,6 @@ use crate::aggregate::HistogramSum;
 use crate::annotations::HistogramOp;
 use crate::functions::Function;
 use crate::summation::KahanSum;
-use crate::value::quantile;
 
 pub(crate) fn sum(context: &mut KernelContext<'_>, window: &Window<'_>) -> Option<Out> {
     if window.is_mixed() {
@@ -186,7 +185,7 @@ pub(crate) fn quantile(context: &mut KernelContext<'_>, window: &Window<'_>) -> 
     }
     context.scratch.clear();
     context.scratch.extend_from_slice(window.floats);
-    Some(Out::Float(quantile(q, context.scratch)))
+    Some(Out::Float(crate::value::quantile(q, context.scratch)))
 }
 
 pub(crate) fn median_absolute_deviation(context: &mut KernelContext<'_>, window: &Window<'_>) -> Option<Out> {
@@ -203,9 +202,9 @@ pub(crate) fn median_absolute_deviation(context: &mut KernelContext<'_>, window:
 
 /// The median distance from the median; the values are changed on the way.
 pub(crate) fn median_deviation(values: &mut [f64]) -> f64 {
-    let median = quantile(0.5, values);
+    let median = crate::value::quantile(0.5, values);
     values.iter_mut().for_each(|value| *value = (*value - median).abs());
-    quantile(0.5, values)
+    crate::value::quantile(0.5, values)
 }
 
 #[cfg(test)]
