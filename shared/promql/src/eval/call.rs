@@ -4,19 +4,20 @@ use super::duration::{go_max, go_min, step_seconds};
 use super::naming::drop_name;
 use super::relabel::labels_of_absence;
 use super::selector::Facet;
-use super::{EvalError, Evaluator, Result, merge_same_labels, unwrap_parens};
+use super::{EvalError, Evaluator, Result, merge_same_labels};
 use crate::ast::{Call, Expr, ExprKind, Pos};
 use crate::functions::Function;
 use crate::histogram;
 use crate::kernels::math::elementwise;
 use crate::value::{ABSENT, Column, Grid, QueryValue, is_absent};
 use tricord_model::{FloatHistogram, Labels, METRIC_NAME};
+use tricord_series::Ranking;
 
 impl Evaluator<'_> {
     pub(super) fn call(&mut self, call: &Call, pos: Pos, grid: Grid) -> Result<QueryValue> {
         use Function as F;
         let is_range = |arg: &Expr| {
-            matches!(unwrap_parens(arg).kind, ExprKind::MatrixSelector(_) | ExprKind::Subquery(_))
+            matches!(arg.without_parens().kind, ExprKind::MatrixSelector(_) | ExprKind::Subquery(_))
         };
         if let Some(at) = call.args.iter().position(is_range) {
             return self.range_call(call, at, pos, grid);
@@ -169,15 +170,9 @@ impl Evaluator<'_> {
         columns.iter_mut().for_each(|column| column.histograms.clear());
         columns.retain(|column| !column.is_empty());
         if grid.steps() == 1 {
-            let descending = call.func == Function::SortDesc;
+            let ranking = Ranking { descending: call.func == Function::SortDesc, signed_zeros: true };
             columns.sort_by(|a, b| {
-                let (x, y) = (a.floats[0], b.floats[0]);
-                let by_value = match (x.is_nan(), y.is_nan()) {
-                    (false, false) if descending => y.total_cmp(&x),
-                    (false, false) => x.total_cmp(&y),
-                    (x, y) => x.cmp(&y),
-                };
-                by_value.then_with(|| a.labels.cmp(&b.labels))
+                ranking.compare(a.floats[0], b.floats[0]).then_with(|| a.labels.cmp(&b.labels))
             });
         }
         Ok(QueryValue::Vector(columns))
@@ -201,7 +196,7 @@ impl Evaluator<'_> {
 
     fn timestamps(&mut self, call: &Call, grid: Grid) -> Result<QueryValue> {
         let starts = call.func == Function::StartTimestamp;
-        let arg = unwrap_parens(&call.args[0]);
+        let arg = call.args[0].without_parens();
         let mut columns = match &arg.kind {
             // The samples' own times are known for selectors alone.
             ExprKind::VectorSelector(selector) => {
