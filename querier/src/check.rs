@@ -6,7 +6,7 @@ use tricord_metadata_client::{Identity, IdentityError};
 
 use tricord_storage::{self as storage, CheckProgress, CheckReport, Finding};
 
-use crate::Error;
+use crate::error::Error;
 
 /// Looks at everything that a data node has stored in a data directory, and writes nothing. Nobody else may have it open.
 /// `progress` is called again and again.

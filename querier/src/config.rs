@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tricord_model::{ByteSize, HumanDuration, LogRetention, Retention, RetentionSettings};
 use tricord_replication::Timing;
 
-use crate::Error;
+use crate::error::Error;
 use crate::span_metrics::SpanMetricsConfig;
 use tricord_storage::logs::read_rule;
 use tricord_storage::{FsyncMode, StoreConfig};

@@ -7,17 +7,14 @@ mod check;
 mod config;
 mod door;
 mod error;
-mod exec;
-mod execute;
+mod execution;
 mod maintain;
 mod metrics;
 mod node;
-mod outgoing;
 mod replica;
 mod sampling;
 mod service;
 mod span_metrics;
-mod task;
 mod write;
 
 pub use check::check;

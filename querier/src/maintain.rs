@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tricord_runtime::{MemoryBudget, Throttle, now_ms};
 
-use crate::Error;
+use crate::error::Error;
 use crate::metrics::Metrics;
 use tricord_storage::{self as storage, Progress, Store};
 

@@ -15,7 +15,6 @@ use tokio::time::error::Elapsed;
 use tricord_runtime::{LATENCY_BUCKETS, SIZE_BUCKETS};
 use tricord_wire::Error;
 
-use crate::exec::sample::Tally;
 use tricord_storage::{ClassStats, Store};
 
 type Labels = Vec<(String, String)>;
@@ -147,15 +146,12 @@ impl Metrics {
         }
     }
 
-    /// Counts what a rule for sampling has found.
-    pub(crate) fn sampled(&self, rule: &str, tally: &Tally) {
+    /// Records the traces and bytes that a sampling rule matched, each as `(total, kept)`.
+    pub(crate) fn sampled(&self, rule: &str, traces: (u64, u64), bytes: (u64, u64)) {
         let labels = |outcome: &str| {
             vec![("rule".to_owned(), rule.to_owned()), ("outcome".to_owned(), outcome.to_owned())]
         };
-        for (of, all, kept) in [
-            (&self.sampled_traces, tally.traces, tally.kept_traces),
-            (&self.sampled_bytes, tally.bytes, tally.kept_bytes),
-        ] {
+        for (of, (all, kept)) in [(&self.sampled_traces, traces), (&self.sampled_bytes, bytes)] {
             of.get_or_create(&labels("kept")).inc_by(kept);
             of.get_or_create(&labels("left_out")).inc_by(all - kept);
         }

@@ -14,14 +14,17 @@ use tricord_model::HumanDuration;
 use tricord_runtime::{Health, MemoryBudget, Metrics as Registry, Rates, Shutdown, blocking};
 use tricord_wire::{DataNode, DataNodeServer};
 
+use crate::config::Config;
 use crate::door::Door;
+use crate::error::Error;
+use crate::execution::FragmentExecutor;
 use crate::maintain::{Maintenance, tell_progress};
 use crate::metrics::{Metrics, StoreCollector};
 use crate::replica::{Parts, Replicas};
+use crate::sampling::{self, TraceRules};
 use crate::service::Service;
-use crate::task::Threads;
+use crate::span_metrics;
 use crate::write::Writer;
-use crate::{Config, Error, TraceRules, sampling, span_metrics};
 use tricord_storage::{FlushReport, Store};
 
 /// How long a start waits for metadata before it gives up.
@@ -105,13 +108,25 @@ pub async fn start_behind(
         shutdown: running.clone(),
     });
     let draining = Arc::new(AtomicBool::new(shutdown.is_triggered()));
-    let writer = Writer::new(&config, replicas.clone(), deps.memory.clone(), &deps.metrics, metrics.clone());
+    let writer = Writer::new(
+        replicas.clone(),
+        config.max_concurrent_writes,
+        config.write_timeout.into(),
+        deps.memory.clone(),
+        &deps.metrics,
+        metrics.clone(),
+    );
+    let executor = FragmentExecutor::new(
+        replicas.clone(),
+        config.max_concurrent_queries,
+        config.max_queued_queries,
+        &deps.metrics,
+        metrics.clone(),
+    );
     let service = Arc::new(Service {
         replicas: replicas.clone(),
         writer,
-        threads: Threads::new(config.max_concurrent_queries, &deps.metrics),
-        quick: Arc::default(),
-        max_queued: config.max_queued_queries,
+        executor: Arc::new(executor),
         metrics: metrics.clone(),
         draining: draining.clone(),
         rates: (Rates::default(), std::time::Instant::now()),
@@ -143,7 +158,7 @@ impl Querier {
     /// What a proxy in this process may ask without a request.
     #[must_use]
     pub fn local(&self) -> Arc<dyn LocalNode> {
-        self.service.clone()
+        self.service.executor.clone()
     }
 
     /// Returns a function that reports whether the WAL replay has finished. It does not keep the store open.

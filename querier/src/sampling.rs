@@ -17,7 +17,7 @@ use tricord_storage::traces::{NothingDue, Sampled, SampledTime};
 pub use tricord_traceql::sampling::RuleText as TraceRule;
 use tricord_traceql::sampling::{Rule, Rules};
 
-use crate::exec::sample::{Judged, Tally, judge};
+use crate::execution::sample::{Judged, Tally, judge};
 use crate::replica::ReplicaHandle;
 use crate::service::Service;
 
@@ -147,7 +147,9 @@ async fn sample(
                     break;
                 }
             }
-            tallies.iter().for_each(|(rule, tally)| service.metrics.sampled(rule, tally));
+            for (rule, Tally { traces, kept_traces, bytes, kept_bytes }) in tallies {
+                service.metrics.sampled(&rule, (traces, kept_traces), (bytes, kept_bytes));
+            }
         }
     }
 }

@@ -8,9 +8,9 @@ use tricord_runtime::{Rate, Rates, blocking, fair, now_ms};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
 
+use crate::execution::FragmentExecutor;
 use crate::metrics::Metrics;
 use crate::replica::Replicas;
-use crate::task::{Quick, Threads};
 use crate::write::Writer;
 use tricord_storage::{self as storage, CleanReport, MergeReport, Store};
 
@@ -22,9 +22,7 @@ const CLEAN_AGAIN: Duration = Duration::from_millis(500);
 pub(crate) struct Service {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) writer: Writer,
-    pub(crate) threads: Threads,
-    pub(crate) quick: Arc<Quick>,
-    pub(crate) max_queued: usize,
+    pub(crate) executor: Arc<FragmentExecutor>,
     pub(crate) metrics: Metrics,
     pub(crate) draining: Arc<AtomicBool>,
     /// What tenants may send, of those whose rate is counted here, and the clock for it.
@@ -88,7 +86,7 @@ impl DataNode for Service {
     }
 
     async fn execute(&self, request: pb::ExecuteRequest) -> Result<ResponseStream<pb::ExecuteChunk>, Error> {
-        Ok(self.answer(request).await?.into_messages())
+        self.executor.execute(request).await
     }
 
     async fn flush(&self, request: pb::FlushRequest) -> Result<pb::FlushResponse, Error> {

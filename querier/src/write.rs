@@ -17,7 +17,6 @@ use tricord_runtime::{MemoryBudget, Metrics as Registry, Pool, Reservation, fair
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind};
 
-use crate::Config;
 use crate::metrics::Metrics;
 use crate::replica::{Acknowledged, ReplicaHandle, Replicas};
 use tricord_storage::{self as storage, Counts, Entry, SeriesRoom, Store, Validated};
@@ -77,8 +76,9 @@ impl Started {
 
 impl Writer {
     pub(crate) fn new(
-        config: &Config,
         replicas: Arc<Replicas>,
+        max_concurrent: usize,
+        write_timeout: Duration,
         memory: MemoryBudget,
         registry: &Registry,
         metrics: Metrics,
@@ -87,9 +87,9 @@ impl Writer {
         Self {
             replicas,
             pool: Pool::observed("writes", threads, registry),
-            in_flight: Arc::new(Semaphore::new(config.max_concurrent_writes.max(1))),
+            in_flight: Arc::new(Semaphore::new(max_concurrent.max(1))),
             memory,
-            limit: Duration::from(config.write_timeout).max(Duration::from_millis(1)),
+            limit: write_timeout.max(Duration::from_millis(1)),
             metrics,
         }
     }

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_model::HumanDuration;
 
-use crate::Error;
+use crate::error::Error;
 
 /// More buckets would make more series than anybody looks at.
 const MAX_BUCKETS: usize = 100;

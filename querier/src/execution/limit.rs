@@ -1,19 +1,16 @@
-//! Fragments over names, label sets, exemplars, metadata and cardinality.
+//! Result limits that apply across the batches of a fragment.
+//!
+//! After a batch has filled the limit, later batches skip everything that sorts after its last item.
 
 use parking_lot::Mutex;
 use tricord_fragment::log::{LogLines, LogLinesQuery};
-use tricord_fragment::{
-    Fragment, FragmentBody, FragmentStats, LabelQuery, Partial, PartialBody, QueryLimits,
-};
-use tricord_model::{Labels, Points};
+use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody, QueryLimits};
+use tricord_model::{Labels, Points, is_stale};
 use tricord_promql::value::Column;
-
-use super::Error;
-use super::first::keep_first;
-use tricord_storage::Reader;
+use tricord_wire::Error;
 
 /// One more than asked for, so that a cut can be told from a list that just fits; and never more than the bound.
-struct Ask {
+pub(super) struct Ask {
     ask: usize,
     keep: usize,
     /// Whether passing `keep` is an error rather than a cut.
@@ -21,7 +18,7 @@ struct Ask {
 }
 
 impl Ask {
-    fn new(limit: u64, limits: QueryLimits) -> Self {
+    pub(super) fn new(limit: u64, limits: QueryLimits) -> Self {
         let bounded = limit == 0 || limit > limits.max_series;
         let keep = usize::try_from(if bounded { limits.max_series } else { limit }).unwrap_or(usize::MAX);
         Self { ask: keep.saturating_add(1), keep, bounded }
@@ -38,11 +35,11 @@ impl Ask {
         }
     }
 
-    fn limit(&self) -> u64 {
+    pub(super) fn limit(&self) -> u64 {
         self.ask as u64
     }
 
-    fn cut<T>(&self, items: &mut Vec<T>) -> Result<bool, Error> {
+    pub(super) fn cut<T>(&self, items: &mut Vec<T>) -> Result<bool, Error> {
         let truncated = items.len() > self.keep;
         if truncated && self.bounded {
             let text = format!(
@@ -132,6 +129,11 @@ impl Reached {
         self.time_ns.lock().map(|time_ns| turned(time_ns, forward))
     }
 
+    /// Returns the last label name or value that can still be in the result.
+    pub(crate) fn last_text(&self) -> Option<String> {
+        self.text.lock().clone()
+    }
+
     /// The series behind which nothing is wanted.
     pub(crate) fn last(&self) -> Option<Labels> {
         self.labels.lock().clone()
@@ -163,68 +165,20 @@ pub(crate) fn cut(fragment: &Fragment, partial: &mut Partial) -> Result<(), Erro
     Ok(())
 }
 
-fn partial(body: PartialBody, truncated: bool, series: usize) -> Partial {
-    let stats = FragmentStats { series: series as u64, ..FragmentStats::default() };
-    Partial { stats, truncated, ..Partial::of(body) }
-}
-
-pub(crate) fn names(
-    reader: &Reader,
-    query: &LabelQuery,
-    limits: QueryLimits,
-    reached: &Reached,
-) -> Result<Partial, Error> {
-    let (ask, until) = (Ask::new(query.limit, limits), reached.text.lock().clone());
-    let range = (query.start_ms, query.end_ms);
-    let names = reader.label_names(&query.matchers, range, ask.limit(), until.as_deref())?;
-    Ok(partial(PartialBody::Names(names), false, 0))
-}
-
-pub(crate) fn values(
-    reader: &Reader,
-    name: &str,
-    query: &LabelQuery,
-    limits: QueryLimits,
-    reached: &Reached,
-) -> Result<Partial, Error> {
-    let (ask, until) = (Ask::new(query.limit, limits), reached.text.lock().clone());
-    let range = (query.start_ms, query.end_ms);
-    let values = reader.label_values(name, &query.matchers, range, ask.limit(), until.as_deref())?;
-    Ok(partial(PartialBody::Names(values), false, 0))
-}
-
-pub(crate) fn series(
-    reader: &Reader,
-    query: &LabelQuery,
-    limits: QueryLimits,
-    reached: &Reached,
-) -> Result<Partial, Error> {
-    let (ask, until) = (Ask::new(query.limit, limits), reached.labels.lock().clone());
-    let range = (query.start_ms, query.end_ms);
-    let series = reader.series(&query.matchers, range, ask.limit(), until.as_ref())?;
-    let found = series.len();
-    Ok(partial(PartialBody::Series(series), false, found))
-}
-
-pub(crate) fn estimate(reader: &Reader, query: &LabelQuery) -> Result<Partial, Error> {
-    let estimate = reader.estimate(&query.matchers, query.start_ms, query.end_ms)?;
-    Ok(partial(PartialBody::Estimate(estimate), false, 0))
-}
-
-pub(crate) fn exemplars(reader: &Reader, query: &LabelQuery, limits: QueryLimits) -> Result<Partial, Error> {
-    let ask = Ask::new(query.limit, limits);
-    let mut series = reader.exemplars(&query.matchers, query.start_ms, query.end_ms, ask.limit())?;
-    let truncated = ask.cut(&mut series)?;
-    let found = series.len();
-    Ok(partial(PartialBody::Exemplars(series), truncated, found))
-}
-
-pub(crate) fn metadata(reader: &Reader, family: &str, limit: u64) -> Result<Partial, Error> {
-    Ok(partial(PartialBody::Metadata(reader.metadata(family, limit)?), false, 0))
-}
-
-pub(crate) fn cardinality(reader: &Reader, top: u32) -> Result<Partial, Error> {
-    // A bound on what a request can ask for; the lists are cut again at the proxy.
-    let top = top.min(10_000) as usize;
-    Ok(partial(PartialBody::Cardinality(reader.cardinality(top)?), false, 0))
+/// Cuts sorted series behind the first ones that have a value: stale markers are none. Answers how many these are.
+pub(super) fn keep_first(series: &mut Vec<(Labels, Points)>, first: u64) -> u64 {
+    let has_value = |points: &Points| {
+        points.histograms.iter().any(|(_, histogram)| !is_stale(histogram.sum))
+            || points.floats.iter().any(|value| !is_stale(*value))
+    };
+    let (mut found, mut keep) = (0, 0);
+    for (_, points) in series.iter() {
+        if found == first {
+            break;
+        }
+        found += u64::from(has_value(points));
+        keep += 1;
+    }
+    series.truncate(keep);
+    found
 }

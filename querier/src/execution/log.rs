@@ -20,7 +20,7 @@ use tricord_storage::events::{MINUTE_NS, Needle, Search};
 use tricord_storage::logs::{LogsNeedle, LogsQuery, StreamCounts};
 use tricord_wire::ErrorKind;
 
-use super::labels::Reached;
+use super::limit::Reached;
 use super::{Error, invalid};
 use lines::Lines;
 use series::Series;

@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 use tricord_runtime::{Metrics, Pool};
 use tricord_wire::{Error, ErrorKind};
 
-use super::{Help, Progress, Task};
-use crate::outgoing::Outgoing;
+use super::response_stream::Outgoing;
+use super::task::{Help, Progress, Task};
 
 /// What the last one out does.
 type Finish = Box<dyn FnOnce(&Task) -> Result<Outgoing, Error> + Send>;

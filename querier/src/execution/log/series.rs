@@ -8,7 +8,7 @@ use tricord_model::{Labels, LogRow};
 use tricord_storage as storage;
 use tricord_storage::logs::{Alike, Beside, LogsVisitor};
 
-use crate::exec::{Error, invalid, too_many_bytes};
+use crate::execution::{Error, invalid, too_many_bytes};
 
 /// How often a bound is looked at, in lines.
 const CHECK_EVERY: u64 = 1 << 10;

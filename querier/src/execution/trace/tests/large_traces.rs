@@ -7,7 +7,7 @@ use tricord_traceql::search::Pipeline;
 use tricord_traceql::shown::Shown;
 use tricord_traceql::spans::{Spans as Known, Tree, Values};
 
-use super::super::large::Large;
+use super::super::large_traces::Large;
 use super::super::records::Records;
 use super::*;
 

@@ -1,7 +1,7 @@
 //! The rules of search over spans in memory, and Jaeger's own storage queries where their data is at hand.
 
-mod large;
-mod rolled_up;
+mod large_traces;
+mod rollup;
 
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
@@ -16,7 +16,7 @@ use tricord_fragment::trace::{Comparison, Condition, Field, Operand, SearchQuery
 use tricord_model::{SpanRecord, TraceId};
 
 use super::filter::Filter;
-use super::part::{Part, Spans, Visitor};
+use super::span_source::{Part, Spans, Visitor};
 use super::{lists, search};
 use tricord_storage::{
     self as storage,

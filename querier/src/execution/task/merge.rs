@@ -6,7 +6,7 @@ use tricord_promql::eval::Notes;
 use tricord_runtime::fair;
 use tricord_wire::Error;
 
-use crate::exec::invalid;
+use crate::execution::invalid;
 
 /// Partials of several batches, put together.
 pub(super) struct Joined {

@@ -5,9 +5,7 @@
 //! folded.
 
 mod clock;
-mod joined;
-mod quick;
-mod workers;
+mod merge;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -20,12 +18,11 @@ use tricord_runtime::fair;
 use tricord_storage::{Reader, Store};
 use tricord_wire::Error;
 
-use crate::exec::promql::{Budget, Prepared};
-use crate::exec::{self, labels};
+use super::limit::{self, Reached};
+use super::metric::{Budget, Prepared};
+use super::{dispatch, trace};
 use clock::Clock;
-use joined::Joined;
-pub(crate) use quick::{Quick, Shape};
-pub(crate) use workers::{Threads, work_off};
+use merge::Joined;
 
 /// How many batches the shards are cut into at most: enough for the threads to finish together, and few enough that
 /// folding what they yield costs little.
@@ -87,7 +84,7 @@ pub(crate) struct Task {
     /// The place of the first shard that nobody has begun with.
     next: AtomicUsize,
     budget: Budget,
-    reached: labels::Reached,
+    reached: Reached,
     cancelled: Arc<AtomicBool>,
     done: Mutex<Option<Joined>>,
     /// What all batches have taken together; `None` once one of them has needed files.
@@ -114,7 +111,7 @@ impl Task {
         let size = size.max(1);
         let budget = Budget::new(fragment.limits);
         let (next, done) = (AtomicUsize::new(0), Mutex::new(None));
-        let reached = labels::Reached::default();
+        let reached = Reached::default();
         let computed = Mutex::new(Some(Duration::ZERO));
         Ok(Self {
             store,
@@ -269,7 +266,8 @@ impl Task {
     /// What the shards of a reader answer.
     fn over(&self, reader: &Reader) -> Result<Partial, Error> {
         let (prepared, reached) = (self.prepared.as_ref(), &self.reached);
-        let partial = exec::over(reader, &self.fragment, prepared, &self.budget, reached, &self.cancelled)?;
+        let partial =
+            dispatch::over(reader, &self.fragment, prepared, &self.budget, reached, &self.cancelled)?;
         self.budget.keep(&partial)?;
         Ok(partial)
     }
@@ -286,8 +284,8 @@ impl Task {
 
     fn finished(&self, joined: Joined) -> Result<Partial, Error> {
         let mut partial = joined.finish();
-        labels::cut(&self.fragment, &mut partial)?;
-        exec::bound_spans(&self.fragment, &mut partial)?;
+        limit::cut(&self.fragment, &mut partial)?;
+        trace::bound(&self.fragment, &mut partial)?;
         self.keep_first(&mut partial.body);
         Ok(partial)
     }

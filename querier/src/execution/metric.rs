@@ -1,5 +1,8 @@
 //! PromQL fragments: the engine over the samples of a reader.
 
+pub(super) mod labels;
+mod series_limit;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -17,8 +20,8 @@ use tricord_runtime::fair;
 use tricord_wire::ErrorKind;
 
 use super::Error;
-use super::first::{keep_first, run_over_first};
-use super::labels::Reached;
+use super::limit::{Reached, keep_first};
+use series_limit::run_over_first;
 use tricord_storage::Reader;
 
 /// What all batches of a fragment may read and keep together, and what they have.

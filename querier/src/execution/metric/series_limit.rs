@@ -1,11 +1,11 @@
 //! The first series by their labels, where a limit says that no others are wanted: reading the samples of the others
 //! would be in vain.
 
-use tricord_model::{Labels, Matcher, Points, is_stale};
-
-use super::Error;
-use super::labels::Reached;
+use tricord_model::{Labels, Matcher};
 use tricord_storage::Reader;
+use tricord_wire::Error;
+
+use crate::execution::limit::Reached;
 
 /// How many times as many series are looked at where too few of the first ones had a value.
 const MORE: u64 = 8;
@@ -33,22 +33,4 @@ pub(super) fn run_over_first<T>(
         }
         wanted = wanted.saturating_mul(MORE);
     }
-}
-
-/// Cuts sorted series behind the first ones that have a value: stale markers are none. Answers how many these are.
-pub(super) fn keep_first(series: &mut Vec<(Labels, Points)>, first: u64) -> u64 {
-    let has_value = |points: &Points| {
-        points.histograms.iter().any(|(_, histogram)| !is_stale(histogram.sum))
-            || points.floats.iter().any(|value| !is_stale(*value))
-    };
-    let (mut found, mut keep) = (0, 0);
-    for (_, points) in series.iter() {
-        if found == first {
-            break;
-        }
-        found += u64::from(has_value(points));
-        keep += 1;
-    }
-    series.truncate(keep);
-    found
 }

@@ -2,16 +2,16 @@
 
 mod compare;
 mod filter;
-mod large;
+mod large_traces;
 mod lists;
-mod part;
+mod projected_columns;
 mod records;
-mod rolled_up;
+mod rollup;
 pub(crate) mod sample;
 mod search;
+mod span_source;
 #[cfg(test)]
 mod tests;
-mod told;
 mod traceql;
 mod view;
 

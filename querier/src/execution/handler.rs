@@ -8,15 +8,18 @@ use tokio::time::timeout;
 use tracing::{Instrument, Span};
 use tricord_fragment::{Fragment, LocalNode, Partial};
 use tricord_model::{Epoch, ShardId, Tenant};
-use tricord_runtime::fair;
 use tricord_runtime::telemetry::current_traceparent;
+use tricord_runtime::{Metrics as Registry, fair};
 use tricord_wire::proto::datanode as pb;
-use tricord_wire::{Error, ErrorKind};
+use tricord_wire::{Error, ErrorKind, ResponseStream};
 
-use crate::exec::invalid;
-use crate::outgoing::{Form, Outgoing};
-use crate::service::Service;
-use crate::task::{Shape, Task, work_off};
+use super::fast_path::{Quick, Shape};
+use super::invalid;
+use super::response_stream::{Form, Outgoing};
+use super::task::Task;
+use super::workers::{Threads, work_off};
+use crate::metrics::Metrics;
+use crate::replica::Replicas;
 
 /// How long a fragment may run when its caller names no limit.
 const MAX_QUERY_TIME: Duration = Duration::from_secs(120);
@@ -40,14 +43,39 @@ struct Asked<'a> {
     started: Instant,
 }
 
-impl Service {
-    /// Answers a request for a fragment, and counts it.
-    pub(crate) async fn answer(&self, request: pb::ExecuteRequest) -> Result<Outgoing, Error> {
+/// Executes query fragments over the shards of this node.
+pub(crate) struct FragmentExecutor {
+    replicas: Arc<Replicas>,
+    threads: Threads,
+    quick: Arc<Quick>,
+    /// New fragments are rejected while this many are waiting for a thread.
+    max_queued: usize,
+    metrics: Metrics,
+}
+
+impl FragmentExecutor {
+    /// Creates an executor that runs `max_concurrent` fragments at a time and queues up to `max_queued` more.
+    pub(crate) fn new(
+        replicas: Arc<Replicas>,
+        max_concurrent: usize,
+        max_queued: usize,
+        registry: &Registry,
+        metrics: Metrics,
+    ) -> Self {
+        let threads = Threads::new(max_concurrent, registry);
+        Self { replicas, threads, quick: Arc::default(), max_queued, metrics }
+    }
+
+    /// Executes the fragment of a request and records its metrics.
+    pub(crate) async fn execute(
+        &self,
+        request: pb::ExecuteRequest,
+    ) -> Result<ResponseStream<pb::ExecuteChunk>, Error> {
         let started = Instant::now();
         let span = request_span(&request.tenant, &request.traceparent, request.shards.len());
         let result = fair::working_for(&request.tenant, self.run(&request)).instrument(span).await;
         self.count(result.as_ref().map(|answer| answer.len() as u64), started);
-        result
+        result.map(Outgoing::into_messages)
     }
 
     fn count(&self, bytes: Result<u64, &Error>, started: Instant) {
@@ -145,7 +173,7 @@ impl Service {
     }
 }
 
-impl LocalNode for Service {
+impl LocalNode for FragmentExecutor {
     fn at_once(
         &self,
         tenant: &Tenant,

@@ -11,7 +11,7 @@ use tricord_runtime::blocking;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ResponseStream};
 
-use crate::exec::too_many_bytes;
+use super::too_many_bytes;
 
 /// Bytes of a partial per message.
 const CHUNK_BYTES: usize = 1 << 20;

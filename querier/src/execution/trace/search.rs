@@ -22,10 +22,10 @@ use tricord_wire::ErrorKind;
 
 use super::super::Error;
 use super::filter::Filter;
-use super::large::join;
-use super::part::{self, LookupRange, Spans};
+use super::large_traces::join;
+use super::projected_columns::Told;
 use super::records::Records;
-use super::told::Told;
+use super::span_source::{self, LookupRange, Spans};
 use super::view::span;
 
 /// Traces that one search returns at most.
@@ -231,7 +231,7 @@ pub(super) fn find(
     let mut found = Found::default();
     // Those that lie in several parts are put together once.
     let mut done: HashSet<TraceId> = HashSet::new();
-    let asked_for = part::wanted(question.required());
+    let asked_for = span_source::wanted(question.required());
     let long_traces = source.long_traces(range)?;
     let evaluate = |id: &TraceId, within: (u64, u64)| join_and_judge(source, question, id, within, limits);
     source.parts(range, TRACE_REACH_NS, &asked_for, &mut |mut part, window, is_alone| {

@@ -20,14 +20,14 @@ use tricord_traceql::spans::{Spans as Known, Tree};
 use tricord_traceql::value::Value;
 
 use super::super::{Error, invalid, too_many_bytes};
-use super::large::join;
-use super::part::{Columnar, LookupRange, Part, Spans, wanted};
+use super::large_traces::join;
 use super::records::{Records, key_value};
 use super::rolled_up;
 use super::search::{
     Bounds, Found, MAX_SPANS_PER_TRACE, Matches, Question, TRACE_REACH_NS, check, end_or_open, find,
     join_range, overview,
 };
+use super::span_source::{Columnar, LookupRange, Part, Spans, wanted};
 
 fn parse(text: &str) -> Result<Body, Error> {
     tricord_traceql::parse(text).map(|query| query.body).map_err(|error| invalid(error.to_string()))
@@ -159,7 +159,7 @@ pub(super) fn series(
     let (mut done, mut spans, mut standing) = (HashSet::new(), 0, 0);
     let wanted = wanted(fold.local().or(fold.required()))
         .only_failed(fold.local().is_some_and(Filter::wants_failed))
-        .or_rollups(rolled_up::detail(&fold));
+        .or_rollups(rollup::detail(&fold));
     let asked = of_metric(&metric);
     let long_traces = if fold.is_local() { LongTraces::new() } else { source.long_traces(around)? };
     source.parts(around, reach, &wanted, &mut |mut part, window, is_alone| {
@@ -171,7 +171,7 @@ pub(super) fn series(
             return Ok(ControlFlow::Break(()));
         }
         if let Part::Rollup(rollup) = part {
-            rolled_up::add(&mut fold, rollup);
+            rollup::add(&mut fold, rollup);
             return Ok(ControlFlow::Continue(()));
         }
         let (is_local, filter) = match fold.local() {

@@ -21,9 +21,9 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::super::{Error, invalid};
 use super::filter::{Filter, values};
-use super::part::{Columnar, Part, Spans, wanted};
 use super::records::{Records, field_of_context, of_context};
 use super::search::{Found, check, end_or_open};
+use super::span_source::{Columnar, Part, Spans, wanted};
 use super::traceql::stages;
 use super::view::{self, span};
 

@@ -11,8 +11,8 @@ use tricord_storage::{self as storage, traces::sort_spans};
 use tricord_traceql::ast::{Attribute, Scope};
 use tricord_traceql::spans::{Head, Spans as Known, Values};
 
-use super::part::Spans;
 use super::records::{Records, beside_heads, told_by_head};
+use super::span_source::Spans;
 
 /// From so many bytes of messages on a trace counts as large.
 const LARGE_BYTES: usize = 16 << 20;

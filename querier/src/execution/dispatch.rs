@@ -1,19 +1,15 @@
 //! Runs query fragments over a reader: dispatch by kind. Synchronous; `task` has threads do it, and measures them.
 
-mod first;
-pub(crate) mod labels;
-mod logql;
-pub(crate) mod promql;
-mod trace;
-
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use tricord_fragment::{Fragment, FragmentBody, Partial};
-use tricord_wire::{Error, ErrorKind};
-
-use promql::{Budget, Prepared};
 use tricord_storage::Reader;
+use tricord_wire::Error;
+
+use super::limit::Reached;
+use super::metric::{self, Budget, Prepared, labels};
+use super::{invalid, log, trace};
 
 /// Answers a fragment over a reader.
 ///
@@ -25,7 +21,7 @@ pub(crate) fn over(
     fragment: &Fragment,
     prepared: Option<&Prepared>,
     budget: &Budget,
-    reached: &labels::Reached,
+    reached: &Reached,
     cancelled: &Arc<AtomicBool>,
 ) -> Result<Partial, Error> {
     let limits = fragment.limits;
@@ -34,7 +30,7 @@ pub(crate) fn over(
             Some(prepared) => prepared.run(reader, budget, reached),
             None => Err(invalid("the fragment was not prepared")),
         },
-        FragmentBody::Raw(query) => promql::raw(reader, query, budget, reached),
+        FragmentBody::Raw(query) => metric::raw(reader, query, budget, reached),
         FragmentBody::LabelNames(query) => labels::names(reader, query, limits, reached),
         FragmentBody::LabelValues { name, query } => labels::values(reader, name, query, limits, reached),
         FragmentBody::Series(query) => labels::series(reader, query, limits, reached),
@@ -56,24 +52,8 @@ pub(crate) fn over(
         FragmentBody::Traceql(query) => trace::traceql(reader, query, &limits, cancelled),
         FragmentBody::TraceqlSeries(query) => trace::traceql_series(reader, query, &limits, cancelled),
         FragmentBody::TraceqlValues(query) => trace::traceql_values(reader, query, cancelled),
-        FragmentBody::LogLines(query) => logql::lines(reader, fragment, query, reached),
-        FragmentBody::LogSeries(query) => logql::series(reader, fragment, query),
-        FragmentBody::LogStreams(query) => logql::streams(reader, fragment, query),
+        FragmentBody::LogLines(query) => log::lines(reader, fragment, query, reached),
+        FragmentBody::LogSeries(query) => log::series(reader, fragment, query),
+        FragmentBody::LogStreams(query) => log::streams(reader, fragment, query),
     }
-}
-
-pub(crate) use trace::{bound as bound_spans, sample};
-
-/// The error of a fragment whose result is larger than it may be, in bytes.
-pub(crate) fn too_many_bytes(limit: u64) -> Error {
-    let text = format!(
-        "the query's result passes {limit} bytes on one data node: aggregate more, ask for a shorter range or a \
-         longer step, or raise the proxy's max_partial_bytes"
-    );
-    Error::new(ErrorKind::Limit, text)
-}
-
-/// A request that makes no sense.
-pub(crate) fn invalid(message: impl Into<String>) -> Error {
-    Error::new(ErrorKind::Invalid, message)
 }

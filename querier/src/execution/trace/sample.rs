@@ -12,10 +12,10 @@ use tricord_traceql::sampling::Rules;
 use tricord_traceql::spans::{Spans as Known, Tree, service_name};
 use tricord_traceql::value::Value;
 
-use super::large::join;
-use super::part::{LookupRange, Spans};
+use super::large_traces::join;
 use super::records::Records;
 use super::search::TRACE_REACH_NS;
+use super::span_source::{LookupRange, Spans};
 use super::view::span;
 
 /// Traces that one entry names at most; beside them it says a share.

@@ -11,8 +11,8 @@ use tricord_traceql::columns::{Column, Columns};
 use tricord_traceql::spans::{Head, Spans as Known, Values};
 use tricord_traceql::value::{Kind, Value};
 
-use super::part::{Columnar, Part};
 use super::records::{beside_heads, told_by_head};
+use super::span_source::{Columnar, Part};
 
 /// What is asked of a block's spans.
 pub(super) struct Told {
