@@ -17,7 +17,7 @@ use tricord_storage::traces::{NothingDue, Sampled, SampledTime};
 pub use tricord_traceql::sampling::RuleText as TraceRule;
 use tricord_traceql::sampling::{Rule, Rules};
 
-use crate::execution::sample::{Judged, Tally, judge};
+use crate::execution::sample::{RuleStats, SamplingResult, judge};
 use crate::replica::ReplicaHandle;
 use crate::service::Service;
 
@@ -147,7 +147,7 @@ async fn sample(
                     break;
                 }
             }
-            for (rule, Tally { traces, kept_traces, bytes, kept_bytes }) in tallies {
+            for (rule, RuleStats { traces, kept_traces, bytes, kept_bytes }) in tallies {
                 service.metrics.sampled(&rule, (traces, kept_traces), (bytes, kept_bytes));
             }
         }
@@ -156,7 +156,7 @@ async fn sample(
 
 /// What becomes of the traces of a part of a time, and what rules have found there. Behind the time is what
 /// [`storage::Store::written_through`] said before.
-type Outcome = ((SampledTime, Seq), Sampled, BTreeMap<String, Tally>);
+type Outcome = ((SampledTime, Seq), Sampled, BTreeMap<String, RuleStats>);
 
 /// Judges the traces of a time, in parts where there are too many to name.
 fn judge_all(
@@ -176,7 +176,8 @@ fn judge_all(
         let reader = store.reader(&[shard], tenant, i64::MIN);
         let pins = store.pins(shard, tenant, time.0)?;
         let rules = rules.clone().pinned(pins.iter().map(|(time, query)| (range(*time), &**query)));
-        let Judged { sampled, tallies } = judge(&reader, &rules, range(time.0), &AtomicBool::new(false))?;
+        let SamplingResult { sampled, tallies } =
+            judge(&reader, &rules, range(time.0), &AtomicBool::new(false))?;
         match (sampled, store.middle(first_ms, last_ms)) {
             (Some(sampled), _) => found.push((time, sampled, tallies)),
             (None, Some(middle_ms)) => left.extend([(middle_ms, last_ms), (first_ms, middle_ms - 1)]),

@@ -1,4 +1,4 @@
-//! Runs query fragments over a reader: dispatch by kind. Synchronous; `task` has threads do it, and measures them.
+//! Selects the evaluator for each kind of fragment. This module and those that it calls are synchronous.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -7,33 +7,33 @@ use tricord_fragment::{Fragment, FragmentBody, Partial};
 use tricord_storage::Reader;
 use tricord_wire::Error;
 
-use super::limit::Reached;
-use super::metric::{self, Budget, Prepared, labels};
+use super::limit::LimitCutoff;
+use super::metric::{self, Budget, PreparedFragment, labels};
 use super::{invalid, log, trace};
 
-/// Answers a fragment over a reader.
+/// Evaluates a fragment over a reader.
 ///
 /// # Errors
 /// `Limit` where the fragment passes one of its limits or its series do not allow the operation, `Invalid` where it
 /// makes no sense, `Cancelled` once the flag is set, and what storage fails with.
-pub(crate) fn over(
+pub(crate) fn evaluate(
     reader: &Reader,
     fragment: &Fragment,
-    prepared: Option<&Prepared>,
+    prepared: Option<&PreparedFragment>,
     budget: &Budget,
-    reached: &Reached,
+    cutoff: &LimitCutoff,
     cancelled: &Arc<AtomicBool>,
 ) -> Result<Partial, Error> {
     let limits = fragment.limits;
     match &fragment.body {
         FragmentBody::Promql(_) => match prepared {
-            Some(prepared) => prepared.run(reader, budget, reached),
+            Some(prepared) => prepared.run(reader, budget, cutoff),
             None => Err(invalid("the fragment was not prepared")),
         },
-        FragmentBody::Raw(query) => metric::raw(reader, query, budget, reached),
-        FragmentBody::LabelNames(query) => labels::names(reader, query, limits, reached),
-        FragmentBody::LabelValues { name, query } => labels::values(reader, name, query, limits, reached),
-        FragmentBody::Series(query) => labels::series(reader, query, limits, reached),
+        FragmentBody::Raw(query) => metric::raw(reader, query, budget, cutoff),
+        FragmentBody::LabelNames(query) => labels::names(reader, query, limits, cutoff),
+        FragmentBody::LabelValues { name, query } => labels::values(reader, name, query, limits, cutoff),
+        FragmentBody::Series(query) => labels::series(reader, query, limits, cutoff),
         FragmentBody::Exemplars(query) => labels::exemplars(reader, query, limits),
         FragmentBody::Metadata { family, limit } => labels::metadata(reader, family, *limit),
         FragmentBody::Cardinality { top } => labels::cardinality(reader, *top),
@@ -52,7 +52,7 @@ pub(crate) fn over(
         FragmentBody::Traceql(query) => trace::traceql(reader, query, &limits, cancelled),
         FragmentBody::TraceqlSeries(query) => trace::traceql_series(reader, query, &limits, cancelled),
         FragmentBody::TraceqlValues(query) => trace::traceql_values(reader, query, cancelled),
-        FragmentBody::LogLines(query) => log::lines(reader, fragment, query, reached),
+        FragmentBody::LogLines(query) => log::lines(reader, fragment, query, cutoff),
         FragmentBody::LogSeries(query) => log::series(reader, fragment, query),
         FragmentBody::LogStreams(query) => log::streams(reader, fragment, query),
     }

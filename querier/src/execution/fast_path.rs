@@ -1,5 +1,7 @@
-//! Which fragments were quick the last time. Dashboards and rules ask the same again and again, at later times; for a small
-//! one, handing it to another thread and back takes longer than the work.
+//! Cache of fragments whose last run was fast.
+//!
+//! Dashboards and rules repeat the same queries with later time ranges. For a small query, the handoff to another thread
+//! costs more than the evaluation.
 
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,32 +11,37 @@ use foldhash::fast::RandomState;
 use tricord_fragment::{Fragment, FragmentBody, LabelQuery};
 use tricord_model::Tenant;
 
-/// What takes no longer, and needs no files, is quick.
-const QUICK: Duration = Duration::from_millis(2);
-/// How many are remembered at most; of two with the same place the later one.
-const PLACES: usize = 1 << 15;
+/// A fragment qualifies for the fast path if it reads no files and finishes within this time.
+const FAST_PATH_THRESHOLD: Duration = Duration::from_millis(2);
+/// The cache capacity. On a collision, the later fingerprint replaces the earlier one.
+const CACHE_SLOTS: usize = 1 << 15;
 const HOUR_MS: i64 = 3_600_000;
 
-/// Hashes of quick fragments.
+/// The fingerprints of fragments whose last run was fast.
 #[derive(Debug)]
-pub(crate) struct Quick {
+pub(crate) struct FastPathCache {
     known: Box<[AtomicU64]>,
     hasher: RandomState,
 }
 
-/// A fragment but for its exact time.
+/// A hash of a fragment that ignores its exact time range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Shape(u64);
+pub(crate) struct FragmentFingerprint(u64);
 
-impl Default for Quick {
+impl Default for FastPathCache {
     fn default() -> Self {
-        Self { known: (0..PLACES).map(|_| AtomicU64::new(0)).collect(), hasher: RandomState::default() }
+        Self { known: (0..CACHE_SLOTS).map(|_| AtomicU64::new(0)).collect(), hasher: RandomState::default() }
     }
 }
 
-impl Quick {
-    /// The shape of a fragment over so many shards; `None` for kinds whose cost says little about the next time.
-    pub(crate) fn shape(&self, tenant: &Tenant, shards: usize, fragment: &Fragment) -> Option<Shape> {
+impl FastPathCache {
+    /// Returns the fingerprint of a fragment, or `None` for kinds whose last run does not predict the next.
+    pub(crate) fn fingerprint(
+        &self,
+        tenant: &Tenant,
+        shards: usize,
+        fragment: &Fragment,
+    ) -> Option<FragmentFingerprint> {
         // By powers of two: clients round the ends of a time, and what is older is mostly on disk or not there at all.
         let about = |start_ms: i64, end_ms: i64| {
             let hours_ago = fragment.now_ms.saturating_sub(end_ms).max(0) / HOUR_MS;
@@ -58,28 +65,28 @@ impl Quick {
             FragmentBody::Series(query) => of_list(2, "", query),
             _ => return None,
         };
-        // No shape is that of an empty place.
-        Some(Shape(self.hasher.hash_one((tenant.as_str(), shards, what)) | 1 << 63))
+        // The top bit distinguishes a fingerprint from an empty slot.
+        Some(FragmentFingerprint(self.hasher.hash_one((tenant.as_str(), shards, what)) | 1 << 63))
     }
 
-    fn place(&self, Shape(hash): Shape) -> &AtomicU64 {
-        &self.known[hash as usize % PLACES]
+    fn slot(&self, FragmentFingerprint(hash): FragmentFingerprint) -> &AtomicU64 {
+        &self.known[hash as usize % CACHE_SLOTS]
     }
 
     /// Whether it was quick the last time.
-    fn has(&self, shape: Shape) -> bool {
-        self.place(shape).load(Ordering::Relaxed) == shape.0
+    fn has(&self, fingerprint: FragmentFingerprint) -> bool {
+        self.slot(fingerprint).load(Ordering::Relaxed) == fingerprint.0
     }
 
     /// Forgets a fragment that begins: one that fails or is given up was not quick. Answers whether it was the last time.
-    pub(crate) fn begin(&self, shape: Shape) -> bool {
-        self.has(shape) && self.place(shape).swap(0, Ordering::Relaxed) == shape.0
+    pub(crate) fn begin(&self, fingerprint: FragmentFingerprint) -> bool {
+        self.has(fingerprint) && self.slot(fingerprint).swap(0, Ordering::Relaxed) == fingerprint.0
     }
 
     /// Notes how long a fragment has taken.
-    pub(crate) fn end(&self, shape: Shape, took: Duration) {
-        if took <= QUICK {
-            self.place(shape).store(shape.0, Ordering::Relaxed);
+    pub(crate) fn end(&self, fingerprint: FragmentFingerprint, took: Duration) {
+        if took <= FAST_PATH_THRESHOLD {
+            self.slot(fingerprint).store(fingerprint.0, Ordering::Relaxed);
         }
     }
 }
@@ -90,22 +97,24 @@ mod tests {
 
     #[test]
     fn only_what_has_ended_quickly_counts_as_quick() {
-        let quick = Quick::default();
-        let shape = |tenant: &str, start_ms: i64, length_ms: i64| {
+        let cache = FastPathCache::default();
+        let fingerprint = |tenant: &str, start_ms: i64, length_ms: i64| {
             let query = LabelQuery { matchers: vec![], start_ms, end_ms: start_ms + length_ms, limit: 0 };
             let (body, limits) = (FragmentBody::LabelNames(query), Default::default());
             let fragment =
                 Fragment { now_ms: HOUR_MS + 16_000, horizon_ms: 0, past_logs: vec![], limits, body };
-            quick.shape(&Tenant::new(tenant).unwrap(), 64, &fragment).unwrap()
+            cache.fingerprint(&Tenant::new(tenant).unwrap(), 64, &fragment).unwrap()
         };
-        let hour = shape("shop", 0, 3_600_000);
-        assert!(!quick.begin(hour));
-        quick.end(hour, QUICK / 2);
-        assert!(!quick.has(shape("bank", 0, 3_600_000)) && !quick.has(shape("shop", 0, 86_400_000)));
-        assert!(!quick.has(shape("shop", -86_400_000, 3_600_000)), "yesterday may be another matter");
-        assert!(quick.begin(shape("shop", 15_000, 3_601_000)), "it is the same a little later");
-        assert!(!quick.begin(hour), "that one has not ended");
-        quick.end(hour, QUICK * 2);
-        assert!(!quick.begin(hour));
+        let hour = fingerprint("shop", 0, 3_600_000);
+        assert!(!cache.begin(hour));
+        cache.end(hour, FAST_PATH_THRESHOLD / 2);
+        assert!(
+            !cache.has(fingerprint("bank", 0, 3_600_000)) && !cache.has(fingerprint("shop", 0, 86_400_000))
+        );
+        assert!(!cache.has(fingerprint("shop", -86_400_000, 3_600_000)), "yesterday may be another matter");
+        assert!(cache.begin(fingerprint("shop", 15_000, 3_601_000)), "it is the same a little later");
+        assert!(!cache.begin(hour), "that one has not ended");
+        cache.end(hour, FAST_PATH_THRESHOLD * 2);
+        assert!(!cache.begin(hour));
     }
 }

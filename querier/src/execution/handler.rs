@@ -1,4 +1,4 @@
-//! Answering a fragment: at once where it was quick the last time, and otherwise on the threads for queries.
+//! Handles fragment requests: inline if the last run was fast, and otherwise on the query thread pools.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,18 +13,18 @@ use tricord_runtime::{Metrics as Registry, fair};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
-use super::fast_path::{Quick, Shape};
+use super::fast_path::{FastPathCache, FragmentFingerprint};
 use super::invalid;
-use super::response_stream::{Form, Outgoing};
+use super::response_stream::{EncodedResponse, ResponseEncoding};
 use super::task::Task;
-use super::workers::{Threads, work_off};
+use super::workers::{Threads, run_parallel};
 use crate::metrics::Metrics;
 use crate::replica::Replicas;
 
 /// How long a fragment may run when its caller names no limit.
 const MAX_QUERY_TIME: Duration = Duration::from_secs(120);
-/// For so long a fragment that was quick the last time may keep the thread that has received it.
-const AT_ONCE: Duration = Duration::from_millis(5);
+/// How long a fast-path fragment may occupy the thread that received it.
+const INLINE_TIME_BUDGET: Duration = Duration::from_millis(5);
 
 /// Stops a query whose caller is gone or whose time is over.
 struct CancelOnDrop(Arc<AtomicBool>);
@@ -35,11 +35,11 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// Whose fragment it is, over what, and since when.
-struct Asked<'a> {
+/// The tenant, shards and start time of a fragment.
+struct FragmentContext<'a> {
     tenant: &'a Tenant,
     shards: &'a [(ShardId, Epoch)],
-    shape: Option<Shape>,
+    fingerprint: Option<FragmentFingerprint>,
     started: Instant,
 }
 
@@ -47,7 +47,7 @@ struct Asked<'a> {
 pub(crate) struct FragmentExecutor {
     replicas: Arc<Replicas>,
     threads: Threads,
-    quick: Arc<Quick>,
+    fast_path: Arc<FastPathCache>,
     /// New fragments are rejected while this many are waiting for a thread.
     max_queued: usize,
     metrics: Metrics,
@@ -63,7 +63,7 @@ impl FragmentExecutor {
         metrics: Metrics,
     ) -> Self {
         let threads = Threads::new(max_concurrent, registry);
-        Self { replicas, threads, quick: Arc::default(), max_queued, metrics }
+        Self { replicas, threads, fast_path: Arc::default(), max_queued, metrics }
     }
 
     /// Executes the fragment of a request and records its metrics.
@@ -75,7 +75,7 @@ impl FragmentExecutor {
         let span = request_span(&request.tenant, &request.traceparent, request.shards.len());
         let result = fair::working_for(&request.tenant, self.run(&request)).instrument(span).await;
         self.count(result.as_ref().map(|answer| answer.len() as u64), started);
-        result.map(Outgoing::into_messages)
+        result.map(EncodedResponse::into_messages)
     }
 
     fn count(&self, bytes: Result<u64, &Error>, started: Instant) {
@@ -84,10 +84,10 @@ impl FragmentExecutor {
         bytes.into_iter().for_each(|bytes| self.metrics.partial_bytes.observe(bytes as f64));
     }
 
-    async fn run(&self, request: &pb::ExecuteRequest) -> Result<Outgoing, Error> {
+    async fn run(&self, request: &pb::ExecuteRequest) -> Result<EncodedResponse, Error> {
         self.replicas.check_meant(&request.cluster_id, 0)?;
         let tenant = Tenant::new(&request.tenant)?;
-        let form = Form { uncompressed: request.uncompressed, in_parts: request.in_parts };
+        let encoding = ResponseEncoding { uncompressed: request.uncompressed, in_parts: request.in_parts };
         let fragment = Fragment::decode(&request.fragment).map_err(|error| invalid(error.to_string()))?;
         let shards: Vec<(ShardId, Epoch)> =
             request.shards.iter().map(|part| (ShardId(part.shard), Epoch(part.epoch))).collect();
@@ -100,74 +100,84 @@ impl FragmentExecutor {
             0 => MAX_QUERY_TIME,
             ms => Duration::from_millis(ms).min(MAX_QUERY_TIME),
         };
-        let asked = self.asked(&tenant, &shards, &fragment);
-        let quickly = self.was_quick(&asked).then(|| self.on_this_thread(&asked, &fragment)).flatten();
-        let answer = match quickly {
-            Some(partial) => Outgoing::new(partial, fragment.limits.max_bytes, form)?,
-            None => self.in_pool(&asked, fragment, form, limit).await?,
+        let context = self.context(&tenant, &shards, &fragment);
+        let inline = self.is_fast_path(&context).then(|| self.run_inline(&context, &fragment)).flatten();
+        let answer = match inline {
+            Some(partial) => EncodedResponse::new(partial, fragment.limits.max_bytes, encoding)?,
+            None => self.run_in_pool(&context, fragment, encoding, limit).await?,
         };
         // This process may have been stopped meanwhile, and others may have gone on without it.
         self.replicas.all_readable(&shards, request.may_be_behind)?;
         Ok(answer)
     }
 
-    fn asked<'a>(
+    fn context<'a>(
         &self,
         tenant: &'a Tenant,
         shards: &'a [(ShardId, Epoch)],
         fragment: &Fragment,
-    ) -> Asked<'a> {
-        Asked {
+    ) -> FragmentContext<'a> {
+        FragmentContext {
             tenant,
             shards,
-            shape: self.quick.shape(tenant, shards.len(), fragment),
+            fingerprint: self.fast_path.fingerprint(tenant, shards.len(), fragment),
             started: Instant::now(),
         }
     }
 
-    fn was_quick(&self, asked: &Asked<'_>) -> bool {
-        asked.shape.is_some_and(|shape| self.quick.begin(shape))
+    fn is_fast_path(&self, context: &FragmentContext<'_>) -> bool {
+        context.fingerprint.is_some_and(|fingerprint| self.fast_path.begin(fingerprint))
     }
 
-    fn task(&self, asked: &Asked<'_>, fragment: Fragment, cancelled: Arc<AtomicBool>) -> Result<Task, Error> {
-        let shards = asked.shards.iter().map(|(shard, _)| *shard).collect();
-        Task::new(self.replicas.store.clone(), asked.tenant.clone(), shards, fragment, cancelled)
+    fn task(
+        &self,
+        context: &FragmentContext<'_>,
+        fragment: Fragment,
+        cancelled: Arc<AtomicBool>,
+    ) -> Result<Task, Error> {
+        let shards = context.shards.iter().map(|(shard, _)| *shard).collect();
+        Task::new(self.replicas.store.clone(), context.tenant.clone(), shards, fragment, cancelled)
     }
 
     /// The answer, if it is had without waiting for anything. Whatever goes wrong shows again in the pool.
-    fn on_this_thread(&self, asked: &Asked<'_>, fragment: &Fragment) -> Option<Partial> {
-        let work =
-            || self.task(asked, fragment.clone(), Arc::default()).ok()?.at_once(asked.started + AT_ONCE);
-        let mut partial = self.threads.computing.run_at_once(asked.tenant, work)??;
-        let took = asked.started.elapsed();
-        self.quick.end(asked.shape?, took);
+    fn run_inline(&self, context: &FragmentContext<'_>, fragment: &Fragment) -> Option<Partial> {
+        let work = || {
+            self.task(context, fragment.clone(), Arc::default())
+                .ok()?
+                .at_once(context.started + INLINE_TIME_BUDGET)
+        };
+        let mut partial = self.threads.computing.run_at_once(context.tenant, work)??;
+        let took = context.started.elapsed();
+        self.fast_path.end(context.fingerprint?, took);
         partial.stats.micros = took.as_micros() as u64;
         Some(partial)
     }
 
     /// Answers a fragment on as many threads as it is worth.
-    async fn in_pool(
+    async fn run_in_pool(
         &self,
-        asked: &Asked<'_>,
+        context: &FragmentContext<'_>,
         fragment: Fragment,
-        form: Form,
+        encoding: ResponseEncoding,
         limit: Duration,
-    ) -> Result<Outgoing, Error> {
+    ) -> Result<EncodedResponse, Error> {
         let cancelled = Arc::new(AtomicBool::new(false));
         let _guard = CancelOnDrop(cancelled.clone());
-        let (max_bytes, quick) = (fragment.limits.max_bytes, Arc::clone(&self.quick));
-        let (shape, started) = (asked.shape, asked.started);
+        let (max_bytes, fast_path) = (fragment.limits.max_bytes, Arc::clone(&self.fast_path));
+        let (fingerprint, started) = (context.fingerprint, context.started);
         let finish = move |task: &Task| {
             let mut partial = task.finish()?;
             partial.stats.micros = started.elapsed().as_micros() as u64;
             fair::let_others_pass();
-            let answer = Outgoing::new(partial, max_bytes, form)?;
+            let answer = EncodedResponse::new(partial, max_bytes, encoding)?;
             // In batches, on threads that have just woken, it takes half as long again as at once.
-            shape.zip(task.computed()).into_iter().for_each(|(shape, took)| quick.end(shape, took * 2 / 3));
+            if let Some((fingerprint, took)) = fingerprint.zip(task.computed()) {
+                fast_path.end(fingerprint, took * 2 / 3);
+            }
             Ok(answer)
         };
-        let task = self.task(asked, fragment, cancelled)?;
-        let work = work_off(task, &self.threads, self.metrics.cancelled.clone(), finish);
+        let task = self.task(context, fragment, cancelled)?;
+        let work = run_parallel(task, &self.threads, self.metrics.cancelled.clone(), finish);
         let late = |_| Error::new(ErrorKind::Timeout, format!("a query fragment took longer than {limit:?}"));
         timeout(limit, work).await.map_err(late)?
     }
@@ -180,13 +190,14 @@ impl LocalNode for FragmentExecutor {
         shards: &[(ShardId, Epoch)],
         fragment: &Fragment,
     ) -> Option<(Partial, u64)> {
-        let asked = Some(self.asked(tenant, shards, fragment)).filter(|asked| self.was_quick(asked))?;
+        let context =
+            Some(self.context(tenant, shards, fragment)).filter(|context| self.is_fast_path(context))?;
         let _span = request_span(tenant.as_str(), &current_traceparent(), shards.len()).entered();
         self.replicas.all_readable(shards, false).ok()?;
-        let partial = self.on_this_thread(&asked, fragment)?;
+        let partial = self.run_inline(&context, fragment)?;
         self.replicas.all_readable(shards, false).ok()?;
         let bytes = partial.body.encoded_len().ok().filter(|bytes| *bytes <= fragment.limits.max_bytes)?;
-        self.count(Ok(bytes), asked.started);
+        self.count(Ok(bytes), context.started);
         Some((partial, bytes))
     }
 }

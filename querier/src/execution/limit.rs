@@ -9,15 +9,15 @@ use tricord_model::{Labels, Points, is_stale};
 use tricord_promql::value::Column;
 use tricord_wire::Error;
 
-/// One more than asked for, so that a cut can be told from a list that just fits; and never more than the bound.
-pub(super) struct Ask {
+/// The number of items to fetch: one more than the limit, so that truncation can be detected.
+pub(super) struct FetchLimit {
     ask: usize,
     keep: usize,
     /// Whether passing `keep` is an error rather than a cut.
     bounded: bool,
 }
 
-impl Ask {
+impl FetchLimit {
     pub(super) fn new(limit: u64, limits: QueryLimits) -> Self {
         let bounded = limit == 0 || limit > limits.max_series;
         let keep = usize::try_from(if bounded { limits.max_series } else { limit }).unwrap_or(usize::MAX);
@@ -69,23 +69,22 @@ impl Ask {
     }
 }
 
-/// Behind what the batches of a fragment need to list nothing: those before them have as many items up to there as are
-/// asked for.
+/// The sort position at which earlier batches filled the limit. Later batches skip everything after it.
 #[derive(Default)]
-pub(crate) struct Reached {
+pub(crate) struct LimitCutoff {
     text: Mutex<Option<String>>,
     labels: Mutex<Option<Labels>>,
     /// The time of a log line, as [`turned`] has it.
     time_ns: Mutex<Option<i64>>,
 }
 
-impl Reached {
+impl LimitCutoff {
     /// Takes note of what a thread has put together, and cuts that to what is asked for.
     ///
     /// # Errors
     /// `Limit` where it has more than it may.
     pub(crate) fn fold(&self, fragment: &Fragment, body: &mut PartialBody) -> Result<(), Error> {
-        let Some(ask) = Ask::of(fragment) else { return Ok(()) };
+        let Some(ask) = FetchLimit::of(fragment) else { return Ok(()) };
         match body {
             PartialBody::Names(names) => note(&self.text, ask.fold(names)?),
             PartialBody::Series(series) => note(&self.labels, ask.fold(series)?),
@@ -146,17 +145,17 @@ fn turned(time_ns: i64, forward: bool) -> i64 {
 }
 
 /// The nearest of all that were noted counts.
-fn note<T: Ord + Clone>(reached: &Mutex<Option<T>>, last: Option<&T>) {
+fn note<T: Ord + Clone>(cutoff: &Mutex<Option<T>>, last: Option<&T>) {
     let Some(last) = last else { return };
-    let mut reached = reached.lock();
-    if reached.as_ref().is_none_or(|before| last < before) {
-        *reached = Some(last.clone());
+    let mut cutoff = cutoff.lock();
+    if cutoff.as_ref().is_none_or(|before| last < before) {
+        *cutoff = Some(last.clone());
     }
 }
 
 /// Holds a list that was put together from batches, sorted, to what is asked for.
 pub(crate) fn cut(fragment: &Fragment, partial: &mut Partial) -> Result<(), Error> {
-    let Some(ask) = Ask::of(fragment) else { return Ok(()) };
+    let Some(ask) = FetchLimit::of(fragment) else { return Ok(()) };
     partial.truncated |= match &mut partial.body {
         PartialBody::Names(names) => ask.cut(names)?,
         PartialBody::Series(series) => ask.cut(series)?,

@@ -1,4 +1,4 @@
-//! Fragments over logs: lines of a query, series made of lines, and streams.
+//! Evaluates log fragments: line queries, metric queries and stream lists.
 
 mod lines;
 mod series;
@@ -20,7 +20,7 @@ use tricord_storage::events::{MINUTE_NS, Needle, Search};
 use tricord_storage::logs::{LogsNeedle, LogsQuery, StreamCounts};
 use tricord_wire::ErrorKind;
 
-use super::limit::Reached;
+use super::limit::LimitCutoff;
 use super::{Error, invalid};
 use lines::Lines;
 use series::Series;
@@ -32,14 +32,14 @@ pub(super) fn lines(
     reader: &Reader,
     fragment: &Fragment,
     query: &LogLinesQuery,
-    reached: &Reached,
+    cutoff: &LimitCutoff,
 ) -> Result<Partial, Error> {
     let Expr::Log(log) = read(&query.query)? else { return Err(invalid("a query for lines has none")) };
     let needs = Needs::All;
     let pipeline = Pipeline::new(&log, None, &needs, now_ns(fragment));
     let mut pipeline = pipeline.map_err(|error| invalid(error.0))?;
     let mut selected = selection(&log, &mut pipeline);
-    let mut lines = Lines::new(pipeline, query, (fragment.limits.max_bytes, reached.time_ns(query.forward)));
+    let mut lines = Lines::new(pipeline, query, (fragment.limits.max_bytes, cutoff.time_ns(query.forward)));
     (selected.start_ns, selected.end_ns) = (query.start_ns, query.end_ns);
     selected.forward = query.forward;
     if let Some(LogPlace { time_ns, stream, before }) = query.from {

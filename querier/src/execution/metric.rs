@@ -1,4 +1,4 @@
-//! PromQL fragments: the engine over the samples of a reader.
+//! Evaluates metric fragments: PromQL expressions and raw samples. Label queries are in `labels`.
 
 pub(super) mod labels;
 mod series_limit;
@@ -20,7 +20,7 @@ use tricord_runtime::fair;
 use tricord_wire::ErrorKind;
 
 use super::Error;
-use super::limit::{Reached, keep_first};
+use super::limit::{LimitCutoff, keep_first};
 use series_limit::run_over_first;
 use tricord_storage::Reader;
 
@@ -134,8 +134,8 @@ impl Storage for Samples<'_> {
     }
 }
 
-/// A fragment's expression, read once for all batches.
-pub(crate) struct Prepared {
+/// A fragment's expression, parsed once for all batches.
+pub(crate) struct PreparedFragment {
     expr: Expr,
     options: EvalOptions,
     grid: Grid,
@@ -144,7 +144,7 @@ pub(crate) struct Prepared {
     first: u64,
 }
 
-impl Prepared {
+impl PreparedFragment {
     /// Reads a fragment.
     pub(crate) fn new(
         fragment: &PromqlFragment,
@@ -170,10 +170,15 @@ impl Prepared {
     }
 
     /// Evaluates the expression and, where asked for, folds it into groups. Where only the first series are wanted,
-    /// `reached` says behind which one there are enough already.
-    pub(crate) fn run(&self, reader: &Reader, budget: &Budget, reached: &Reached) -> Result<Partial, Error> {
+    /// `cutoff` says behind which one there are enough already.
+    pub(crate) fn run(
+        &self,
+        reader: &Reader,
+        budget: &Budget,
+        cutoff: &LimitCutoff,
+    ) -> Result<Partial, Error> {
         let Some((selector, range)) = self.first_of() else { return self.run_up_to(reader, budget, None) };
-        run_over_first(reader, (&selector.matchers, range), self.first, reached, |last| {
+        run_over_first(reader, (&selector.matchers, range), self.first, cutoff, |last| {
             let partial = self.run_up_to(reader, budget, last)?;
             let found = if let PartialBody::Columns(columns) = &partial.body { columns.len() } else { 0 };
             Ok((partial, found as u64))
@@ -189,7 +194,7 @@ impl Prepared {
         is_wanted.then(|| Some((selector, eval::instant_range(selector, self.grid, &self.options)?)))?
     }
 
-    /// As [`Prepared::run`], without the series behind one.
+    /// As [`PreparedFragment::run`], without the series behind one.
     fn run_up_to(&self, reader: &Reader, budget: &Budget, last: Option<&Labels>) -> Result<Partial, Error> {
         let storage = Samples { reader, budget, last, damage: Mutex::new(None) };
         let (body, notes, stats) = match &self.aggregate {
@@ -223,7 +228,7 @@ pub(crate) fn raw(
     reader: &Reader,
     query: &LabelQuery,
     budget: &Budget,
-    reached: &Reached,
+    cutoff: &LimitCutoff,
 ) -> Result<Partial, Error> {
     let matchers = match query.matchers.as_slice() {
         [matchers] => matchers,
@@ -246,7 +251,7 @@ pub(crate) fn raw(
     let range = (query.start_ms, query.end_ms);
     let series = match query.limit {
         0 => select(None)?.0,
-        limit => run_over_first(reader, (matchers, range), limit, reached, select)?,
+        limit => run_over_first(reader, (matchers, range), limit, cutoff, select)?,
     };
     let samples = series.iter().map(|(_, points)| points.len() as u64).sum();
     let stats = FragmentStats {

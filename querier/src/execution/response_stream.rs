@@ -1,5 +1,7 @@
-//! Partials on their way to whoever asked: encoded, and cut into messages. One with many spans goes as several partials, each
-//! encoded when it is its turn, so that a large trace is there once and not a second time as bytes.
+//! Encodes a partial and splits it into messages.
+//!
+//! A result with many spans is sent as several partials that are encoded on demand, so that a large trace is not held in
+//! memory twice.
 
 use std::vec::IntoIter;
 
@@ -18,25 +20,25 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// About how many bytes of spans a partial has, where several may follow each other.
 const PART_BYTES: usize = 4 << 20;
 
-/// How the caller takes an answer.
+/// The response encoding that the caller accepts.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Form {
+pub(crate) struct ResponseEncoding {
     /// Callers in this process take the bytes as they lie: cut up, they would have to put them together again.
     pub(crate) uncompressed: bool,
     /// Whether several partials may follow each other.
     pub(crate) in_parts: bool,
 }
 
-/// An answer that is ready to go.
-pub(crate) struct Outgoing {
-    form: Form,
+/// A response whose first partial is encoded.
+pub(crate) struct EncodedResponse {
+    encoding: ResponseEncoding,
     first: Bytes,
     /// Spans that follow.
     rest: IntoIter<SpanRecord>,
 }
 
-fn encode(partial: &Partial, form: Form) -> Result<Bytes, Error> {
-    let bytes = if form.uncompressed { partial.encode_uncompressed() } else { partial.encode() };
+fn encode(partial: &Partial, encoding: ResponseEncoding) -> Result<Bytes, Error> {
+    let bytes = if encoding.uncompressed { partial.encode_uncompressed() } else { partial.encode() };
     bytes.map(Bytes::from).map_err(Error::internal)
 }
 
@@ -52,15 +54,19 @@ fn part(spans: &mut IntoIter<SpanRecord>) -> Vec<SpanRecord> {
     spans.take(count).collect()
 }
 
-impl Outgoing {
+impl EncodedResponse {
     /// Encodes an answer, or the first part of it.
     ///
     /// # Errors
     /// `Limit` where that has more than `max_bytes`.
-    pub(crate) fn new(mut partial: Partial, max_bytes: u64, form: Form) -> Result<Self, Error> {
+    pub(crate) fn new(
+        mut partial: Partial,
+        max_bytes: u64,
+        encoding: ResponseEncoding,
+    ) -> Result<Self, Error> {
         let mut rest = Vec::new().into_iter();
         if let PartialBody::Spans(spans) = &mut partial.body {
-            if form.in_parts {
+            if encoding.in_parts {
                 rest = std::mem::take(spans).into_iter();
                 *spans = part(&mut rest);
             } else if partial.truncated {
@@ -68,10 +74,10 @@ impl Outgoing {
                 return Err(too_many_bytes(max_bytes));
             }
         }
-        let first = encode(&partial, form)?;
+        let first = encode(&partial, encoding)?;
         match first.len() as u64 > max_bytes {
             true => Err(too_many_bytes(max_bytes)),
-            false => Ok(Self { form, first, rest }),
+            false => Ok(Self { encoding, first, rest }),
         }
     }
 
@@ -82,31 +88,31 @@ impl Outgoing {
 
     /// The messages, the later parts of which are made as they are taken.
     pub(crate) fn into_messages(self) -> ResponseStream<pb::ExecuteChunk> {
-        let Self { form, first, rest } = self;
+        let Self { encoding, first, rest } = self;
         let later = stream::unfold(rest, move |mut rest| async move {
             if rest.as_slice().is_empty() {
                 return None;
             }
             let next = move || {
                 let spans = PartialBody::Spans(part(&mut rest));
-                (encode(&Partial::of(spans), form), rest)
+                (encode(&Partial::of(spans), encoding), rest)
             };
             Some(blocking(next).await)
         });
         let messages = move |part: Result<Bytes, Error>| match part {
-            Ok(part) => stream::iter(chunks_of(part, form).map(Ok)).left_stream(),
+            Ok(part) => stream::iter(chunks_of(part, encoding).map(Ok)).left_stream(),
             Err(error) => stream::iter([Err(error)]).right_stream(),
         };
         stream::iter([Ok(first)]).chain(later).flat_map(messages).boxed()
     }
 }
 
-fn chunks_of(mut partial: Bytes, form: Form) -> impl Iterator<Item = pb::ExecuteChunk> {
-    let most = if form.uncompressed { usize::MAX } else { CHUNK_BYTES };
+fn chunks_of(mut partial: Bytes, encoding: ResponseEncoding) -> impl Iterator<Item = pb::ExecuteChunk> {
+    let most = if encoding.uncompressed { usize::MAX } else { CHUNK_BYTES };
     std::iter::from_fn(move || {
         (!partial.is_empty()).then(|| {
             let piece = partial.split_to(partial.len().min(most));
-            pb::ExecuteChunk { partial: piece, ends_partial: form.in_parts && partial.is_empty() }
+            pb::ExecuteChunk { partial: piece, ends_partial: encoding.in_parts && partial.is_empty() }
         })
     })
 }
@@ -138,7 +144,8 @@ mod tests {
         let spans: Vec<SpanRecord> = (0..).zip(sizes).map(|(number, bytes)| span(number, bytes)).collect();
         for (in_parts, uncompressed, expected) in [(true, true, 3), (true, false, 3), (false, false, 1)] {
             let partial = Partial { truncated: in_parts, ..Partial::of(PartialBody::Spans(spans.clone())) };
-            let answer = Outgoing::new(partial, 1 << 30, Form { uncompressed, in_parts }).unwrap();
+            let answer =
+                EncodedResponse::new(partial, 1 << 30, ResponseEncoding { uncompressed, in_parts }).unwrap();
             let messages: Vec<_> = answer.into_messages().try_collect().await.unwrap();
             let mut parts = Vec::new();
             for messages in messages.chunk_by(|message, _| !message.ends_partial) {
@@ -154,7 +161,8 @@ mod tests {
         }
         let refused = |in_parts, truncated, max_bytes| {
             let partial = Partial { truncated, ..Partial::of(PartialBody::Spans(spans.clone())) };
-            Outgoing::new(partial, max_bytes, Form { uncompressed: true, in_parts }).is_err()
+            EncodedResponse::new(partial, max_bytes, ResponseEncoding { uncompressed: true, in_parts })
+                .is_err()
         };
         assert!(refused(true, false, 1 << 20), "the first part is too large");
         assert!(refused(false, true, 1 << 30), "who takes one partial does not know that spans are missing");

@@ -1,8 +1,7 @@
-//! One fragment over many shards: cut into batches that several threads work off, and put together again.
+//! Executes one fragment over many shards, in batches that several threads can process.
 //!
-//! Every answer that is put together here is one that the proxy would also accept from several nodes, so it does not
-//! matter how shards fall into batches. Small batches bound the memory too: what a batch has read is gone when it is
-//! folded.
+//! Batches are merged as the proxy merges partials from several nodes, so the result does not depend on how shards are
+//! assigned to batches. Small batches also bound memory: the data of a batch is freed after its partial is merged.
 
 mod clock;
 mod merge;
@@ -18,17 +17,17 @@ use tricord_runtime::fair;
 use tricord_storage::{Reader, Store};
 use tricord_wire::Error;
 
-use super::limit::{self, Reached};
-use super::metric::{Budget, Prepared};
+use super::limit::{self, LimitCutoff};
+use super::metric::{Budget, PreparedFragment};
 use super::{dispatch, trace};
 use clock::Clock;
-use merge::Joined;
+use merge::PartialMerger;
 
 /// How many batches the shards are cut into at most: enough for the threads to finish together, and few enough that
 /// folding what they yield costs little.
 const BATCHES: usize = 16;
-/// Work that takes longer is shared with other threads; to wake them for less takes longer than it saves.
-const WORTH_HELP: Duration = Duration::from_micros(400);
+/// Work that takes longer is shared with other threads. For less, waking them costs more than it saves.
+const PARALLELISM_THRESHOLD: Duration = Duration::from_micros(400);
 /// What a batch should take at most: then the samples that it has read are still in the processor's cache when they are used.
 const LONG_BATCH: Duration = Duration::from_micros(1_500);
 /// After a quick batch the next one has so many times as many shards at most: series may lie on a few of them only.
@@ -36,13 +35,13 @@ const GROWTH: usize = 4;
 /// Over a longer time a few series take long enough to be shared between threads, wherever they lie.
 const SHORT_MS: i64 = 6 * 3_600_000;
 
-/// What other threads are called for.
+/// The kind of additional workers that a task needs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Help {
+pub(crate) enum WorkerKind {
     /// There is more to compute than one thread should.
-    ToCompute,
+    Compute,
     /// This thread mostly waits for the disk, which could serve others meanwhile.
-    ToWait,
+    Io,
 }
 
 /// How a thread leaves a task.
@@ -54,14 +53,14 @@ pub(crate) enum Progress {
     StepsBack,
 }
 
-/// What a thread has done of a task so far.
+/// The shards that one worker has processed, and the time it took.
 #[derive(Clone, Copy, Debug, Default)]
-struct Worked {
+struct WorkerProgress {
     shards: usize,
     took: Duration,
 }
 
-impl Worked {
+impl WorkerProgress {
     fn add(&mut self, shards: usize, took: Duration) {
         *self = Self { shards: self.shards + shards, took: self.took + took };
     }
@@ -77,16 +76,16 @@ pub(crate) struct Task {
     store: Arc<Store>,
     tenant: Tenant,
     fragment: Fragment,
-    prepared: Option<Prepared>,
+    prepared: Option<PreparedFragment>,
     shards: Vec<ShardId>,
     /// How many shards a batch has, unless those before were quick.
     size: usize,
     /// The place of the first shard that nobody has begun with.
     next: AtomicUsize,
     budget: Budget,
-    reached: Reached,
+    cutoff: LimitCutoff,
     cancelled: Arc<AtomicBool>,
-    done: Mutex<Option<Joined>>,
+    done: Mutex<Option<PartialMerger>>,
     /// What all batches have taken together; `None` once one of them has needed files.
     computed: Mutex<Option<Duration>>,
 }
@@ -104,14 +103,14 @@ impl Task {
         cancelled: Arc<AtomicBool>,
     ) -> Result<Self, Error> {
         let prepared = match &fragment.body {
-            FragmentBody::Promql(promql) => Some(Prepared::new(promql, fragment.limits, &cancelled)?),
+            FragmentBody::Promql(promql) => Some(PreparedFragment::new(promql, fragment.limits, &cancelled)?),
             _ => None,
         };
         let size = if can_be_cut(&fragment.body) { shards.len().div_ceil(BATCHES) } else { shards.len() };
         let size = size.max(1);
         let budget = Budget::new(fragment.limits);
         let (next, done) = (AtomicUsize::new(0), Mutex::new(None));
-        let reached = Reached::default();
+        let cutoff = LimitCutoff::default();
         let computed = Mutex::new(Some(Duration::ZERO));
         Ok(Self {
             store,
@@ -122,7 +121,7 @@ impl Task {
             size,
             next,
             budget,
-            reached,
+            cutoff,
             cancelled,
             done,
             computed,
@@ -133,8 +132,8 @@ impl Task {
     pub(crate) fn at_once(self, until: Instant) -> Option<Partial> {
         self.store.is_replayed().then_some(())?;
         let reader = self.reader(&self.shards).ok()?.without_waiting(until);
-        let partial = self.over(&reader).ok()?;
-        self.finished(Joined::of(&self.fragment, partial)).ok()
+        let partial = self.evaluate(&reader).ok()?;
+        self.finished(PartialMerger::new(&self.fragment, partial)).ok()
     }
 
     /// What all threads have taken for it together; `None` where they have needed files.
@@ -148,13 +147,13 @@ impl Task {
     }
 
     /// Takes the shards of the next batch, and how many are left behind it.
-    fn next_batch(&self, before: Option<Worked>) -> Option<(&[ShardId], usize)> {
+    fn next_batch(&self, before: Option<WorkerProgress>) -> Option<(&[ShardId], usize)> {
         let size = match before {
             // The first is small: by it the thread that begins sees what the others will take.
             None if self.size < self.shards.len() => self.size.div_ceil(4),
             Some(worked) if may_grow(&self.fragment.body) => {
                 let least = worked.shards_in(LONG_BATCH).clamp(1, self.size);
-                worked.shards_in(WORTH_HELP).min(worked.shards.saturating_mul(GROWTH)).max(least)
+                worked.shards_in(PARALLELISM_THRESHOLD).min(worked.shards.saturating_mul(GROWTH)).max(least)
             }
             _ => self.size,
         };
@@ -170,18 +169,18 @@ impl Task {
     /// # Errors
     /// `Limit` where the fragment passes one of its limits or its series do not allow the operation, `Invalid` where it
     /// makes no sense, `Cancelled` once the flag is set, and what storage fails with. Other threads stop then.
-    pub(crate) fn work(&self, call_helpers: &dyn Fn(Help)) -> Result<Progress, Error> {
-        let result = self.work_off(call_helpers);
+    pub(crate) fn work(&self, call_helpers: &dyn Fn(WorkerKind)) -> Result<Progress, Error> {
+        let result = self.run_batches(call_helpers);
         if result.is_err() {
             self.next.store(self.shards.len(), Ordering::Relaxed);
         }
         result
     }
 
-    fn work_off(&self, call_helpers: &dyn Fn(Help)) -> Result<Progress, Error> {
-        let mut joined: Option<Joined> = None;
+    fn run_batches(&self, call_helpers: &dyn Fn(WorkerKind)) -> Result<Progress, Error> {
+        let mut merger: Option<PartialMerger> = None;
         let mut progress = Progress::Done;
-        let mut worked: Option<Worked> = None;
+        let mut worked: Option<WorkerProgress> = None;
         let clock = Clock::start();
         loop {
             if worked.is_some()
@@ -198,29 +197,33 @@ impl Task {
                 return Err(Error::new(tricord_wire::ErrorKind::Cancelled, "the query was cancelled"));
             }
             let reader = self.reader(shards)?;
-            let partial = self.over(&reader)?;
+            let partial = self.evaluate(&reader)?;
             // Not all scans are counted, but all blocks of samples are.
             let has_read = self.prepared.is_none() || reader.bytes_read() > 0;
             let has_needed_files = reader.has_needed_files();
             drop(reader);
-            joined = Some(match joined {
-                Some(joined) => joined.with(partial)?,
-                None => Joined::of(&self.fragment, partial),
+            merger = Some(match merger {
+                Some(merger) => merger.with(partial)?,
+                None => PartialMerger::new(&self.fragment, partial),
             });
-            if let Some(body) = joined.as_mut().and_then(Joined::list) {
-                self.reached.fold(&self.fragment, body)?;
+            if let Some(body) = merger.as_mut().and_then(PartialMerger::list) {
+                self.cutoff.fold(&self.fragment, body)?;
                 self.keep_first(body);
             }
             let took = began.elapsed();
             worked.get_or_insert_default().add(shards.len(), took);
             self.note_batch(took, has_needed_files);
-            if took * left as u32 > WORTH_HELP * shards.len().max(1) as u32 {
+            if took * left as u32 > PARALLELISM_THRESHOLD * shards.len().max(1) as u32 {
                 let (passed, computed) = clock.read();
                 // Whoever has read no files has waited for a processor, and more threads would wait longer.
-                call_helpers(if has_read && computed < passed / 2 { Help::ToWait } else { Help::ToCompute });
+                call_helpers(if has_read && computed < passed / 2 {
+                    WorkerKind::Io
+                } else {
+                    WorkerKind::Compute
+                });
             }
         }
-        let Some(mut mine) = joined else { return Ok(progress) };
+        let Some(mut mine) = merger else { return Ok(progress) };
         loop {
             let others = self.done.lock().take();
             match others {
@@ -240,13 +243,11 @@ impl Task {
     fn keep_first(&self, body: &mut PartialBody) {
         match (&self.fragment.body, body) {
             (FragmentBody::Promql(promql), PartialBody::Columns(columns)) => {
-                self.reached.fold_columns(promql.first, columns);
+                self.cutoff.fold_columns(promql.first, columns);
             }
-            (FragmentBody::Raw(query), PartialBody::Raw(series)) => {
-                self.reached.fold_raw(query.limit, series)
-            }
+            (FragmentBody::Raw(query), PartialBody::Raw(series)) => self.cutoff.fold_raw(query.limit, series),
             (FragmentBody::LogLines(query), PartialBody::LogLines(lines)) => {
-                self.reached.fold_lines(query, lines);
+                self.cutoff.fold_lines(query, lines);
             }
             _ => {}
         }
@@ -264,10 +265,10 @@ impl Task {
     }
 
     /// What the shards of a reader answer.
-    fn over(&self, reader: &Reader) -> Result<Partial, Error> {
-        let (prepared, reached) = (self.prepared.as_ref(), &self.reached);
+    fn evaluate(&self, reader: &Reader) -> Result<Partial, Error> {
+        let (prepared, cutoff) = (self.prepared.as_ref(), &self.cutoff);
         let partial =
-            dispatch::over(reader, &self.fragment, prepared, &self.budget, reached, &self.cancelled)?;
+            dispatch::evaluate(reader, &self.fragment, prepared, &self.budget, cutoff, &self.cancelled)?;
         self.budget.keep(&partial)?;
         Ok(partial)
     }
@@ -277,13 +278,13 @@ impl Task {
     /// # Errors
     /// `Limit` where the batches together have more results than they may.
     pub(crate) fn finish(&self) -> Result<Partial, Error> {
-        let joined = self.done.lock().take();
+        let merger = self.done.lock().take();
         let lost = || Error::new(tricord_wire::ErrorKind::Internal, "a fragment ended without an answer");
-        self.finished(joined.ok_or_else(lost)?)
+        self.finished(merger.ok_or_else(lost)?)
     }
 
-    fn finished(&self, joined: Joined) -> Result<Partial, Error> {
-        let mut partial = joined.finish();
+    fn finished(&self, merger: PartialMerger) -> Result<Partial, Error> {
+        let mut partial = merger.finish();
         limit::cut(&self.fragment, &mut partial)?;
         trace::bound(&self.fragment, &mut partial)?;
         self.keep_first(&mut partial.body);

@@ -1,4 +1,4 @@
-//! Fragments over spans: a trace by its id, search, and lists of operations, attribute names and values.
+//! Evaluates trace fragments: lookup by ID, search, TraceQL, and lists of operations, attribute names and values.
 
 mod compare;
 mod filter;
@@ -25,7 +25,7 @@ use tricord_model::TraceId;
 
 use super::Error;
 use filter::Filter;
-use search::{Found, end_or_open};
+use search::{ScanResult, end_or_open};
 use tricord_storage::Reader;
 
 /// The spans of one trace; of a large one as many as have room, and how many there are.
@@ -40,7 +40,7 @@ pub(super) fn by_id(
     let max_bytes = limits.max_bytes - limits.max_bytes / 16;
     let (spans, others) = reader.trace_within(&id, query.start_ns, end_ns, max_bytes)?;
     let is_left_out = spans.is_empty() && others == 0 && reader.is_left_out(&id, query.start_ns, end_ns)?;
-    let found = Found { spans: spans.len() as u64 + others, items: spans, truncated: others > 0 };
+    let found = ScanResult { spans: spans.len() as u64 + others, items: spans, truncated: others > 0 };
     let mut partial = partial(reader, found, PartialBody::Spans);
     partial.stats.left_out = is_left_out;
     Ok(partial)
@@ -161,7 +161,7 @@ fn cut<T>(list: &mut Vec<T>, limit: usize) -> bool {
     is_cut
 }
 
-fn partial<T>(reader: &Reader, found: Found<T>, body: fn(Vec<T>) -> PartialBody) -> Partial {
+fn partial<T>(reader: &Reader, found: ScanResult<T>, body: fn(Vec<T>) -> PartialBody) -> Partial {
     let stats = FragmentStats { spans: found.spans, bytes: reader.bytes_read(), ..FragmentStats::default() };
     Partial { stats, truncated: found.truncated, ..Partial::of(body(found.items)) }
 }

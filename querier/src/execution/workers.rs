@@ -1,5 +1,7 @@
-//! The threads that work off one task: one begins, and calls others only where the work is worth waking them. The last
-//! one out puts the answer together, so that nobody is woken for that.
+//! Thread pools that run tasks.
+//!
+//! One worker starts a task and adds others only if enough work remains. The last worker to finish builds the response,
+//! which saves waking another thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,13 +12,13 @@ use tokio::sync::oneshot;
 use tricord_runtime::{Metrics, Pool};
 use tricord_wire::{Error, ErrorKind};
 
-use super::response_stream::Outgoing;
-use super::task::{Help, Progress, Task};
+use super::response_stream::EncodedResponse;
+use super::task::{Progress, Task, WorkerKind};
 
 /// What the last one out does.
-type Finish = Box<dyn FnOnce(&Task) -> Result<Outgoing, Error> + Send>;
-/// Whom the answer goes to.
-type Asker = oneshot::Sender<Result<Outgoing, Error>>;
+type Finish = Box<dyn FnOnce(&Task) -> Result<EncodedResponse, Error> + Send>;
+/// The channel to the waiting request.
+type ResultSender = oneshot::Sender<Result<EncodedResponse, Error>>;
 
 /// Where fragments run.
 #[derive(Clone, Debug)]
@@ -25,8 +27,7 @@ pub(crate) struct Threads {
     pub(crate) computing: Pool,
     /// Further threads for fragments that wait for the disk.
     pub(crate) reading: Pool,
-    /// How many threads are enough for one fragment that computes; for one that waits for the disk [`WAITING`] times as
-    /// many.
+    /// Maximum threads for a CPU-bound fragment. An I/O-bound fragment gets [`IO_THREAD_FACTOR`] times as many.
     pub(crate) each: usize,
 }
 
@@ -34,7 +35,7 @@ impl Threads {
     /// Threads for so many fragments at once.
     pub(crate) fn new(fragments: usize, metrics: &Metrics) -> Self {
         let fragments = fragments.max(1);
-        let reading = fragments.saturating_mul(WAITING).min(MAX_READING);
+        let reading = fragments.saturating_mul(IO_THREAD_FACTOR).min(MAX_READING);
         Self {
             computing: Pool::observed("queries", fragments, metrics),
             reading: Pool::observed("query_reads", reading, metrics),
@@ -51,13 +52,12 @@ struct Workers {
     called: AtomicUsize,
     working: AtomicUsize,
     failed: Mutex<Option<Error>>,
-    end: Mutex<Option<(Finish, Asker)>>,
+    end: Mutex<Option<(Finish, ResultSender)>>,
     cancelled: Counter,
 }
 
-/// So many threads wait for the disk together where one would compute: disks, and most of all those behind a network,
-/// serve many reads in the time of one.
-const WAITING: usize = 8;
+/// I/O threads per compute thread. Disks, especially network disks, serve many reads concurrently.
+const IO_THREAD_FACTOR: usize = 8;
 /// Readers at most, however many processors there are: writes need some of the process' blocking threads too.
 const MAX_READING: usize = 128;
 
@@ -66,12 +66,12 @@ const MAX_READING: usize = 128;
 ///
 /// # Errors
 /// Those of [`Task::work`] and of `finish`.
-pub(crate) async fn work_off(
+pub(crate) async fn run_parallel(
     task: Task,
     threads: &Threads,
     cancelled: Counter,
-    finish: impl FnOnce(&Task) -> Result<Outgoing, Error> + Send + 'static,
-) -> Result<Outgoing, Error> {
+    finish: impl FnOnce(&Task) -> Result<EncodedResponse, Error> + Send + 'static,
+) -> Result<EncodedResponse, Error> {
     let (sender, receiver) = oneshot::channel();
     let workers = Arc::new(Workers {
         task,
@@ -94,7 +94,7 @@ struct Member(Arc<Workers>);
 impl Member {
     fn work(self) {
         let workers = &self.0;
-        match workers.task.work(&|help| workers.call_helpers(help)) {
+        match workers.task.work(&|kind| workers.call_helpers(kind)) {
             Ok(Progress::Done) => {}
             // Somebody takes this one's place before it leaves, so that the task does not end.
             Ok(Progress::StepsBack) => workers.clone().join().into_iter().for_each(Self::go_on_elsewhere),
@@ -121,11 +121,11 @@ impl Drop for Member {
 }
 
 impl Workers {
-    fn call_helpers(self: &Arc<Self>, help: Help) {
+    fn call_helpers(self: &Arc<Self>, kind: WorkerKind) {
         let Threads { computing, reading, each } = &self.threads;
-        let (wanted, pool) = match help {
-            Help::ToCompute => (*each, computing),
-            Help::ToWait => (each.saturating_mul(WAITING), reading),
+        let (wanted, pool) = match kind {
+            WorkerKind::Compute => (*each, computing),
+            WorkerKind::Io => (each.saturating_mul(IO_THREAD_FACTOR), reading),
         };
         let wanted = wanted.min(self.task.width());
         for _ in self.called.fetch_max(wanted, Ordering::Relaxed)..wanted {

@@ -1,4 +1,4 @@
-//! The first lines of a query: those of the latest times, or of the earliest ones.
+//! Collects the newest or oldest lines of a log query, up to its limit.
 
 use std::cmp::Ordering;
 use std::collections::{BinaryHeap, HashMap};
@@ -10,8 +10,8 @@ use tricord_model::{Labels, LogRow};
 use tricord_storage as storage;
 use tricord_storage::logs::{Beside, LogsVisitor, shard_of};
 
-/// Where a line stands: time, stream and shard, arrival.
-type Place = (i64, u64, u64);
+/// The sort key of a line: timestamp, stream and shard, arrival order.
+type LinePosition = (i64, u64, u64);
 /// What a stream's number has of its hash; the rest is the shard. So lines of one time have the same order wherever they are
 /// put together, also where a heavy stream has them on several shards.
 pub(super) const HASH: u64 = !(u16::MAX as u64);
@@ -21,19 +21,19 @@ pub(super) fn hash(labels: &Labels) -> u64 {
     labels.fingerprint() as u64 & HASH
 }
 
-/// The lines of one time, stream and shard.
-type Moment = (i64, u64);
+/// The key of the lines that share a timestamp, stream and shard.
+type LineGroupKey = (i64, u64);
 
-/// A line that is kept. The one that would go first is the greatest.
-struct Kept {
-    place: Place,
+/// A retained line. The greatest entry is evicted first.
+struct HeapEntry {
+    place: LinePosition,
     forward: bool,
     labels: Arc<LineLabels>,
     text: Box<str>,
 }
 
-impl Kept {
-    fn moment(&self) -> Moment {
+impl HeapEntry {
+    fn moment(&self) -> LineGroupKey {
         (self.place.0, self.place.1)
     }
 
@@ -46,26 +46,26 @@ impl Kept {
     }
 }
 
-impl Ord for Kept {
+impl Ord for HeapEntry {
     fn cmp(&self, other: &Self) -> Ordering {
         let order = self.place.cmp(&other.place);
         if self.forward { order } else { order.reverse() }
     }
 }
 
-impl PartialOrd for Kept {
+impl PartialOrd for HeapEntry {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Kept {
+impl PartialEq for HeapEntry {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Kept {}
+impl Eq for HeapEntry {}
 
 /// Collects the first lines that come through a pipeline.
 pub(super) struct Lines {
@@ -81,7 +81,7 @@ pub(super) struct Lines {
     /// Behind this time other batches have enough lines.
     reached_ns: Option<i64>,
     stream: u64,
-    kept: BinaryHeap<Kept>,
+    kept: BinaryHeap<HeapEntry>,
     /// Bytes of their texts and labels.
     bytes: u64,
     /// The labels of the last line: the next one mostly has the same.
@@ -118,7 +118,7 @@ impl Lines {
     }
 
     /// Whether a moment is looked for in this visit.
-    fn wants_moment(&self, moment: Moment) -> bool {
+    fn wants_moment(&self, moment: LineGroupKey) -> bool {
         let Some(LogPlace { time_ns, stream, before }) = self.from else { return true };
         match moment.cmp(&(time_ns, stream)) {
             // It has no visit of its own where none of its lines stands before the place.
@@ -128,17 +128,17 @@ impl Lines {
     }
 
     /// Whether a line comes before the last one that is kept, or there is room behind it.
-    fn has_room(&self, place: Place) -> bool {
-        let is_before = |last: &Kept| if self.forward { place < last.place } else { place > last.place };
+    fn has_room(&self, place: LinePosition) -> bool {
+        let is_before = |last: &HeapEntry| if self.forward { place < last.place } else { place > last.place };
         self.kept.len() < self.limit || self.kept.peek().is_some_and(is_before)
     }
 
     /// Whether a line is counted though there is no room for it: backward, the place of the last line depends on it.
-    fn counts(&self, moment: Moment) -> bool {
+    fn counts(&self, moment: LineGroupKey) -> bool {
         self.from.is_some() && !self.forward && self.kept.peek().is_some_and(|last| last.moment() == moment)
     }
 
-    fn place(&self, time_ns: i64, order: u64) -> Place {
+    fn place(&self, time_ns: i64, order: u64) -> LinePosition {
         (time_ns, self.stream | u64::from(shard_of(order)), order)
     }
 
@@ -146,7 +146,7 @@ impl Lines {
     pub(super) fn finish(self) -> (LogLines, u64) {
         let (mut found, mut numbers) = (LogLines::default(), HashMap::new());
         for line in self.kept.into_sorted_vec() {
-            let Kept { place: (time_ns, stream, _), labels, text, .. } = line;
+            let HeapEntry { place: (time_ns, stream, _), labels, text, .. } = line;
             let number = *numbers.entry(labels).or_insert_with_key(|labels| {
                 found.labels.push(LineLabels::clone(labels));
                 found.labels.len() as u32 - 1
@@ -210,7 +210,7 @@ impl LogsVisitor for Lines {
             self.labels = Arc::new(labels);
         }
         let line =
-            Kept { place, forward: self.forward, labels: self.labels.clone(), text: output.line.into() };
+            HeapEntry { place, forward: self.forward, labels: self.labels.clone(), text: output.line.into() };
         self.bytes += line.bytes();
         self.kept.push(line);
         if is_full && let Some(last) = self.kept.pop() {
@@ -226,7 +226,7 @@ impl LogsVisitor for Lines {
 }
 
 /// Numbers lines, which come as they arrived, within their moments; those of the first one from `next` on.
-fn number<'l>(lines: impl Iterator<Item = &'l mut LogLine>, mut moment: Moment, mut next: u64) {
+fn number<'l>(lines: impl Iterator<Item = &'l mut LogLine>, mut moment: LineGroupKey, mut next: u64) {
     for line in lines {
         if (line.time_ns, line.stream) != moment {
             (moment, next) = ((line.time_ns, line.stream), 0);

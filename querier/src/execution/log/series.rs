@@ -1,4 +1,4 @@
-//! Series made of lines.
+//! Aggregates log lines into the series of a LogQL metric query.
 
 use std::collections::HashMap;
 

@@ -1,10 +1,10 @@
-//! Fragments over names, label sets, exemplars, metadata and cardinality.
+//! Evaluates fragments for label names and values, series, exemplars, metadata and cardinality.
 
 use tricord_fragment::{FragmentStats, LabelQuery, Partial, PartialBody, QueryLimits};
 use tricord_storage::Reader;
 use tricord_wire::Error;
 
-use crate::execution::limit::{Ask, Reached};
+use crate::execution::limit::{FetchLimit, LimitCutoff};
 
 fn partial(body: PartialBody, truncated: bool, series: usize) -> Partial {
     let stats = FragmentStats { series: series as u64, ..FragmentStats::default() };
@@ -15,9 +15,9 @@ pub(crate) fn names(
     reader: &Reader,
     query: &LabelQuery,
     limits: QueryLimits,
-    reached: &Reached,
+    cutoff: &LimitCutoff,
 ) -> Result<Partial, Error> {
-    let (ask, until) = (Ask::new(query.limit, limits), reached.last_text());
+    let (ask, until) = (FetchLimit::new(query.limit, limits), cutoff.last_text());
     let range = (query.start_ms, query.end_ms);
     let names = reader.label_names(&query.matchers, range, ask.limit(), until.as_deref())?;
     Ok(partial(PartialBody::Names(names), false, 0))
@@ -28,9 +28,9 @@ pub(crate) fn values(
     name: &str,
     query: &LabelQuery,
     limits: QueryLimits,
-    reached: &Reached,
+    cutoff: &LimitCutoff,
 ) -> Result<Partial, Error> {
-    let (ask, until) = (Ask::new(query.limit, limits), reached.last_text());
+    let (ask, until) = (FetchLimit::new(query.limit, limits), cutoff.last_text());
     let range = (query.start_ms, query.end_ms);
     let values = reader.label_values(name, &query.matchers, range, ask.limit(), until.as_deref())?;
     Ok(partial(PartialBody::Names(values), false, 0))
@@ -40,9 +40,9 @@ pub(crate) fn series(
     reader: &Reader,
     query: &LabelQuery,
     limits: QueryLimits,
-    reached: &Reached,
+    cutoff: &LimitCutoff,
 ) -> Result<Partial, Error> {
-    let (ask, until) = (Ask::new(query.limit, limits), reached.last());
+    let (ask, until) = (FetchLimit::new(query.limit, limits), cutoff.last());
     let range = (query.start_ms, query.end_ms);
     let series = reader.series(&query.matchers, range, ask.limit(), until.as_ref())?;
     let found = series.len();
@@ -55,7 +55,7 @@ pub(crate) fn estimate(reader: &Reader, query: &LabelQuery) -> Result<Partial, E
 }
 
 pub(crate) fn exemplars(reader: &Reader, query: &LabelQuery, limits: QueryLimits) -> Result<Partial, Error> {
-    let ask = Ask::new(query.limit, limits);
+    let ask = FetchLimit::new(query.limit, limits);
     let mut series = reader.exemplars(&query.matchers, query.start_ms, query.end_ms, ask.limit())?;
     let truncated = ask.cut(&mut series)?;
     let found = series.len();

@@ -1,26 +1,25 @@
-//! The first series by their labels, where a limit says that no others are wanted: reading the samples of the others
-//! would be in vain.
+//! Applies a series limit before samples are read, so that series beyond the limit cost nothing.
 
 use tricord_model::{Labels, Matcher};
 use tricord_storage::Reader;
 use tricord_wire::Error;
 
-use crate::execution::limit::Reached;
+use crate::execution::limit::LimitCutoff;
 
 /// How many times as many series are looked at where too few of the first ones had a value.
 const MORE: u64 = 8;
 
 /// Runs over as few series as it takes to find the first ones that satisfy the matchers. `run` is given the series behind
-/// which nothing is wanted, and says how many it has found; it runs again where these are too few. `reached` tells behind
+/// which nothing is wanted, and says how many it has found; it runs again where these are too few. `cutoff` tells behind
 /// which series the batches before have enough already.
 pub(super) fn run_over_first<T>(
     reader: &Reader,
     (matchers, range): (&Vec<Matcher>, (i64, i64)),
     first: u64,
-    reached: &Reached,
+    cutoff: &LimitCutoff,
     mut run: impl FnMut(Option<&Labels>) -> Result<(T, u64), Error>,
 ) -> Result<T, Error> {
-    if let Some(last) = reached.last() {
+    if let Some(last) = cutoff.last() {
         return Ok(run(Some(&last))?.0);
     }
     let mut wanted = first;

@@ -1,4 +1,4 @@
-//! How long a thread took for something, and how much of it the thread was at work.
+//! Measures a thread's elapsed time and CPU time.
 
 use std::time::{Duration, Instant};
 

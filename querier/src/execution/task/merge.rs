@@ -1,4 +1,4 @@
-//! What the batches of a task have answered, as one answer.
+//! Merges the partials of a task's batches.
 
 use tricord_fragment::{Fragment, FragmentBody, FragmentStats, Partial, PartialBody};
 use tricord_promql::aggregate::MergedGroups;
@@ -8,8 +8,8 @@ use tricord_wire::Error;
 
 use crate::execution::invalid;
 
-/// Partials of several batches, put together.
-pub(super) struct Joined {
+/// Merges the partials of several batches.
+pub(super) struct PartialMerger {
     notes: Notes,
     stats: FragmentStats,
     truncated: bool,
@@ -21,8 +21,8 @@ enum Body {
     Other(PartialBody),
 }
 
-impl Joined {
-    pub(super) fn of(fragment: &Fragment, partial: Partial) -> Self {
+impl PartialMerger {
+    pub(super) fn new(fragment: &Fragment, partial: Partial) -> Self {
         let Partial { notes, stats, truncated, body } = partial;
         let aggregate = match &fragment.body {
             FragmentBody::Promql(promql) => promql.aggregate.as_ref(),

@@ -6,15 +6,15 @@ use tricord_model::{MatchOp, Matcher};
 use super::super::{Error, invalid};
 use super::view::{Scalar, is_json};
 
-/// A condition, ready to be asked.
-pub(super) struct Test {
+/// A condition that is ready for evaluation.
+pub(super) struct CompiledCondition {
     pub(super) condition: Condition,
     regex: Option<Matcher>,
     /// The list or map that the value is the text of.
     json: Option<serde_json::Value>,
 }
 
-impl Test {
+impl CompiledCondition {
     /// Compiles a condition.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use tricord_model::{SpanRecord, with_regex_budget};
 use tricord_traceql::value::duration_text;
 
 use super::super::{Error, invalid};
-use super::compare::Test;
+use super::compare::CompiledCondition;
 use super::view::{
     self, Attribute, EVENT_ATTRIBUTES, LINK_ATTRIBUTES, RESOURCE_ATTRIBUTES, SCOPE_ATTRIBUTES, Scalar,
     Scalars, span,
@@ -14,8 +14,8 @@ use super::view::{
 
 /// Conditions, ready to be asked; all must hold.
 pub(super) struct Filter {
-    of_span: Vec<Test>,
-    of_trace: Vec<Test>,
+    of_span: Vec<CompiledCondition>,
+    of_trace: Vec<CompiledCondition>,
     /// What is shown of a matched span.
     shown: Vec<Field>,
 }
@@ -31,7 +31,9 @@ impl Filter {
     /// # Errors
     /// `Invalid` where an expression is malformed or a text is missing.
     pub(super) fn new(conditions: &[Condition], select: &[Field]) -> Result<Self, Error> {
-        let tests = with_regex_budget(|| conditions.iter().map(Test::new).collect::<Result<Vec<_>, Error>>());
+        let tests = with_regex_budget(|| {
+            conditions.iter().map(CompiledCondition::new).collect::<Result<Vec<_>, Error>>()
+        });
         let tests = tests.map_err(|error| invalid(error.to_string()))??;
         let (of_trace, of_span) = tests.into_iter().partition(|test| is_of_trace(&test.condition.field));
         let mut shown = Vec::new();
@@ -95,7 +97,8 @@ impl Filter {
     /// Of the values that a span's links or events have, the first one for which the conditions on them hold.
     fn first_match(&self, field: &Field, record: &SpanRecord) -> Option<String> {
         let values = values(field, record);
-        let tests: Vec<&Test> = self.of_span.iter().filter(|test| test.condition.field == *field).collect();
+        let tests: Vec<&CompiledCondition> =
+            self.of_span.iter().filter(|test| test.condition.field == *field).collect();
         let holds = |value: &&Scalar<'_>| tests.iter().all(|test| test.holds(&[**value]));
         let found = values.iter().find(holds).or(values.first())?;
         Some(match found {

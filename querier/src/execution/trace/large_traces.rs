@@ -1,5 +1,5 @@
-//! Traces whose spans lie in several places. Where these are too many to be held as they are, only what a query asks of each is
-//! kept, in columns: a tenth and less of what the spans take.
+//! Assembles traces whose spans are stored in several locations. For a trace that is too large to hold, only the columns
+//! that the query needs are kept, which takes a tenth of the memory or less.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::BuildHasher;
@@ -17,14 +17,14 @@ use super::span_source::Spans;
 /// From so many bytes of messages on a trace counts as large.
 const LARGE_BYTES: usize = 16 << 20;
 
-/// A trace that was put together.
-pub(super) enum Joined {
+/// A trace assembled from several locations.
+pub(super) enum AssembledTrace {
     /// Its spans, as they were received.
     Whole(Vec<SpanRecord>),
-    Large(Large),
+    Large(ProjectedTrace),
 }
 
-impl Joined {
+impl AssembledTrace {
     /// Hands the spans to whoever looks at their values.
     pub(super) fn read<T>(&self, read: impl FnOnce(&dyn Known) -> T) -> T {
         match self {
@@ -46,8 +46,8 @@ pub(super) fn join(
     asked: Option<&BTreeSet<Attribute>>,
     max_bytes: u64,
     see: &mut dyn FnMut(&SpanRecord),
-) -> Result<Joined, storage::Error> {
-    let (mut whole, mut bytes, mut large) = (Vec::new(), 0, None::<Large>);
+) -> Result<AssembledTrace, storage::Error> {
+    let (mut whole, mut bytes, mut large) = (Vec::new(), 0, None::<ProjectedTrace>);
     source.trace_parts(id, range, &mut |mut spans| {
         bytes += spans.iter().map(|span| span.span.len()).sum::<usize>();
         if asked.is_none() && bytes as u64 > max_bytes {
@@ -55,7 +55,7 @@ pub(super) fn join(
         }
         match asked.filter(|_| bytes > LARGE_BYTES) {
             Some(asked) => {
-                let large = large.get_or_insert_with(|| Large::new(*id, asked));
+                let large = large.get_or_insert_with(|| ProjectedTrace::new(*id, asked));
                 for span in whole.drain(..).chain(spans) {
                     if large.add(&span) {
                         see(&span);
@@ -68,11 +68,11 @@ pub(super) fn join(
         Ok(())
     })?;
     if let Some(large) = large {
-        return Ok(Joined::Large(large.sorted()));
+        return Ok(AssembledTrace::Large(large.sorted()));
     }
     sort_spans(&mut whole);
     whole.iter().for_each(see);
-    Ok(Joined::Whole(whole))
+    Ok(AssembledTrace::Whole(whole))
 }
 
 /// An attribute of all spans, each value once.
@@ -105,8 +105,8 @@ impl Column {
     }
 }
 
-/// What is kept of a large trace.
-pub(super) struct Large {
+/// The columns of a large trace that a query needs.
+pub(super) struct ProjectedTrace {
     id: TraceId,
     heads: Vec<Head>,
     /// How many spans each stands for.
@@ -119,7 +119,7 @@ pub(super) struct Large {
     seen: HashSet<u64, RandomState>,
 }
 
-impl Large {
+impl ProjectedTrace {
     /// One without spans yet, of which so much will be asked, beside what every answer tells.
     pub(super) fn new(id: TraceId, asked: &BTreeSet<Attribute>) -> Self {
         let all = beside_heads(asked);
@@ -176,7 +176,7 @@ impl Large {
     }
 }
 
-impl Known for Large {
+impl Known for ProjectedTrace {
     fn count(&self) -> usize {
         self.order.len()
     }

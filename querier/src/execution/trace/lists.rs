@@ -22,8 +22,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::super::{Error, invalid};
 use super::filter::{Filter, values};
 use super::records::{Records, field_of_context, of_context};
-use super::search::{Found, check, end_or_open};
-use super::span_source::{Columnar, Part, Spans, wanted};
+use super::search::{ScanResult, check, end_or_open};
+use super::span_source::{Columnar, SpanSource, Spans, wanted};
 use super::traceql::stages;
 use super::view::{self, span};
 
@@ -34,7 +34,8 @@ const MAX_NAMES: usize = 10_000;
 const MAX_VALUE_BYTES: usize = 512;
 
 /// Adds what some rows of a part have.
-type Add<'a, T> = &'a mut dyn FnMut(&mut Part<'_>, &Rows, &mut BTreeSet<T>) -> Result<(), storage::Error>;
+type Add<'a, T> =
+    &'a mut dyn FnMut(&mut SpanSource<'_>, &Rows, &mut BTreeSet<T>) -> Result<(), storage::Error>;
 
 /// Visits the newest spans that pass a filter for a list, a bounded number of them.
 fn list<T: Ord>(
@@ -43,7 +44,7 @@ fn list<T: Ord>(
     filter: Option<&Required>,
     (max_names, cancelled): (usize, &AtomicBool),
     add: Add<'_, T>,
-) -> Result<Found<T>, Error> {
+) -> Result<ScanResult<T>, Error> {
     let (mut names, mut spans, mut truncated) = (BTreeSet::new(), 0u64, false);
     let range = (start_ns, end_or_open(end_ns));
     source.parts(range, 0, &wanted(filter), &mut |mut part, _, _| {
@@ -57,12 +58,12 @@ fn list<T: Ord>(
         Ok(if ends { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
     check(cancelled)?;
-    Ok(Found { items: names.into_iter().take(max_names).collect(), spans, truncated })
+    Ok(ScanResult { items: names.into_iter().take(max_names).collect(), spans, truncated })
 }
 
 /// Calls back for each of some rows, as whole spans.
 fn each(
-    part: &mut Part<'_>,
+    part: &mut SpanSource<'_>,
     rows: impl Iterator<Item = usize>,
     visit: &mut dyn FnMut(&SpanRecord),
 ) -> Result<(), storage::Error> {
@@ -78,7 +79,7 @@ pub(super) fn operations(
     service: &str,
     range: (u64, u64),
     cancelled: &AtomicBool,
-) -> Result<Found<Operation>, Error> {
+) -> Result<ScanResult<Operation>, Error> {
     let operation = |service: &str, name: &str, kind: &str| Operation {
         service: service.to_owned(),
         name: name.to_owned(),
@@ -91,7 +92,7 @@ pub(super) fn operations(
                 names.insert(operation(found, span::name(&record.span), span::kind(&record.span)));
             }
         };
-        let Part::Block(block) = part else {
+        let SpanSource::Block(block) = part else {
             return each(part, rows.iter(), &mut |record| of_record(record, names));
         };
         let whole = block.whole()?;
@@ -145,7 +146,7 @@ pub(super) fn tags(
     range: (u64, u64),
     filter: Option<&Required>,
     cancelled: &AtomicBool,
-) -> Result<Found<String>, Error> {
+) -> Result<ScanResult<String>, Error> {
     list(source, range, filter, (MAX_NAMES, cancelled), &mut |part, rows, names| {
         let mut of_record = |record: &SpanRecord| {
             add_names("span", &record.span, span::ATTRIBUTES, names);
@@ -153,7 +154,7 @@ pub(super) fn tags(
             add_names("instrumentation", &record.scope, view::SCOPE_ATTRIBUTES, names);
             add_names_of_many(&record.span, names);
         };
-        let Part::Block(block) = part else { return each(part, rows.iter(), &mut of_record) };
+        let SpanSource::Block(block) = part else { return each(part, rows.iter(), &mut of_record) };
         let attributes = block.names(rows.iter()).into_iter();
         let attributes =
             attributes.filter(|name| name.starts_with(|letter: char| letter.is_ascii_lowercase()));
@@ -191,7 +192,7 @@ pub(super) fn tag_values(
     range: (u64, u64),
     limit: u64,
     cancelled: &AtomicBool,
-) -> Result<Found<String>, Error> {
+) -> Result<ScanResult<String>, Error> {
     // Of the root's fields, the values are those of root spans.
     let (field, roots_only) = match field {
         Field::RootName => (Field::Name, true),
@@ -220,7 +221,7 @@ pub(super) fn traceql_values(
     source: &dyn Spans,
     query: &TraceqlValues,
     cancelled: &AtomicBool,
-) -> Result<Found<String>, Error> {
+) -> Result<ScanResult<String>, Error> {
     let filter = required_of_each(&stages(&query.query)?).as_ref().map(Required::new);
     let (range, filter) = ((query.start_ns, query.end_ns), filter.as_ref());
     if query.attribute.is_empty() {
@@ -252,7 +253,7 @@ pub(super) fn traceql_values(
         )
     );
     if !is_chosen || attribute.is_of_trace() {
-        return Ok(Found::default());
+        return Ok(ScanResult::default());
     }
     if filter.is_none() && !of_roots && is_of_context(&attribute) {
         return of_contexts(source, (range.0, end_or_open(range.1)), &attribute, limited(query.limit));
@@ -270,7 +271,7 @@ pub(super) fn traceql_values(
                 names.extend(records.values(0, &attribute, member).items.iter().filter_map(typed));
             }
         };
-        let Part::Block(block) = part else {
+        let SpanSource::Block(block) = part else {
             return each(part, rows.iter(), &mut |record| of_record(record, names));
         };
         let whole = block.whole()?;
@@ -321,7 +322,7 @@ fn of_contexts(
     range: (u64, u64),
     attribute: &Attribute,
     max_names: usize,
-) -> Result<Found<String>, Error> {
+) -> Result<ScanResult<String>, Error> {
     let mut names = BTreeSet::new();
     let [mut seen, mut texts]: [HashSet<u128, RandomState>; 2] = Default::default();
     source.contexts(range, &mut |resource, scope| {
@@ -359,7 +360,7 @@ fn of_contexts(
         }
     })?;
     let truncated = names.len() > max_names;
-    Ok(Found { items: names.into_iter().take(max_names).collect(), spans: 0, truncated })
+    Ok(ScanResult { items: names.into_iter().take(max_names).collect(), spans: 0, truncated })
 }
 
 /// With the sign of the exponent, as Go writes it.

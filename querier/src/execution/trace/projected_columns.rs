@@ -1,5 +1,5 @@
-//! Traces that lie in one block, by those columns alone that a query asks for: inflating all of them takes longer than the rest of
-//! a search.
+//! Reads the traces of one block from only the columns that a query needs. Decompressing all columns would dominate a
+//! search.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -12,21 +12,21 @@ use tricord_traceql::spans::{Head, Spans as Known, Values};
 use tricord_traceql::value::{Kind, Value};
 
 use super::records::{beside_heads, told_by_head};
-use super::span_source::{Columnar, Part};
+use super::span_source::{Columnar, SpanSource};
 
-/// What is asked of a block's spans.
-pub(super) struct Told {
+/// The columns of a block that a query needs.
+pub(super) struct ProjectedColumns {
     heads: Vec<Head>,
     columns: Vec<(Attribute, Column)>,
 }
 
-impl Told {
+impl ProjectedColumns {
     /// Reads what is asked, and what every answer tells; nothing where columns do not tell all of it.
     pub(super) fn read(
-        part: &mut Part<'_>,
+        part: &mut SpanSource<'_>,
         asked: &BTreeSet<Attribute>,
     ) -> Result<Option<Self>, storage::Error> {
-        let Part::Block(block) = part else { return Ok(None) };
+        let SpanSource::Block(block) = part else { return Ok(None) };
         // Of messages that are kept whole no column tells anything.
         if !block.whole()?.is_empty() {
             return Ok(None);
@@ -54,19 +54,19 @@ impl Told {
     }
 
     /// The trace in some rows.
-    pub(super) fn trace(&self, id: TraceId, rows: Range<usize>) -> ToldTrace<'_> {
-        ToldTrace { all: self, id, rows }
+    pub(super) fn trace(&self, id: TraceId, rows: Range<usize>) -> ProjectedBlockTrace<'_> {
+        ProjectedBlockTrace { all: self, id, rows }
     }
 }
 
-/// A trace of a block.
-pub(super) struct ToldTrace<'a> {
-    all: &'a Told,
+/// One trace within [`ProjectedColumns`].
+pub(super) struct ProjectedBlockTrace<'a> {
+    all: &'a ProjectedColumns,
     id: TraceId,
     rows: Range<usize>,
 }
 
-impl Known for ToldTrace<'_> {
+impl Known for ProjectedBlockTrace<'_> {
     fn count(&self) -> usize {
         self.rows.len()
     }

@@ -1,4 +1,4 @@
-//! Counts of spans as TraceQL sees them.
+//! Feeds the span counts of rollups into TraceQL metrics queries.
 
 use tricord_storage::traces::{Alike, Detail, Group, Rollup};
 use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
@@ -6,13 +6,13 @@ use tricord_traceql::metric::{Counted, Fold};
 use tricord_traceql::spans::{Head, Spans, Values, service_name};
 use tricord_traceql::value::{Kind, Status, Value};
 
-/// What spans have in common, as one span that has nothing else.
-struct Common<'a> {
+/// A synthetic span with only the fields that the spans of a rollup group share.
+struct RollupSpan<'a> {
     of: &'a Alike<'static>,
     service: Attribute,
 }
 
-impl Spans for Common<'_> {
+impl Spans for RollupSpan<'_> {
     fn count(&self) -> usize {
         1
     }
@@ -55,6 +55,6 @@ pub(super) fn add(fold: &mut Fold, rollup: &Rollup) {
         let time_ns = |end_s: u64| i64::try_from(end_s.saturating_mul(1_000_000_000)).unwrap_or(i64::MAX);
         let counts = cells.iter().map(|(end_s, spans)| (time_ns(*end_s), *spans));
         let power = Some(*power).filter(|power| *power > 0);
-        fold.add_counted(&Common { of, service: service_name() }, power, counts);
+        fold.add_counted(&RollupSpan { of, service: service_name() }, power, counts);
     }
 }

@@ -23,9 +23,9 @@ const MAX_NAMED: usize = 1 << 20;
 /// A trace with more bytes than this stays where rules ask for more than what is kept of such ones.
 const MAX_BYTES: u64 = 64 << 20;
 
-/// How much a rule has found, and what of that stays.
+/// The traces and bytes that a sampling rule matched and kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
+pub(crate) struct RuleStats {
     pub(crate) traces: u64,
     pub(crate) kept_traces: u64,
     /// Of their spans, as these were received.
@@ -33,15 +33,15 @@ pub(crate) struct Tally {
     pub(crate) kept_bytes: u64,
 }
 
-/// What becomes of the traces of some time.
-pub(crate) struct Judged {
+/// The sampling decisions for the traces of a time range.
+pub(crate) struct SamplingResult {
     /// Nothing where there are too many to name.
     pub(crate) sampled: Option<Sampled>,
     /// By rule; without a name for traces that none has found.
-    pub(crate) tallies: BTreeMap<String, Tally>,
+    pub(crate) tallies: BTreeMap<String, RuleStats>,
 }
 
-struct Judge<'r> {
+struct TraceSampler<'r> {
     reader: &'r Reader,
     rules: &'r Rules,
     rest: Threshold,
@@ -49,10 +49,10 @@ struct Judge<'r> {
     begin_ns: u64,
     named: Vec<(TraceId, u32)>,
     leaves_out_any: bool,
-    tallies: BTreeMap<String, Tally>,
+    tallies: BTreeMap<String, RuleStats>,
 }
 
-impl Judge<'_> {
+impl TraceSampler<'_> {
     fn add(
         &mut self,
         id: &TraceId,
@@ -126,11 +126,11 @@ pub(crate) fn judge(
     rules: &Rules,
     range: (u64, u64),
     cancelled: &AtomicBool,
-) -> Result<Judged, storage::Error> {
+) -> Result<SamplingResult, storage::Error> {
     let source: &dyn Spans = reader;
     let around = (range.0.saturating_sub(TRACE_REACH_NS), range.1.saturating_add(TRACE_REACH_NS));
     let (asked, rest) = (rules.asked(), rules.rest());
-    let mut judge = Judge {
+    let mut judge = TraceSampler {
         reader,
         rules,
         rest,
@@ -160,10 +160,10 @@ pub(crate) fn judge(
         }
         Ok(ControlFlow::Continue(()))
     })?;
-    let Judge { named, tallies, leaves_out_any, .. } = judge;
+    let TraceSampler { named, tallies, leaves_out_any, .. } = judge;
     let sampled = match leaves_out_any {
         true => (named.len() <= MAX_NAMED).then(|| Sampled::new(rest, named)),
         false => Some(Sampled::default()),
     };
-    Ok(Judged { sampled, tallies })
+    Ok(SamplingResult { sampled, tallies })
 }

@@ -23,7 +23,7 @@ use tricord_wire::ErrorKind;
 use super::super::Error;
 use super::filter::Filter;
 use super::large_traces::join;
-use super::projected_columns::Told;
+use super::projected_columns::ProjectedColumns;
 use super::records::Records;
 use super::span_source::{self, LookupRange, Spans};
 use super::view::span;
@@ -33,9 +33,9 @@ const MAX_TRACES: usize = 10_000;
 /// Matched spans returned per trace at most.
 pub(super) const MAX_SPANS_PER_TRACE: u32 = 1000;
 
-/// What a scan found.
+/// The result of a scan.
 #[derive(Debug, Default)]
-pub(super) struct Found<T> {
+pub(super) struct ScanResult<T> {
     pub(super) items: Vec<T>,
     /// Spans looked at.
     pub(super) spans: u64,
@@ -55,8 +55,8 @@ pub(super) fn join_range(range: (u64, u64), extent: Option<(u64, u64)>) -> (u64,
     (start_ns.min(range.0).saturating_sub(TRACE_REACH_NS), end_ns.max(range.1).saturating_add(TRACE_REACH_NS))
 }
 
-/// What a search looks for.
-pub(super) trait Question {
+/// The criteria of a trace search.
+pub(super) trait TraceMatcher {
     /// What some span of each trace that is found must satisfy; nothing where that may be any.
     fn required(&self) -> Option<&Required>;
 
@@ -66,7 +66,7 @@ pub(super) trait Question {
     /// Looks at a span of a trace that is about to be judged.
     fn see(&self, span: &SpanRecord, matches: &mut Matches);
 
-    /// Whether [`Question::see`] matters, so that spans are needed as they were received.
+    /// Whether [`TraceMatcher::see`] matters, so that spans are needed as they were received.
     fn sees_spans(&self) -> bool {
         true
     }
@@ -101,9 +101,9 @@ impl Matches {
     }
 }
 
-/// What a search may return, and use.
+/// The time range and limits of a search.
 #[derive(Clone, Copy)]
-pub(super) struct Bounds<'a> {
+pub(super) struct SearchLimits<'a> {
     /// Spans that start between these times, both included, are looked at.
     pub(super) range: (u64, u64),
     /// How many traces are wanted.
@@ -121,7 +121,7 @@ struct Conditions<'a> {
     asked: BTreeSet<Attribute>,
 }
 
-impl Question for Conditions<'_> {
+impl TraceMatcher for Conditions<'_> {
     fn required(&self) -> Option<&Required> {
         self.required.as_ref()
     }
@@ -182,22 +182,22 @@ pub(super) fn search(
     query: &SearchQuery,
     limits: &QueryLimits,
     cancelled: &AtomicBool,
-) -> Result<Found<TraceSummary>, Error> {
+) -> Result<ScanResult<TraceSummary>, Error> {
     let filter = Filter::new(&query.conditions, &query.select)?;
     let (required, asked) = (required(&query.conditions), BTreeSet::new());
     let question = Conditions { query, filter, required, asked };
     let range = (query.start_ns, end_or_open(query.end_ns));
-    find(source, &question, Bounds { range, wanted: query.limit as usize, limits, cancelled })
+    find(source, &question, SearchLimits { range, wanted: query.limit as usize, limits, cancelled })
 }
 
-/// The newest traces, at most as many as are wanted; those of one start by their ids.
-struct Newest {
+/// The newest traces, up to the limit. Traces with equal start times are ordered by ID.
+struct NewestTraces {
     wanted: usize,
     traces: Vec<TraceSummary>,
     bytes: u64,
 }
 
-impl Newest {
+impl NewestTraces {
     /// Whether a trace that started no later than this would be among them.
     fn takes(&self, start_ns: u64) -> bool {
         self.traces.len() < self.wanted || self.traces.last().is_some_and(|last| last.start_ns <= start_ns)
@@ -224,11 +224,11 @@ impl Newest {
 /// The newest traces that a question finds; traces of one start by their ids.
 pub(super) fn find(
     source: &dyn Spans,
-    question: &dyn Question,
-    Bounds { range, wanted, limits, cancelled }: Bounds<'_>,
-) -> Result<Found<TraceSummary>, Error> {
-    let mut newest = Newest { wanted: wanted.min(MAX_TRACES), traces: Vec::new(), bytes: 0 };
-    let mut found = Found::default();
+    question: &dyn TraceMatcher,
+    SearchLimits { range, wanted, limits, cancelled }: SearchLimits<'_>,
+) -> Result<ScanResult<TraceSummary>, Error> {
+    let mut newest = NewestTraces { wanted: wanted.min(MAX_TRACES), traces: Vec::new(), bytes: 0 };
+    let mut found = ScanResult::default();
     // Those that lie in several parts are put together once.
     let mut done: HashSet<TraceId> = HashSet::new();
     let asked_for = span_source::wanted(question.required());
@@ -266,7 +266,7 @@ pub(super) fn find(
                 true => {
                     let mut matches = Matches::default();
                     if told.is_none() && !question.sees_spans() {
-                        told = Some(Told::read(&mut part, question.asked())?);
+                        told = Some(ProjectedColumns::read(&mut part, question.asked())?);
                     }
                     match told.as_ref().and_then(Option::as_ref) {
                         Some(told) => Evaluation::new(question, &id, &told.trace(id, of), matches),
@@ -319,7 +319,7 @@ pub(super) fn find(
 /// Assembles a trace from its spans that start in `range`, and evaluates the query on it.
 fn join_and_judge(
     source: &dyn Spans,
-    question: &dyn Question,
+    question: &dyn TraceMatcher,
     id: &TraceId,
     range: (u64, u64),
     limits: &QueryLimits,
@@ -338,7 +338,7 @@ struct Evaluation {
 }
 
 impl Evaluation {
-    fn new(question: &dyn Question, id: &TraceId, spans: &dyn Known, matches: Matches) -> Self {
+    fn new(question: &dyn TraceMatcher, id: &TraceId, spans: &dyn Known, matches: Matches) -> Self {
         let has_root = (0..spans.count()).any(|at| spans.head(at).parent == [0; 8]);
         Self { summary: question.judge(id, spans, matches), has_root }
     }

@@ -1,4 +1,4 @@
-//! Spans that lie together, whether in memory or in a block, as queries ask them.
+//! Uniform access to spans in memory, in blocks and in rollups.
 
 use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
@@ -30,11 +30,14 @@ pub(super) enum LookupRange {
 }
 
 /// Returns whether a trace has no spans outside the current part in the given range.
-pub(super) type IsAlone<'a> = &'a dyn Fn(&TraceId, LookupRange) -> Result<bool, storage::Error>;
+pub(super) type IsTraceCompleteFn<'a> = &'a dyn Fn(&TraceId, LookupRange) -> Result<bool, storage::Error>;
 
 /// Takes a part, with its window in nanoseconds, and says whether to go on.
-pub(super) type Visitor<'v> =
-    &'v mut dyn FnMut(Part<'_>, Range<u64>, IsAlone<'_>) -> Result<ControlFlow<()>, storage::Error>;
+pub(super) type Visitor<'v> = &'v mut dyn FnMut(
+    SpanSource<'_>,
+    Range<u64>,
+    IsTraceCompleteFn<'_>,
+) -> Result<ControlFlow<()>, storage::Error>;
 
 /// Where spans come from.
 pub(super) trait Spans {
@@ -82,9 +85,9 @@ impl Spans for Reader {
     ) -> Result<(), storage::Error> {
         self.span_parts(range, reach_ns, wanted, &mut |part, beside| {
             let part = match part {
-                SpanPart::Records(spans) => Part::Records(spans),
-                SpanPart::Block(block) => Part::Block(block),
-                SpanPart::Rollup(rollup) => Part::Rollup(rollup),
+                SpanPart::Records(spans) => SpanSource::Records(spans),
+                SpanPart::Block(block) => SpanSource::Block(block),
+                SpanPart::Rollup(rollup) => SpanSource::Rollup(rollup),
             };
             visit(part, beside.window_ns(), &|id, lookup| match lookup {
                 LookupRange::SameWindow => beside.is_alone(id, false),
@@ -108,8 +111,8 @@ pub(super) fn wanted(filter: Option<&Filter>) -> Wanted {
     Wanted::new(filter.map(Filter::texts).unwrap_or_default())
 }
 
-/// Spans that lie together.
-pub(super) enum Part<'a> {
+/// Spans that are stored together.
+pub(super) enum SpanSource<'a> {
     /// Sorted by trace.
     Records(&'a [SpanRecord]),
     Block(Box<SpanBlock<'a>>),
@@ -117,7 +120,7 @@ pub(super) enum Part<'a> {
     Rollup(&'a Rollup),
 }
 
-impl Part<'_> {
+impl SpanSource<'_> {
     /// How many spans there are; what was counted is as much to read as its cells.
     pub(super) fn count(&self) -> usize {
         match self {

@@ -16,7 +16,7 @@ use tricord_fragment::trace::{Comparison, Condition, Field, Operand, SearchQuery
 use tricord_model::{SpanRecord, TraceId};
 
 use super::filter::Filter;
-use super::span_source::{Part, Spans, Visitor};
+use super::span_source::{SpanSource, Spans, Visitor};
 use super::{lists, search};
 use tricord_storage::{
     self as storage,
@@ -47,7 +47,7 @@ impl Spans for InMemory {
             let is_alone = |id: &TraceId, _| {
                 Ok(elsewhere(id) == window.iter().filter(|span| span.trace_id == *id).count())
             };
-            if visit(Part::Records(window), begin_ns..begin_ns + WINDOW_NS, &is_alone)?.is_break() {
+            if visit(SpanSource::Records(window), begin_ns..begin_ns + WINDOW_NS, &is_alone)?.is_break() {
                 break;
             }
         }

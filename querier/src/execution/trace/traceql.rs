@@ -24,10 +24,10 @@ use super::large_traces::join;
 use super::records::{Records, key_value};
 use super::rolled_up;
 use super::search::{
-    Bounds, Found, MAX_SPANS_PER_TRACE, Matches, Question, TRACE_REACH_NS, check, end_or_open, find,
-    join_range, overview,
+    MAX_SPANS_PER_TRACE, Matches, ScanResult, SearchLimits, TRACE_REACH_NS, TraceMatcher, check, end_or_open,
+    find, join_range, overview,
 };
-use super::span_source::{Columnar, LookupRange, Part, Spans, wanted};
+use super::span_source::{Columnar, LookupRange, SpanSource, Spans, wanted};
 
 fn parse(text: &str) -> Result<Body, Error> {
     tricord_traceql::parse(text).map(|query| query.body).map_err(|error| invalid(error.to_string()))
@@ -40,15 +40,15 @@ pub(super) fn stages(text: &str) -> Result<Vec<Stage>, Error> {
     }
 }
 
-/// What a query of spans looks for.
-struct Asked<'a> {
+/// A TraceQL search that is ready for evaluation.
+struct CompiledQuery<'a> {
     query: &'a TraceqlSearch,
     pipeline: Pipeline,
     shown: Shown,
     asked: BTreeSet<Attribute>,
 }
 
-impl Question for Asked<'_> {
+impl TraceMatcher for CompiledQuery<'_> {
     fn required(&self) -> Option<&Filter> {
         self.pipeline.required()
     }
@@ -82,7 +82,7 @@ impl Question for Asked<'_> {
     }
 }
 
-impl Asked<'_> {
+impl CompiledQuery<'_> {
     fn set(&self, set: Set, all: &dyn Known, tree: &Tree) -> SpanSet {
         let wanted = self.query.spans_per_set.min(MAX_SPANS_PER_TRACE) as usize;
         let total = u32::try_from(set.spans.len()).unwrap_or(u32::MAX);
@@ -119,17 +119,17 @@ pub(super) fn search(
     query: &TraceqlSearch,
     limits: &QueryLimits,
     cancelled: &AtomicBool,
-) -> Result<Found<TraceSummary>, Error> {
+) -> Result<ScanResult<TraceSummary>, Error> {
     let stages = stages(&query.query)?;
     let (pipeline, shown) = (Pipeline::new(&stages), Shown::new(&stages));
-    let question = Asked { query, pipeline, shown, asked: of_stages(&stages) };
+    let question = CompiledQuery { query, pipeline, shown, asked: of_stages(&stages) };
     // A trace that lasts into the range began before it.
     let range = (query.start_ns.saturating_sub(TRACE_REACH_NS), end_or_open(query.end_ns));
-    find(source, &question, Bounds { range, wanted: query.limit as usize, limits, cancelled })
+    find(source, &question, SearchLimits { range, wanted: query.limit as usize, limits, cancelled })
 }
 
-/// The states of a metric's series, and what they are made of.
-pub(super) struct Made {
+/// The aggregation states of a metric's series, with the span counts behind them.
+pub(super) struct MetricAccumulator {
     pub(super) folded: Folded,
     /// How many spans were looked at.
     pub(super) spans: u64,
@@ -143,7 +143,7 @@ pub(super) fn series(
     query: &TraceqlSeries,
     limits: &QueryLimits,
     cancelled: &AtomicBool,
-) -> Result<Made, Error> {
+) -> Result<MetricAccumulator, Error> {
     let parsed = tricord_traceql::parse(&query.query).map_err(|error| invalid(error.to_string()))?;
     let is_weighed = parsed.is_weighed();
     let Body::Series(Series::Of(metric)) = parsed.body else {
@@ -170,7 +170,7 @@ pub(super) fn series(
         {
             return Ok(ControlFlow::Break(()));
         }
-        if let Part::Rollup(rollup) = part {
+        if let SpanSource::Rollup(rollup) = part {
             rollup::add(&mut fold, rollup);
             return Ok(ControlFlow::Continue(()));
         }
@@ -242,7 +242,7 @@ pub(super) fn series(
     }
     check(cancelled)?;
     check_bounds(&metric, spans, fold.bytes(), limits)?;
-    Ok(Made { folded: fold.finish(), spans, standing })
+    Ok(MetricAccumulator { folded: fold.finish(), spans, standing })
 }
 
 fn check_bounds(metric: &Metric, spans: u64, bytes: usize, limits: &QueryLimits) -> Result<(), Error> {
@@ -264,11 +264,11 @@ pub(super) fn bound(query: &str, folded: &Folded, spans: u64, limits: &QueryLimi
 }
 
 /// Adds spans that count by themselves.
-fn add_rows(fold: &mut Fold, part: &mut Part<'_>, mut rows: Rows) -> Result<(), storage::Error> {
+fn add_rows(fold: &mut Fold, part: &mut SpanSource<'_>, mut rows: Rows) -> Result<(), storage::Error> {
     if rows.iter().next().is_none() {
         return Ok(());
     }
-    if let Part::Block(block) = part {
+    if let SpanSource::Block(block) = part {
         let whole: Vec<usize> = block.whole()?.into_iter().filter(|row| rows.has(*row)).collect();
         whole.iter().for_each(|row| rows.set(*row, false));
         // Rows are visited in ascending order, so each trace is hashed once. Holds the trace's end row and its hash.

@@ -1,4 +1,4 @@
-//! A large trace is judged by what is kept of it as it is by its spans.
+//! Tests that queries give the same results on a projected trace as on its full spans.
 
 use tricord_storage::traces::sort_spans;
 use tricord_traceql::asked::of_stages;
@@ -7,7 +7,7 @@ use tricord_traceql::search::Pipeline;
 use tricord_traceql::shown::Shown;
 use tricord_traceql::spans::{Spans as Known, Tree, Values};
 
-use super::super::large_traces::Large;
+use super::super::large_traces::ProjectedTrace;
 use super::super::records::Records;
 use super::*;
 
@@ -49,7 +49,7 @@ fn what_is_kept_of_a_large_trace_answers_as_its_spans_do() {
         "{ link:spanID = \"0000000000000000\" } | select(link:traceID, trace:id, instrumentation:name)",
     ] {
         let Body::Spans(stages) = tricord_traceql::parse(query).unwrap().body else { panic!("{query}") };
-        let mut large = Large::new(spans[0].trace_id, &of_stages(&stages));
+        let mut large = ProjectedTrace::new(spans[0].trace_id, &of_stages(&stages));
         let twice = spans.iter().chain(&spans[7..9]).rev();
         assert_eq!(twice.filter(|span| large.add(span)).count(), spans.len(), "each is added once");
         let large = large.sorted();

@@ -1,4 +1,4 @@
-//! Series that roll-ups answer are those that the spans themselves make, wherever these lie.
+//! Tests that rollups give the same series as a full scan, wherever the spans are stored.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ const WINDOW_S: u64 = 1800;
 /// The start of a window and of six hours, in seconds.
 const T0: u64 = 21_600 * 80_000;
 
-/// Reads all spans, whatever is known of them.
-struct Unrolled<'a>(&'a Reader);
+/// A reader that ignores rollups and scans every span.
+struct FullScanReader<'a>(&'a Reader);
 
-impl Spans for Unrolled<'_> {
+impl Spans for FullScanReader<'_> {
     fn trace_parts(
         &self,
         id: &TraceId,
@@ -135,7 +135,7 @@ impl Shard {
             let made = series(source, &asked, &QueryLimits::default(), &AtomicBool::new(false)).unwrap();
             (made.folded, made.spans)
         };
-        let (rolled_up, unrolled) = (run(&reader), run(&Unrolled(&reader)));
+        let (rolled_up, unrolled) = (run(&reader), run(&FullScanReader(&reader)));
         assert_eq!(rolled_up.0, unrolled.0, "{query} by {step_s} s");
         assert_ne!(unrolled.0, Folded::default(), "{query} finds nothing");
         (rolled_up.1, unrolled.1)
