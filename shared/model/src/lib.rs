@@ -42,9 +42,9 @@ pub use ids::{Epoch, NodeId, Seq, ShardId, Tenant, TenantError};
 pub use labels::{Labels, LabelsBuilder, METRIC_NAME};
 pub use limits::{LimitOverrides, TenantOverrides};
 pub use logs::{ChunkStream, LogRow, LogRows, LogsChunk, LogsWriter};
-pub use matcher::{MatchOp, Matcher, MatcherError};
+pub use matcher::{MatchOp, Matcher};
 pub use receipt::{Receipt, Receipts, ReceiptsWriter};
-pub use regexp::{compile_anchored, compile_search, escape_regexp, with_regex_budget};
+pub use regexp::{MatcherError, compile_anchored, compile_search, escape_regexp, with_regex_budget};
 pub use retention::{LogRetention, PastLogs, Retention, RetentionClass, RetentionSettings};
 pub use sample::{Exemplar, MetricKind, MetricMetadata, Points, STALE_NAN, Sample, Value, is_stale};
 pub use sample_codec::{

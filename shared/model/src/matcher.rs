@@ -6,7 +6,7 @@ use std::sync::Arc;
 use regex_automata::meta::Regex;
 use serde::{Deserialize, Serialize};
 
-use crate::regexp::compile_anchored_shared;
+use crate::regexp::{MatcherError, compile_anchored_shared};
 
 /// How a matcher compares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -36,14 +36,6 @@ impl MatchOp {
             Self::NotRegex => "!~",
         }
     }
-}
-
-/// Why a matcher's regular expression was refused.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("error parsing regexp: {message}")]
-pub struct MatcherError {
-    /// What is wrong, in the words of Go's `regexp`.
-    pub message: String,
 }
 
 /// A condition on one label; a label that a series lacks counts as empty.

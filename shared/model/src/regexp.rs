@@ -15,7 +15,6 @@ use quick_cache::sync::Cache;
 use regex_automata::meta::Regex;
 use regex_automata::util::syntax;
 
-use crate::MatcherError;
 pub use budget::with_regex_budget;
 
 /// The memory that one compiled expression may take; beyond it the expression is refused.
@@ -24,6 +23,14 @@ const SIZE_LIMIT_BYTES: usize = 4 << 20;
 /// Dashboards and rules bring the same patterns over and over, and compiling one takes longer than a small query.
 static COMPILED: LazyLock<Cache<String, Regex, Memory>> =
     LazyLock::new(|| Cache::with_weighter(1024, 16 << 20, Memory));
+
+/// Why a matcher's regular expression was refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("error parsing regexp: {message}")]
+pub struct MatcherError {
+    /// What is wrong, in the words of Go's `regexp`.
+    pub message: String,
+}
 
 #[derive(Clone)]
 struct Memory;

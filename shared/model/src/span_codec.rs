@@ -8,10 +8,11 @@ use foldhash::fast::RandomState;
 
 use crate::SpanRecord;
 use crate::codec::{CodecError, Reader, Writer};
-use crate::span_view::NOTE;
 
 /// The first bytes of encoded spans: a version, and two counts of what once could stand before spans.
 pub(crate) const HEAD: [u8; 3] = [1, 0, 0];
+/// What stands in the place of the resource where a scope is a note. As it is no protobuf, no client can have sent it.
+pub(crate) const NOTE: &[u8] = &[0];
 
 /// Spans as bytes, with each distinct pair of resource and scope written once.
 #[must_use]

@@ -5,11 +5,9 @@
 use std::borrow::Cow;
 
 use crate::codec::{CodecError, Reader, Writer};
-use crate::span_codec::{HEAD, SpansEncoder};
+use crate::span_codec::{HEAD, NOTE, SpansEncoder};
 use crate::{SpanRecord, TraceId};
 
-/// What stands in the place of the resource where a scope is a note. As it is no protobuf, no client can have sent it.
-pub(crate) const NOTE: &[u8] = &[0];
 /// Some builds wrote notes in front of all others, without a resource, and with this for the address of the scope's schema.
 const OLDER_URL: &str = "tricord:note";
 

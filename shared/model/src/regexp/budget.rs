@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use regex_automata::meta::Regex;
 
+use super::MatcherError;
 use super::SIZE_LIMIT_BYTES;
-use crate::MatcherError;
 
 /// Memory for all regular expressions of one request.
 const BUDGET_BYTES: usize = 64 << 20;

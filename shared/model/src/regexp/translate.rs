@@ -1,8 +1,8 @@
 //! From Go's syntax to that of `regex-syntax`: groups, repetitions and literals.
 
+use super::MatcherError;
 use super::class::class;
 use super::escape::{escape, perl_class, property};
-use crate::MatcherError;
 
 /// The largest count in `x{n}`.
 const MAX_REPEAT: u32 = 1000;
