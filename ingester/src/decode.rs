@@ -13,11 +13,7 @@ pub mod remote_write;
 pub mod remote_write_v2;
 pub(crate) mod sent;
 pub mod text;
-mod wire;
 pub mod zipkin;
-
-pub(crate) use wire::put;
-pub(crate) use wire::{Field, Message, WireError};
 
 use std::ops::RangeInclusive;
 

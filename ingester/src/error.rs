@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use tonic::Code;
+use tricord_model::protobuf::WireError;
 use tricord_wire::ErrorKind;
 
 use crate::decode::Rejected;
@@ -155,8 +156,8 @@ impl Error {
     }
 }
 
-impl From<crate::decode::WireError> for Error {
-    fn from(error: crate::decode::WireError) -> Self {
+impl From<WireError> for Error {
+    fn from(error: WireError) -> Self {
         Self::Invalid(format!("body is not a valid protobuf message: {error}"))
     }
 }

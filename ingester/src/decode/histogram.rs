@@ -1,9 +1,9 @@
 //! Native histograms of remote write: one message for versions 1.0 and 2.0.
 
+use tricord_model::protobuf::{Fields, Wire, WireError, unzigzag};
 use tricord_model::{BucketSpan, CounterResetHint, FloatHistogram, is_stale};
 
 use super::Allowance;
-use super::wire::{Field, Message, WireError, unzigzag};
 use crate::Error;
 
 /// The finest resolution that is stored.
@@ -32,30 +32,32 @@ pub fn decode(bytes: &[u8], allowance: &mut Allowance) -> Result<Timed, Error> {
     // Deltas of one byte become floats of eight.
     allowance.charge(size_of::<FloatHistogram>() + 8 * bytes.len())?;
     let mut timed = Timed::default();
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         let histogram = &mut timed.histogram;
         match number {
             1 => {
-                histogram.count = field.varint(number)? as f64;
+                histogram.count = field.try_varint(number)? as f64;
                 timed.integer = true;
             }
-            2 => histogram.count = field.double(number)?,
-            3 => histogram.sum = field.double(number)?,
-            4 => histogram.schema = field.zigzag(number)? as i32,
-            5 => histogram.zero_threshold = field.double(number)?,
-            6 => histogram.zero_count = field.varint(number)? as f64,
-            7 => histogram.zero_count = field.double(number)?,
-            8 => histogram.negative_spans.push(span(field.bytes(number)?)?),
+            2 => histogram.count = field.try_double(number)?,
+            3 => histogram.sum = field.try_double(number)?,
+            4 => histogram.schema = field.try_zigzag(number)? as i32,
+            5 => histogram.zero_threshold = field.try_double(number)?,
+            6 => histogram.zero_count = field.try_varint(number)? as f64,
+            7 => histogram.zero_count = field.try_double(number)?,
+            8 => histogram.negative_spans.push(span(field.try_bytes(number)?)?),
             9 => deltas(number, field, &mut histogram.negative_buckets)?,
             10 => doubles(number, field, &mut histogram.negative_buckets)?,
-            11 => histogram.positive_spans.push(span(field.bytes(number)?)?),
+            11 => histogram.positive_spans.push(span(field.try_bytes(number)?)?),
             12 => deltas(number, field, &mut histogram.positive_buckets)?,
             13 => doubles(number, field, &mut histogram.positive_buckets)?,
-            14 => histogram.counter_reset_hint = CounterResetHint::from_number(field.varint(number)? as u8),
-            15 => timed.t_ms = field.varint(number)? as i64,
+            14 => {
+                histogram.counter_reset_hint = CounterResetHint::from_number(field.try_varint(number)? as u8)
+            }
+            15 => timed.t_ms = field.try_varint(number)? as i64,
             16 => doubles(number, field, &mut histogram.custom_values)?,
-            17 => timed.start_ms = field.varint(number)? as i64,
+            17 => timed.start_ms = field.try_varint(number)? as i64,
             _ => {}
         }
     }
@@ -103,11 +105,11 @@ impl Timed {
 
 fn span(bytes: &[u8]) -> Result<BucketSpan, WireError> {
     let mut span = BucketSpan::default();
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => span.offset = field.zigzag(number)? as i32,
-            2 => span.length = field.varint(number)? as u32,
+            1 => span.offset = field.try_zigzag(number)? as i32,
+            2 => span.length = field.try_varint(number)? as u32,
             _ => {}
         }
     }
@@ -144,7 +146,7 @@ fn merge(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: u32) {
 }
 
 /// Differences between neighbouring populations, packed or one by one.
-fn deltas(number: u32, field: Field<'_>, out: &mut Vec<f64>) -> Result<(), WireError> {
+fn deltas(number: u32, field: Wire<'_>, out: &mut Vec<f64>) -> Result<(), WireError> {
     // Populations of integer histograms fit a float exactly up to 2^53, so the last one can be read back from it.
     let mut population = out.last().map_or(0, |last| *last as i64);
     let mut push = |delta: i64| {
@@ -152,9 +154,9 @@ fn deltas(number: u32, field: Field<'_>, out: &mut Vec<f64>) -> Result<(), WireE
         out.push(population as f64);
     };
     match field {
-        Field::Varint(value) => push(unzigzag(value)),
-        Field::Bytes(packed) => {
-            let mut packed = Message::new(packed);
+        Wire::Varint(value) => push(unzigzag(value)),
+        Wire::Bytes(packed) => {
+            let mut packed = Fields(packed);
             while !packed.is_empty() {
                 push(unzigzag(packed.varint()?));
             }
@@ -164,11 +166,11 @@ fn deltas(number: u32, field: Field<'_>, out: &mut Vec<f64>) -> Result<(), WireE
     Ok(())
 }
 
-fn doubles(number: u32, field: Field<'_>, out: &mut Vec<f64>) -> Result<(), WireError> {
+fn doubles(number: u32, field: Wire<'_>, out: &mut Vec<f64>) -> Result<(), WireError> {
     match field {
-        Field::Fixed64(bits) => out.push(f64::from_bits(bits)),
-        Field::Bytes(packed) => {
-            let mut packed = Message::new(packed);
+        Wire::Fixed64(bits) => out.push(f64::from_bits(bits)),
+        Wire::Bytes(packed) => {
+            let mut packed = Fields(packed);
             while !packed.is_empty() {
                 out.push(f64::from_bits(packed.fixed64()?));
             }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use tricord_model::codec::split_varint;
+use tricord_model::protobuf::{Fields, Wire, WireError};
 use tricord_model::{
     Exemplar, MetricKind, MetricMetadata, Sample, SeriesBatch, SeriesData, Value, leading_labels,
     read_sent_labels,
 };
 
 use super::labels::{plain_labels, shown, sort_series};
-use super::wire::{Field, Message, WireError};
 use super::{Allowance, Sink, histogram};
 use crate::Error;
 
@@ -19,12 +19,12 @@ use crate::Error;
 /// [`Error::Invalid`] when the bytes are not such a request, [`Error::TooLarge`] when the allowance is spent. The sink
 /// has a part of the request then.
 pub fn decode(bytes: &[u8], allowance: &mut Allowance, sink: &mut impl Sink) -> Result<(), Error> {
-    let mut message = Message::new(bytes);
+    let mut message = Fields(bytes);
     let (mut pairs, mut parts) = (Vec::new(), Parts::default());
-    while let Some((number, field)) = message.next()? {
+    while let Some((number, field)) = message.try_next()? {
         match number {
             1 => {
-                let bytes = field.bytes(number)?;
+                let bytes = field.try_bytes(number)?;
                 let leading = leading_labels(bytes);
                 pairs.clear();
                 series(bytes, leading.len(), &mut pairs, &mut parts, allowance)?;
@@ -38,7 +38,7 @@ pub fn decode(bytes: &[u8], allowance: &mut Allowance, sink: &mut impl Sink) -> 
                 parts.finish(sorted.map(|()| &*pairs), whole.then_some(leading), sink);
             }
             3 => {
-                let (family, metadata) = metadata(field.bytes(number)?)?;
+                let (family, metadata) = metadata(field.try_bytes(number)?)?;
                 allowance.charge(128 + family.len() + metadata.help.len() + metadata.unit.len())?;
                 if !family.is_empty() {
                     sink.metadata(family, metadata);
@@ -171,22 +171,22 @@ fn any_fields<'a>(
     parts: &mut Parts,
     allowance: &mut Allowance,
 ) -> Result<(), Error> {
-    let mut message = Message::new(rest);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(rest);
+    while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => any_label(field.bytes(number)?, pairs, parts, allowance)?,
+            1 => any_label(field.try_bytes(number)?, pairs, parts, allowance)?,
             2 => {
                 allowance.charge(size_of::<Sample>())?;
-                parts.samples.push(sample(field.bytes(number)?)?);
+                parts.samples.push(sample(field.try_bytes(number)?)?);
             }
-            3 => match exemplar(field.bytes(number)?, allowance)? {
+            3 => match exemplar(field.try_bytes(number)?, allowance)? {
                 Ok(exemplar) => parts.exemplars.push(exemplar),
                 Err(reason) => {
                     parts.rejected_exemplars += 1;
                     parts.reasons.push(reason);
                 }
             },
-            4 => parts.histogram(field.bytes(number)?, allowance)?,
+            4 => parts.histogram(field.try_bytes(number)?, allowance)?,
             _ => {}
         }
     }
@@ -216,9 +216,9 @@ fn labels<'a>(
     let later = std::mem::take(pairs);
     let read = read_sent_labels(leading, pairs);
     allowance.charge(pairs.len() * size_of::<(&str, &str)>())?;
-    let mut message = Message::new(&leading[read..]);
-    while let Some((number, field)) = message.next()? {
-        any_label(field.bytes(number)?, pairs, parts, allowance)?;
+    let mut message = Fields(&leading[read..]);
+    while let Some((number, field)) = message.try_next()? {
+        any_label(field.try_bytes(number)?, pairs, parts, allowance)?;
     }
     pairs.extend(later);
     Ok(())
@@ -243,11 +243,11 @@ fn any_label<'a>(
 
 fn label(bytes: &[u8]) -> Result<(&str, &str), WireError> {
     let (mut name, mut value) = ("", "");
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => name = field.str(number)?,
-            2 => value = field.str(number)?,
+            1 => name = field.try_str(number)?,
+            2 => value = field.try_str(number)?,
             _ => {}
         }
     }
@@ -257,12 +257,12 @@ fn label(bytes: &[u8]) -> Result<(&str, &str), WireError> {
 /// A float sample of either version; only 2.0 sends field 3.
 pub(super) fn sample(bytes: &[u8]) -> Result<Sample, WireError> {
     let (mut value, mut t_ms, mut start_ms) = (0.0, 0, 0);
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => value = field.double(number)?,
-            2 => t_ms = field.varint(number)? as i64,
-            3 => start_ms = field.varint(number)? as i64,
+            1 => value = field.try_double(number)?,
+            2 => t_ms = field.try_varint(number)? as i64,
+            3 => start_ms = field.try_varint(number)? as i64,
             _ => {}
         }
     }
@@ -273,10 +273,10 @@ pub(super) fn sample(bytes: &[u8]) -> Result<Sample, WireError> {
 fn exemplar(bytes: &[u8], allowance: &mut Allowance) -> Result<Result<Exemplar, String>, Error> {
     let (mut pairs, mut value, mut t_ms, mut broken) = (Vec::new(), 0.0, 0, false);
     allowance.charge(size_of::<Exemplar>() + 64 + bytes.len())?;
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match (number, field) {
-            (1, field) => match label(field.bytes(number)?) {
+            (1, field) => match label(field.try_bytes(number)?) {
                 Ok(pair) => {
                     allowance.charge(size_of::<(&str, &str)>())?;
                     pairs.push(pair);
@@ -284,8 +284,8 @@ fn exemplar(bytes: &[u8], allowance: &mut Allowance) -> Result<Result<Exemplar, 
                 Err(WireError::NotUtf8(_)) => broken = true,
                 Err(error) => return Err(error.into()),
             },
-            (2, field) => value = field.double(number)?,
-            (3, field) => t_ms = field.varint(number)? as i64,
+            (2, field) => value = field.try_double(number)?,
+            (3, field) => t_ms = field.try_varint(number)? as i64,
             _ => {}
         }
     }
@@ -300,11 +300,11 @@ fn exemplar(bytes: &[u8], allowance: &mut Allowance) -> Result<Result<Exemplar, 
 fn metadata(bytes: &[u8]) -> Result<(String, MetricMetadata), WireError> {
     let (mut family, mut metadata) = (String::new(), MetricMetadata::default());
     // Help texts are for people: a broken one is mended, not refused.
-    let text = |number, field: Field<'_>| Ok(String::from_utf8_lossy(field.bytes(number)?).into_owned());
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let text = |number, field: Wire<'_>| Ok(String::from_utf8_lossy(field.try_bytes(number)?).into_owned());
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => metadata.kind = MetricKind::from_number(field.varint(number)? as u8),
+            1 => metadata.kind = MetricKind::from_number(field.try_varint(number)? as u8),
             2 => family = text(number, field)?,
             4 => metadata.help = text(number, field)?,
             5 => metadata.unit = text(number, field)?,

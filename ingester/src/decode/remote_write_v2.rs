@@ -1,12 +1,12 @@
 //! Remote write 2.0: `io.prometheus.write.v2.Request`, whose strings lie in one table, walked in place.
 
 use foldhash::HashSet;
+use tricord_model::protobuf::{Fields, Wire, WireError};
 use tricord_model::{Exemplar, METRIC_NAME, MetricKind, MetricMetadata, SeriesBatch, Value};
 
 use super::labels::{plain_labels, shown, sort_series};
 use super::remote_write::{Parts, sample};
 use super::sent::{means, push_label};
-use super::wire::{Field, Message, WireError};
 use super::{Allowance, Sink};
 use crate::Error;
 
@@ -29,7 +29,7 @@ impl<'a> Symbols<'a> {
     /// Nothing where they are not labels in that form.
     #[inline]
     fn push_labels(&self, packed: &[u8], sent: &mut Vec<u8>) -> Option<&'a str> {
-        let mut references = Message::new(packed);
+        let mut references = Fields(packed);
         let mut metric = "";
         while !references.is_empty() {
             let (name, value) = (references.varint().ok()?, references.varint().ok()?);
@@ -76,10 +76,10 @@ pub fn decode(bytes: &[u8], allowance: &mut Allowance, sink: &mut impl Sink) -> 
         parts: Parts { needs_samples: true, ..Parts::default() },
     };
     let mut families = HashSet::default();
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         if number == 5 {
-            series.read(field.bytes(number)?, allowance, &mut families, sink)?;
+            series.read(field.try_bytes(number)?, allowance, &mut families, sink)?;
         }
     }
     Ok(())
@@ -87,11 +87,11 @@ pub fn decode(bytes: &[u8], allowance: &mut Allowance, sink: &mut impl Sink) -> 
 
 fn symbols<'a>(bytes: &'a [u8], allowance: &mut Allowance) -> Result<Symbols<'a>, Error> {
     let mut symbols = Vec::new();
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         if number == 4 {
             allowance.charge(size_of::<Option<&str>>())?;
-            symbols.push(std::str::from_utf8(field.bytes(number)?).ok());
+            symbols.push(std::str::from_utf8(field.try_bytes(number)?).ok());
         }
     }
     Ok(Symbols(symbols))
@@ -120,31 +120,31 @@ impl Series<'_> {
         parts.clear();
         references.clear();
         let (mut metadata, mut created_ms, mut packed) = (None, 0, None);
-        let mut message = Message::new(bytes);
-        while let Some((number, field)) = message.next()? {
+        let mut message = Fields(bytes);
+        while let Some((number, field)) = message.try_next()? {
             match (number, field) {
                 // All of them at once, as senders write them; they are read when it is known who needs them.
-                (1, Field::Bytes(all)) if packed.is_none() && references.is_empty() => packed = Some(all),
+                (1, Wire::Bytes(all)) if packed.is_none() && references.is_empty() => packed = Some(all),
                 (1, field) => {
                     if let Some(first) = packed.take() {
-                        numbers(number, Field::Bytes(first), references, allowance)?;
+                        numbers(number, Wire::Bytes(first), references, allowance)?;
                     }
                     numbers(number, field, references, allowance)?;
                 }
                 (2, field) => {
                     allowance.charge(size_of::<tricord_model::Sample>())?;
-                    parts.samples.push(sample(field.bytes(number)?)?);
+                    parts.samples.push(sample(field.try_bytes(number)?)?);
                 }
-                (3, field) => parts.histogram(field.bytes(number)?, allowance)?,
-                (4, field) => match exemplar(field.bytes(number)?, symbols, allowance)? {
+                (3, field) => parts.histogram(field.try_bytes(number)?, allowance)?,
+                (4, field) => match exemplar(field.try_bytes(number)?, symbols, allowance)? {
                     Ok(exemplar) => parts.exemplars.push(exemplar),
                     Err(reason) => {
                         parts.rejected_exemplars += 1;
                         parts.reasons.push(reason);
                     }
                 },
-                (5, field) => metadata = Some(Metadata::read(field.bytes(number)?)?),
-                (6, field) => created_ms = field.varint(number)? as i64,
+                (5, field) => metadata = Some(Metadata::read(field.try_bytes(number)?)?),
+                (6, field) => created_ms = field.try_varint(number)? as i64,
                 _ => {}
             }
         }
@@ -165,7 +165,7 @@ impl Series<'_> {
             return metadata.map_or(Ok(()), |told| told.keep(metric, symbols, families, allowance, sink));
         }
         if let Some(packed) = packed {
-            numbers(1, Field::Bytes(packed), references, allowance)?;
+            numbers(1, Wire::Bytes(packed), references, allowance)?;
         }
         allowance.charge(references.len() * size_of::<&str>())?;
         let mut sorted = symbols.pairs(references, pairs).and_then(|()| {
@@ -186,18 +186,13 @@ impl Series<'_> {
     }
 }
 
-fn numbers(
-    number: u32,
-    field: Field<'_>,
-    out: &mut Vec<u32>,
-    allowance: &mut Allowance,
-) -> Result<(), Error> {
+fn numbers(number: u32, field: Wire<'_>, out: &mut Vec<u32>, allowance: &mut Allowance) -> Result<(), Error> {
     let reference = |value: u64| u32::try_from(value).map_err(|_| WireError::Malformed);
     match field {
-        Field::Varint(value) => out.push(reference(value)?),
-        Field::Bytes(packed) => {
+        Wire::Varint(value) => out.push(reference(value)?),
+        Wire::Bytes(packed) => {
             allowance.charge(packed.len() * size_of::<u32>())?;
-            let mut packed = Message::new(packed);
+            let mut packed = Fields(packed);
             while !packed.is_empty() {
                 out.push(reference(packed.varint()?)?);
             }
@@ -214,12 +209,12 @@ fn exemplar(
 ) -> Result<Result<Exemplar, String>, Error> {
     allowance.charge(size_of::<Exemplar>() + 64 + bytes.len())?;
     let (mut references, mut value, mut t_ms) = (Vec::new(), 0.0, 0);
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match number {
             1 => numbers(number, field, &mut references, allowance)?,
-            2 => value = field.double(number)?,
-            3 => t_ms = field.varint(number)? as i64,
+            2 => value = field.try_double(number)?,
+            3 => t_ms = field.try_varint(number)? as i64,
             _ => {}
         }
     }
@@ -244,12 +239,12 @@ struct Metadata {
 impl Metadata {
     fn read(bytes: &[u8]) -> Result<Self, WireError> {
         let mut metadata = Self::default();
-        let mut message = Message::new(bytes);
-        while let Some((number, field)) = message.next()? {
+        let mut message = Fields(bytes);
+        while let Some((number, field)) = message.try_next()? {
             match number {
-                1 => metadata.kind = MetricKind::from_number(field.varint(number)? as u8),
-                3 => metadata.help = field.varint(number)? as u32,
-                4 => metadata.unit = field.varint(number)? as u32,
+                1 => metadata.kind = MetricKind::from_number(field.try_varint(number)? as u8),
+                3 => metadata.help = field.try_varint(number)? as u32,
+                4 => metadata.unit = field.try_varint(number)? as u32,
                 _ => {}
             }
         }
@@ -294,8 +289,9 @@ fn family(name: &str, kind: MetricKind) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use tricord_model::protobuf::put;
+
     use super::super::Decoded;
-    use super::super::wire::put;
     use super::*;
 
     #[test]

@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 use prost::Message;
+use tricord_model::protobuf::put;
 use tricord_model::{BucketSpan, CounterResetHint, Labels, MetricKind, STALE_NAN, Sample, Value};
 
 use super::*;

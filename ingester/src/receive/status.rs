@@ -5,9 +5,9 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
+use tricord_model::protobuf::put;
 
 use crate::decode::otlp::Signal;
-use crate::decode::put;
 use crate::{Error, Rejected};
 
 /// How an OTLP body is written.

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use http::StatusCode;
 use prost::Message;
 use tower::ServiceExt;
+use tricord_model::protobuf::put;
 use tricord_model::{ByteSize, HumanDuration, Value};
 
 use super::*;
 use crate::Config;
-use crate::decode::put;
 use crate::decode::tests::{float, integer_histogram, labels, pb, symbols};
 use crate::testing::{Setup, Trick, setup};
 

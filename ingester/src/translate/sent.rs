@@ -5,9 +5,10 @@
 
 use std::io::Write as _;
 
+use tricord_model::protobuf::{Fields, Wire};
+
 use super::{Strategy, label_name};
 use crate::decode::sent::{push_bytes, push_tagged};
-use crate::decode::{Field, Message};
 
 /// What a number's point holds beside its attributes.
 #[derive(Debug, Default, PartialEq)]
@@ -24,15 +25,15 @@ impl Point {
     #[inline]
     pub(super) fn read(bytes: &[u8], strategy: Strategy, labels: &mut Vec<u8>) -> Option<Self> {
         let mut point = Self::default();
-        let mut message = Message::new(bytes);
-        while let Some((number, field)) = message.next().ok()? {
+        let mut message = Fields(bytes);
+        while let Some((number, field)) = message.try_next().ok()? {
             match (number, field) {
-                (7, Field::Bytes(attribute)) => push_attribute(attribute, strategy, labels)?,
-                (2, Field::Fixed64(ns)) => point.start_ns = ns,
-                (3, Field::Fixed64(ns)) => point.time_ns = ns,
-                (4, Field::Fixed64(bits)) => point.value = f64::from_bits(bits),
-                (6, Field::Fixed64(whole)) => point.value = whole as i64 as f64,
-                (8, Field::Varint(flags)) => point.flags = flags as u32,
+                (7, Wire::Bytes(attribute)) => push_attribute(attribute, strategy, labels)?,
+                (2, Wire::Fixed64(ns)) => point.start_ns = ns,
+                (3, Wire::Fixed64(ns)) => point.time_ns = ns,
+                (4, Wire::Fixed64(bits)) => point.value = f64::from_bits(bits),
+                (6, Wire::Fixed64(whole)) => point.value = whole as i64 as f64,
+                (8, Wire::Varint(flags)) => point.flags = flags as u32,
                 (2..=8, _) => return None,
                 _ => {}
             }
@@ -77,8 +78,8 @@ fn push_attribute(bytes: &[u8], strategy: Strategy, labels: &mut Vec<u8>) -> Opt
 
 /// The text of a value that is a whole number and nothing else.
 fn whole_number<'d>(any: &[u8], digits: &'d mut [u8; 20]) -> Option<&'d [u8]> {
-    let mut message = Message::new(any);
-    let Ok(Some((3, Field::Varint(whole)))) = message.next() else { return None };
+    let mut message = Fields(any);
+    let Ok(Some((3, Wire::Varint(whole)))) = message.try_next() else { return None };
     if !message.is_empty() {
         return None;
     }

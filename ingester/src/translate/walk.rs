@@ -5,6 +5,7 @@
 //! of `metrics`; that is also where broken pieces are named. Nothing of a piece reaches the sink before it is known which
 //! way it goes.
 
+use tricord_model::protobuf::Fields;
 use tricord_model::{METRIC_NAME, MetricKind, STALE_NAN, Sample, SeriesBatch, SeriesData, Value};
 
 use super::labels::{Pairs, scope};
@@ -15,7 +16,7 @@ use super::{MetricShape, Translation};
 use crate::Error;
 use crate::decode::otlp::build;
 use crate::decode::sent::push_label;
-use crate::decode::{Allowance, Message, Sink};
+use crate::decode::{Allowance, Sink};
 
 /// Points of so many bytes are reserved for before they are built.
 const LARGE_POINT: usize = 4 << 10;
@@ -50,11 +51,11 @@ struct Walk<'a, S> {
 
 /// Whether a message can be walked, and all its fields of that number are messages.
 fn is_sound(bytes: &[u8], wanted: u32) -> bool {
-    let mut message = Message::new(bytes);
+    let mut message = Fields(bytes);
     loop {
-        match message.next() {
+        match message.try_next() {
             Ok(None) => return true,
-            Ok(Some((number, field))) if number != wanted || field.bytes(number).is_ok() => {}
+            Ok(Some((number, field))) if number != wanted || field.try_bytes(number).is_ok() => {}
             _ => return false,
         }
     }
@@ -62,9 +63,10 @@ fn is_sound(bytes: &[u8], wanted: u32) -> bool {
 
 /// The messages in one field of a message that can be walked. They are not gathered: two bytes of a request may be one.
 fn each(bytes: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> {
-    let mut message = Message::new(bytes);
-    let fields = std::iter::from_fn(move || message.next().ok().flatten());
-    fields.filter_map(move |(number, field)| if number == wanted { field.bytes(number).ok() } else { None })
+    let mut message = Fields(bytes);
+    let fields = std::iter::from_fn(move || message.try_next().ok().flatten());
+    fields
+        .filter_map(move |(number, field)| if number == wanted { field.try_bytes(number).ok() } else { None })
 }
 
 /// The parts of `ResourceMetrics` and of `ScopeMetrics`, which are alike: one head, many members (field 2), a schema's
@@ -79,14 +81,14 @@ impl<'a> Group<'a> {
     const MEMBERS: u32 = 2;
 
     fn read(bytes: &'a [u8]) -> Option<Self> {
-        let (mut group, mut message) = (Self::default(), Message::new(bytes));
-        while let Some((number, field)) = message.next().ok()? {
+        let (mut group, mut message) = (Self::default(), Fields(bytes));
+        while let Some((number, field)) = message.try_next().ok()? {
             match number {
                 // Two would be merged.
                 1 if group.head.is_some() => return None,
-                1 => group.head = Some(field.bytes(number).ok()?),
-                Self::MEMBERS => drop(field.bytes(number).ok()?),
-                3 => group.schema_url = field.str(number).ok()?,
+                1 => group.head = Some(field.try_bytes(number).ok()?),
+                Self::MEMBERS => drop(field.try_bytes(number).ok()?),
+                3 => group.schema_url = field.try_str(number).ok()?,
                 _ => {}
             }
         }
@@ -111,16 +113,16 @@ impl<'a> Numbers<'a> {
     fn read(bytes: &'a [u8]) -> Option<Self> {
         let (mut name, mut description, mut unit) = ("", "", "");
         let (mut has_metadata, mut data) = (false, None);
-        let mut message = Message::new(bytes);
-        while let Some((number, field)) = message.next().ok()? {
+        let mut message = Fields(bytes);
+        while let Some((number, field)) = message.try_next().ok()? {
             match number {
-                1 => name = field.str(number).ok()?,
-                2 => description = field.str(number).ok()?,
-                3 => unit = field.str(number).ok()?,
-                5 | 7 if data.is_none() => data = Some((number == 7, field.bytes(number).ok()?)),
+                1 => name = field.try_str(number).ok()?,
+                2 => description = field.try_str(number).ok()?,
+                3 => unit = field.try_str(number).ok()?,
+                5 | 7 if data.is_none() => data = Some((number == 7, field.try_bytes(number).ok()?)),
                 5 | 7 | 9..=11 => return None,
                 Self::METADATA => {
-                    field.bytes(number).ok()?;
+                    field.try_bytes(number).ok()?;
                     has_metadata = true;
                 }
                 _ => {}
@@ -128,12 +130,12 @@ impl<'a> Numbers<'a> {
         }
         let (is_sum, data) = data?;
         let (mut temporality, mut is_monotonic, mut points) = (0, false, 0);
-        let mut message = Message::new(data);
-        while let Some((number, field)) = message.next().ok()? {
+        let mut message = Fields(data);
+        while let Some((number, field)) = message.try_next().ok()? {
             match number {
-                Self::POINTS => points += field.bytes(number).map(|_| 1).ok()?,
-                2 if is_sum => temporality = field.varint(number).ok()? as i32,
-                3 if is_sum => is_monotonic = field.varint(number).ok()? != 0,
+                Self::POINTS => points += field.try_bytes(number).map(|_| 1).ok()?,
+                2 if is_sum => temporality = field.try_varint(number).ok()? as i32,
+                3 if is_sum => is_monotonic = field.try_varint(number).ok()? != 0,
                 _ => {}
             }
         }

@@ -1,30 +1,59 @@
-//! Looks into protobuf messages without decoding all of them.
+//! Zero-copy protobuf reader.
 //!
-//! Whoever takes a message in has checked it, so bytes that are no protobuf simply end an iteration here.
+//! Generated decoders build a struct for every nested message before a request can be validated, so two bytes of input
+//! can take hundreds of bytes of memory. [`Fields`] reads fields in place, allocates nothing and checks every length.
+//!
+//! Use the `try_` methods for untrusted input: they report malformed bytes as a [`WireError`]. The iterator and the lookup
+//! functions are for messages that ingestion has already validated: they stop at malformed bytes and return defaults.
 
 use std::borrow::Cow;
 
-use crate::codec::split_varint;
+use crate::codec::{CodecError, split_varint};
 
-/// A field of a message, borrowed.
+/// An error in a protobuf message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum WireError {
+    /// The input ends inside a field.
+    #[error("message ends inside a field")]
+    Truncated,
+    /// A tag or varint is invalid.
+    #[error("malformed field")]
+    Malformed,
+    /// The field with this number has a different wire type than its definition.
+    #[error("field {0} has the wrong wire type")]
+    WrongType(u32),
+    /// The string field with this number is not UTF-8.
+    #[error("field {0} is not valid UTF-8")]
+    NotUtf8(u32),
+    /// Messages are nested deeper than this limit.
+    #[error("messages are nested deeper than {0} levels")]
+    TooDeep(u32),
+}
+
+/// A field's value, borrowed from its message.
+///
+/// The `try_` methods fail with [`WireError::WrongType`] for any other wire type. Their `number` is the field number to report.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[expect(missing_docs, reason = "they are what protobuf calls them")]
 pub enum Wire<'a> {
+    /// Wire type 0.
     Varint(u64),
+    /// Wire type 1.
     Fixed64(u64),
+    /// Wire type 2.
     Bytes(&'a [u8]),
+    /// Wire type 5.
     Fixed32(u32),
 }
 
 impl<'a> Wire<'a> {
-    /// The bytes of a field that has a length; else none.
+    /// Returns the bytes of a length-delimited field, or an empty slice for other wire types.
     #[must_use]
     #[inline]
     pub fn bytes(self) -> &'a [u8] {
         if let Self::Bytes(bytes) = self { bytes } else { &[] }
     }
 
-    /// The number of a field that has no length; else 0.
+    /// Returns the value of a numeric field, or 0 for a length-delimited field.
     #[must_use]
     #[inline]
     pub fn number(self) -> u64 {
@@ -34,28 +63,130 @@ impl<'a> Wire<'a> {
             Self::Bytes(_) => 0,
         }
     }
+
+    /// Returns the bytes of a length-delimited field.
+    #[inline]
+    pub fn try_bytes(self, number: u32) -> Result<&'a [u8], WireError> {
+        if let Self::Bytes(value) = self { Ok(value) } else { Err(WireError::WrongType(number)) }
+    }
+
+    /// Returns the text of a string field, or [`WireError::NotUtf8`].
+    #[inline]
+    pub fn try_str(self, number: u32) -> Result<&'a str, WireError> {
+        std::str::from_utf8(self.try_bytes(number)?).map_err(|_| WireError::NotUtf8(number))
+    }
+
+    /// Returns an unsigned or two's complement varint.
+    #[inline]
+    pub fn try_varint(self, number: u32) -> Result<u64, WireError> {
+        if let Self::Varint(value) = self { Ok(value) } else { Err(WireError::WrongType(number)) }
+    }
+
+    /// Returns a zigzag-encoded varint.
+    #[inline]
+    pub fn try_zigzag(self, number: u32) -> Result<i64, WireError> {
+        Ok(unzigzag(self.try_varint(number)?))
+    }
+
+    /// Returns a fixed64 value.
+    #[inline]
+    pub fn try_fixed64(self, number: u32) -> Result<u64, WireError> {
+        if let Self::Fixed64(value) = self { Ok(value) } else { Err(WireError::WrongType(number)) }
+    }
+
+    /// Returns a double with its exact bits.
+    #[inline]
+    pub fn try_double(self, number: u32) -> Result<f64, WireError> {
+        Ok(f64::from_bits(self.try_fixed64(number)?))
+    }
 }
 
-/// The fields of a message, in the order of its bytes.
+/// Decodes a zigzag-encoded integer.
+#[must_use]
+#[inline]
+pub fn unzigzag(value: u64) -> i64 {
+    (value >> 1) as i64 ^ -((value & 1) as i64)
+}
+
+/// A cursor over the fields of a message, in encoded order.
 #[derive(Clone, Copy, Debug)]
 pub struct Fields<'a>(
-    /// What is left of the message.
+    /// The unread bytes.
     pub &'a [u8],
 );
 
 impl<'a> Fields<'a> {
+    /// Returns the next field with its number, or `None` at the end of the message.
+    ///
+    /// # Errors
+    /// [`WireError::Truncated`] or [`WireError::Malformed`]. Unlike the iterator, it also rejects field numbers outside
+    /// protobuf's range.
     #[inline]
-    fn varint(&mut self) -> Option<u64> {
-        let (value, rest) = split_varint(self.0).ok()?;
+    pub fn try_next(&mut self) -> Result<Option<(u32, Wire<'a>)>, WireError> {
+        if self.0.is_empty() {
+            return Ok(None);
+        }
+        let tag = self.varint()?;
+        let number = u32::try_from(tag >> 3).map_err(|_| WireError::Malformed)?;
+        if number == 0 || number >= 1 << 29 {
+            return Err(WireError::Malformed);
+        }
+        Ok(Some((number, self.value(tag)?)))
+    }
+
+    /// Returns whether all bytes have been read.
+    #[must_use]
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Reads a varint without a tag, as in a packed field.
+    ///
+    /// # Errors
+    /// [`WireError::Truncated`], or [`WireError::Malformed`] if the value exceeds 64 bits.
+    #[inline]
+    pub fn varint(&mut self) -> Result<u64, WireError> {
+        let (value, rest) = split_varint(self.0).map_err(|error| match error {
+            CodecError::Truncated => WireError::Truncated,
+            CodecError::Invalid(_) => WireError::Malformed,
+        })?;
         self.0 = rest;
-        Some(value)
+        Ok(value)
+    }
+
+    /// Reads a fixed64 value without a tag, as in a packed field.
+    ///
+    /// # Errors
+    /// [`WireError::Truncated`] if fewer than eight bytes remain.
+    #[inline]
+    pub fn fixed64(&mut self) -> Result<u64, WireError> {
+        Ok(u64::from_le_bytes(self.array()?))
+    }
+
+    /// Reads the value that follows `tag`. It is the body of both `next` and `try_next`, so it must not become a call.
+    #[inline(always)]
+    fn value(&mut self, tag: u64) -> Result<Wire<'a>, WireError> {
+        Ok(match tag & 7 {
+            0 => Wire::Varint(self.varint()?),
+            1 => Wire::Fixed64(self.fixed64()?),
+            2 => {
+                let len = usize::try_from(self.varint()?).map_err(|_| WireError::Truncated)?;
+                let (bytes, rest) = self.0.split_at_checked(len).ok_or(WireError::Truncated)?;
+                self.0 = rest;
+                Wire::Bytes(bytes)
+            }
+            5 => Wire::Fixed32(u32::from_le_bytes(self.array()?)),
+            // Groups were never part of proto3.
+            _ => return Err(WireError::Malformed),
+        })
     }
 
     #[inline]
-    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(count)?;
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], WireError> {
+        let (taken, rest) = self.0.split_first_chunk::<N>().ok_or(WireError::Truncated)?;
         self.0 = rest;
-        Some(taken)
+        Ok(*taken)
     }
 }
 
@@ -67,18 +198,9 @@ impl<'a> Iterator for Fields<'a> {
         if self.0.is_empty() {
             return None;
         }
-        let key = self.varint()?;
-        let wire = match key & 7 {
-            0 => Wire::Varint(self.varint()?),
-            1 => Wire::Fixed64(u64::from_le_bytes(self.take(8)?.try_into().ok()?)),
-            2 => {
-                let length = usize::try_from(self.varint()?).ok()?;
-                Wire::Bytes(self.take(length)?)
-            }
-            5 => Wire::Fixed32(u32::from_le_bytes(self.take(4)?.try_into().ok()?)),
-            _ => return None,
-        };
-        Some((u32::try_from(key >> 3).ok()?, wire))
+        let tag = self.varint().ok()?;
+        let value = self.value(tag).ok()?;
+        Some((u32::try_from(tag >> 3).ok()?, value))
     }
 }
 
@@ -140,4 +262,91 @@ pub fn value_text(pair: &[u8]) -> Option<Cow<'_, str>> {
         _ => return None,
     };
     Some(text).filter(|text| !text.is_empty())
+}
+
+/// Encoders for the few messages that are written without prost.
+pub mod put {
+    use crate::codec::Writer;
+
+    /// Appends a bare varint, as inside a packed field.
+    #[inline]
+    pub fn raw_varint(value: u64, out: &mut Vec<u8>) {
+        Writer::new(out).u64(value);
+    }
+
+    /// Appends a tag.
+    #[inline]
+    pub fn tag(number: u32, wire_type: u8, out: &mut Vec<u8>) {
+        raw_varint(u64::from(number) << 3 | u64::from(wire_type), out);
+    }
+
+    /// Appends a varint field.
+    #[inline]
+    pub fn varint(number: u32, value: u64, out: &mut Vec<u8>) {
+        tag(number, 0, out);
+        raw_varint(value, out);
+    }
+
+    /// Appends a fixed64 or double field.
+    #[inline]
+    pub fn fixed64(number: u32, value: u64, out: &mut Vec<u8>) {
+        tag(number, 1, out);
+        out.extend_from_slice(&value.to_le_bytes());
+    }
+
+    /// Appends a fixed32 field.
+    #[inline]
+    pub fn fixed32(number: u32, value: u32, out: &mut Vec<u8>) {
+        tag(number, 5, out);
+        out.extend_from_slice(&value.to_le_bytes());
+    }
+
+    /// Appends a length-delimited field.
+    #[inline]
+    pub fn bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
+        tag(number, 2, out);
+        raw_varint(bytes.len() as u64, out);
+        out.extend_from_slice(bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_come_one_after_another() {
+        let mut bytes = Vec::new();
+        put::varint(1, u64::MAX, &mut bytes);
+        put::bytes(2, b"text", &mut bytes);
+        put::fixed64(300, 7, &mut bytes);
+        let mut message = Fields(&bytes);
+        assert_eq!(message.try_next(), Ok(Some((1, Wire::Varint(u64::MAX)))));
+        assert_eq!(message.try_next(), Ok(Some((2, Wire::Bytes(b"text")))));
+        assert_eq!(message.try_next(), Ok(Some((300, Wire::Fixed64(7)))));
+        assert_eq!(message.try_next(), Ok(None));
+    }
+
+    #[test]
+    fn broken_fields_are_named() {
+        let check = |bytes: &[u8], expected| assert_eq!(Fields(bytes).try_next(), Err(expected), "{bytes:?}");
+        check(&[0x08], WireError::Truncated);
+        check(&[0x0a, 5, 1], WireError::Truncated);
+        check(&[0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1], WireError::Truncated);
+        check(&[0x08, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2], WireError::Malformed);
+        check(&[0x0b], WireError::Malformed);
+        check(&[0x00, 0], WireError::Malformed);
+    }
+
+    #[test]
+    fn iteration_accepts_field_zero_and_ends_at_an_error() {
+        let fields: Vec<_> = Fields(&[0x00, 7, 0x08, 1, 0x0a, 5, 1]).collect();
+        assert_eq!(fields, [(0, Wire::Varint(7)), (1, Wire::Varint(1))]);
+    }
+
+    #[test]
+    fn zigzag_turns_back() {
+        let all: Vec<i64> = [0, 1, 2, 3, u64::MAX].into_iter().map(unzigzag).collect();
+        assert_eq!(all, [0, -1, 1, -2, i64::MIN]);
+    }
 }

@@ -3,7 +3,8 @@
 
 mod value;
 
-use super::super::wire::{Field, Message, WireError};
+use tricord_model::protobuf::{self, Wire, WireError};
+
 use super::fields::oversized_reason;
 use super::{Fields, PAIRS_SHARE, Pairs, Recorder, Stream, Text, pair_bytes, sort_fields};
 use crate::Error;
@@ -44,10 +45,10 @@ fn each<'a>(
     wanted: u32,
     mut take: impl FnMut(&'a [u8]) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let mut message = Message::new(message);
-    while let Some((number, field)) = message.next().map_err(wrong)? {
+    let mut message = protobuf::Fields(message);
+    while let Some((number, field)) = message.try_next().map_err(wrong)? {
         if number == wanted {
-            take(field.bytes(number).map_err(wrong)?)?;
+            take(field.try_bytes(number).map_err(wrong)?)?;
         }
     }
     Ok(())
@@ -86,13 +87,13 @@ fn scope_logs(
 ) -> Result<(), Error> {
     let mut fields = Fields::default();
     each(bytes, 1, |scope| {
-        let mut message = Message::new(scope);
-        while let Some((number, field)) = message.next().map_err(wrong)? {
+        let mut message = protobuf::Fields(scope);
+        while let Some((number, field)) = message.try_next().map_err(wrong)? {
             match number {
-                1 => fields.push_sent("scope_name", field.str(number).map_err(wrong)?),
-                2 => fields.push_sent("scope_version", field.str(number).map_err(wrong)?),
+                1 => fields.push_sent("scope_name", field.try_str(number).map_err(wrong)?),
+                2 => fields.push_sent("scope_version", field.try_str(number).map_err(wrong)?),
                 3 => {
-                    let attribute = field.bytes(number).map_err(wrong)?;
+                    let attribute = field.try_bytes(number).map_err(wrong)?;
                     value::attribute(attribute, &mut fields).map_err(wrong)?;
                 }
                 _ => {}
@@ -136,31 +137,31 @@ impl<'a> Record<'a> {
     /// Reads a record; its metadata goes to `own`.
     fn read(bytes: &'a [u8], own: &mut Fields<'a>) -> Result<Self, WireError> {
         let mut record = Self { time_ns: 0, observed_ns: 0, line: Text::Sent("") };
-        let mut message = Message::new(bytes);
-        while let Some((number, field)) = message.next()? {
+        let mut message = protobuf::Fields(bytes);
+        while let Some((number, field)) = message.try_next()? {
             match number {
-                1 => record.time_ns = field.fixed64(number)?,
-                11 => record.observed_ns = field.fixed64(number)?,
-                5 => record.line = value::text(field.bytes(number)?, own)?,
-                6 => value::attribute(field.bytes(number)?, own)?,
+                1 => record.time_ns = field.try_fixed64(number)?,
+                11 => record.observed_ns = field.try_fixed64(number)?,
+                5 => record.line = value::text(field.try_bytes(number)?, own)?,
+                6 => value::attribute(field.try_bytes(number)?, own)?,
                 _ => {}
             }
         }
         own.drop_repeated_keys();
         // What the record says itself counts before attributes of the same name.
-        let mut message = Message::new(bytes);
-        while let Some((number, field)) = message.next()? {
+        let mut message = protobuf::Fields(bytes);
+        while let Some((number, field)) = message.try_next()? {
             match number {
-                2 => push_number("severity_number", field.varint(number)?, own),
-                3 => own.push_sent("severity_text", field.str(number)?),
-                7 => push_number("dropped_attributes_count", field.varint(number)?, own),
+                2 => push_number("severity_number", field.try_varint(number)?, own),
+                3 => own.push_sent("severity_text", field.try_str(number)?),
+                7 => push_number("dropped_attributes_count", field.try_varint(number)?, own),
                 8 => match field {
-                    Field::Fixed32(flags) => push_number("flags", u64::from(flags), own),
+                    Wire::Fixed32(flags) => push_number("flags", u64::from(flags), own),
                     _ => return Err(WireError::WrongType(number)),
                 },
-                9 => push_id("trace_id", field.bytes(number)?, own),
-                10 => push_id("span_id", field.bytes(number)?, own),
-                12 => own.push_sent("event_name", field.str(number)?),
+                9 => push_id("trace_id", field.try_bytes(number)?, own),
+                10 => push_id("span_id", field.try_bytes(number)?, own),
+                12 => own.push_sent("event_name", field.try_str(number)?),
                 _ => {}
             }
         }

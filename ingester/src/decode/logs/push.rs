@@ -4,8 +4,9 @@ mod labels;
 
 use std::borrow::Cow;
 
+use tricord_model::protobuf::{self, WireError};
+
 use super::super::json::{Json, JsonError, Quoted, Value};
-use super::super::wire::{Message, WireError};
 use super::time::rfc3339;
 use super::{Fields, Recorder, Stream, Text};
 use crate::Error;
@@ -27,11 +28,11 @@ fn lossy<'a>(bytes: &'a [u8], fields: &mut Fields<'a>) -> Text<'a> {
 /// # Errors
 /// [`Error::Invalid`] for what is not such a request, [`Error::TooLarge`] when the allowance is spent.
 pub fn decode_protobuf(body: &[u8], out: &mut Recorder<'_>) -> Result<usize, Error> {
-    let (mut message, mut streams) = (Message::new(body), 0);
-    while let Some((number, field)) = message.next().map_err(wrong)? {
+    let (mut message, mut streams) = (protobuf::Fields(body), 0);
+    while let Some((number, field)) = message.try_next().map_err(wrong)? {
         if number == 1 {
             streams += 1;
-            stream_of_protobuf(field.bytes(number).map_err(wrong)?, out)?;
+            stream_of_protobuf(field.try_bytes(number).map_err(wrong)?, out)?;
         }
     }
     Ok(streams)
@@ -39,10 +40,10 @@ pub fn decode_protobuf(body: &[u8], out: &mut Recorder<'_>) -> Result<usize, Err
 
 fn stream_of_protobuf(bytes: &[u8], out: &mut Recorder<'_>) -> Result<(), Error> {
     let (mut labels, mut entries) = (&[][..], 0);
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next().map_err(wrong)? {
+    let mut message = protobuf::Fields(bytes);
+    while let Some((number, field)) = message.try_next().map_err(wrong)? {
         match number {
-            1 => labels = field.bytes(number).map_err(wrong)?,
+            1 => labels = field.try_bytes(number).map_err(wrong)?,
             2 => entries += 1,
             _ => {}
         }
@@ -62,11 +63,11 @@ fn stream_of_protobuf(bytes: &[u8], out: &mut Recorder<'_>) -> Result<(), Error>
             return Ok(());
         }
     };
-    let (mut message, mut fields) = (Message::new(bytes), Fields::default());
-    while let Some((number, field)) = message.next().map_err(wrong)? {
+    let (mut message, mut fields) = (protobuf::Fields(bytes), Fields::default());
+    while let Some((number, field)) = message.try_next().map_err(wrong)? {
         if number == 2 {
             fields.clear();
-            let entry = field.bytes(number).map_err(wrong)?;
+            let entry = field.try_bytes(number).map_err(wrong)?;
             let (time_ns, line) = entry_of_protobuf(entry, &mut fields).map_err(wrong)?;
             match time_ns {
                 Some(time_ns) => {
@@ -85,30 +86,32 @@ fn entry_of_protobuf<'a>(
     fields: &mut Fields<'a>,
 ) -> Result<(Option<i64>, Text<'a>), WireError> {
     let (mut seconds, mut nanos, mut line) = (0i64, 0i64, Text::Sent(""));
-    let mut message = Message::new(entry);
-    while let Some((number, field)) = message.next()? {
+    let mut message = protobuf::Fields(entry);
+    while let Some((number, field)) = message.try_next()? {
         match number {
             1 => {
-                let mut time = Message::new(field.bytes(number)?);
-                while let Some((number, field)) = time.next()? {
+                let mut time = protobuf::Fields(field.try_bytes(number)?);
+                while let Some((number, field)) = time.try_next()? {
                     match number {
-                        1 => seconds = field.varint(number)? as i64,
-                        2 => nanos = field.varint(number)? as i64,
+                        1 => seconds = field.try_varint(number)? as i64,
+                        2 => nanos = field.try_varint(number)? as i64,
                         _ => {}
                     }
                 }
             }
-            2 => line = lossy(field.bytes(number)?, fields),
+            2 => line = lossy(field.try_bytes(number)?, fields),
             3 => {
                 let (mut name, mut value) = (Text::Sent(""), Text::Sent(""));
-                let mut pair = Message::new(field.bytes(number)?);
-                while let Some((number, field)) = pair.next()? {
+                let mut pair = protobuf::Fields(field.try_bytes(number)?);
+                while let Some((number, field)) = pair.try_next()? {
                     match number {
-                        1 => match std::str::from_utf8(field.bytes(number)?) {
+                        1 => match std::str::from_utf8(field.try_bytes(number)?) {
                             Ok(sent) => name = fields.name(sent),
-                            Err(_) => name = fields.made_name(&String::from_utf8_lossy(field.bytes(number)?)),
+                            Err(_) => {
+                                name = fields.made_name(&String::from_utf8_lossy(field.try_bytes(number)?))
+                            }
                         },
-                        2 => value = lossy(field.bytes(number)?, fields),
+                        2 => value = lossy(field.try_bytes(number)?, fields),
                         _ => {}
                     }
                 }

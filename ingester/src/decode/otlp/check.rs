@@ -3,10 +3,9 @@
 //! A generated decoder turns two bytes into a struct of hundreds; here the bill is made out before anything is built.
 //! Spans are stored as they came, so this check is also what keeps garbage out of the store.
 
-use tricord_model::protobuf::short_pair;
+use tricord_model::protobuf::{Fields, Wire, WireError, short_pair};
 
 use super::super::Allowance;
-use super::super::wire::{Field as Value, Message as Walk, WireError};
 use super::Signal;
 use super::schema::{Field, KEY_VALUE, Kind, Message, SPAN};
 use crate::Error;
@@ -59,13 +58,13 @@ fn message(
     if built || std::ptr::eq(schema, &SPAN) {
         schema.pay(allowance)?;
     }
-    let mut walk = Walk::new(bytes);
-    while let Some((number, value)) = walk.next().map_err(wrong)? {
+    let mut walk = Fields(bytes);
+    while let Some((number, value)) = walk.try_next().map_err(wrong)? {
         // Unknown fields are legal: senders may be newer than this build.
         let Some(field) = schema.field(number) else { continue };
         match field.kind {
             Kind::Message(inner) => {
-                let bytes = value.bytes(number).map_err(wrong)?;
+                let bytes = value.try_bytes(number).map_err(wrong)?;
                 if built || !std::ptr::eq(inner, &KEY_VALUE) || !is_plain_attribute(bytes) {
                     message(inner, bytes, depth - 1, built, allowance)?;
                 }
@@ -99,22 +98,22 @@ fn is_plain_value(value: &[u8]) -> bool {
 }
 
 /// Checks a field that is no message; the answer is its decoded size on the heap.
-fn scalar(field: &Field, value: Value<'_>) -> Result<usize, WireError> {
+fn scalar(field: &Field, value: Wire<'_>) -> Result<usize, WireError> {
     let number = field.number;
     let packed = |width: usize| match value {
-        Value::Bytes(bytes) if field.repeated && bytes.len() % width == 0 => Ok(bytes.len()),
+        Wire::Bytes(bytes) if field.repeated && bytes.len() % width == 0 => Ok(bytes.len()),
         _ => Err(WireError::WrongType(number)),
     };
     match (field.kind, value) {
-        (Kind::Str, value) => Ok(value.str(number)?.len() + if field.repeated { 24 } else { 0 }),
-        (Kind::Bytes | Kind::Id, value) => Ok(value.bytes(number)?.len()),
-        (Kind::Fixed64 | Kind::Double, Value::Fixed64(_)) => Ok(8),
+        (Kind::Str, value) => Ok(value.try_str(number)?.len() + if field.repeated { 24 } else { 0 }),
+        (Kind::Bytes | Kind::Id, value) => Ok(value.try_bytes(number)?.len()),
+        (Kind::Fixed64 | Kind::Double, Wire::Fixed64(_)) => Ok(8),
         (Kind::Fixed64 | Kind::Double, _) => packed(8),
-        (Kind::Fixed32, Value::Fixed32(_)) => Ok(4),
+        (Kind::Fixed32, Wire::Fixed32(_)) => Ok(4),
         (Kind::Fixed32, _) => packed(4),
-        (_, Value::Varint(_)) => Ok(8),
-        (_, Value::Bytes(bytes)) if field.repeated => {
-            let mut inside = Walk::new(bytes);
+        (_, Wire::Varint(_)) => Ok(8),
+        (_, Wire::Bytes(bytes)) if field.repeated => {
+            let mut inside = Fields(bytes);
             while !inside.is_empty() {
                 inside.varint()?;
             }
@@ -127,9 +126,9 @@ fn scalar(field: &Field, value: Value<'_>) -> Result<usize, WireError> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use tricord_model::protobuf::put;
 
     use super::*;
-    use crate::decode::wire::put;
 
     fn attribute(key: &[u8], value: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::new();

@@ -8,8 +8,8 @@ use std::cell::{Cell, RefCell};
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use tricord_model::protobuf::put;
 
-use super::super::wire::put;
 use super::Signal;
 use super::schema::{Field, Kind, LOG_RECORD, METRIC, Message, SPAN};
 use crate::Error;

@@ -3,8 +3,9 @@
 
 use std::borrow::Cow;
 
+use tricord_model::protobuf::{Fields, Wire, put};
+
 use super::super::json::replace_lone_surrogates;
-use super::super::wire::{Field as Value, Message as Walk, put};
 use super::Signal;
 use super::check::MAX_DEPTH;
 use super::schema::{Kind, Message};
@@ -28,23 +29,23 @@ pub(crate) fn json_with_valid_text(bytes: &[u8]) -> Option<Vec<u8>> {
 /// Writes a message; answers whether it is another one now.
 fn message(schema: &'static Message, bytes: &[u8], depth: u32, out: &mut Vec<u8>) -> Option<bool> {
     let depth = depth.checked_sub(1)?;
-    let (mut walk, mut is_changed) = (Walk::new(bytes), false);
-    while let Some((number, value)) = walk.next().ok()? {
+    let (mut walk, mut is_changed) = (Fields(bytes), false);
+    while let Some((number, value)) = walk.try_next().ok()? {
         match (schema.field(number).map(|field| field.kind), value) {
-            (Some(Kind::Message(inner)), Value::Bytes(bytes)) => {
+            (Some(Kind::Message(inner)), Wire::Bytes(bytes)) => {
                 let mut part = Vec::with_capacity(bytes.len());
                 is_changed |= message(inner, bytes, depth, &mut part)?;
                 put::bytes(number, &part, out);
             }
-            (Some(Kind::Str), Value::Bytes(bytes)) => {
+            (Some(Kind::Str), Wire::Bytes(bytes)) => {
                 let text = String::from_utf8_lossy(bytes);
                 is_changed |= matches!(text, Cow::Owned(_));
                 put::bytes(number, text.as_bytes(), out);
             }
-            (_, Value::Bytes(bytes)) => put::bytes(number, bytes, out),
-            (_, Value::Varint(value)) => put::varint(number, value, out),
-            (_, Value::Fixed64(value)) => put::fixed64(number, value, out),
-            (_, Value::Fixed32(value)) => put::fixed32(number, value, out),
+            (_, Wire::Bytes(bytes)) => put::bytes(number, bytes, out),
+            (_, Wire::Varint(value)) => put::varint(number, value, out),
+            (_, Wire::Fixed64(value)) => put::fixed64(number, value, out),
+            (_, Wire::Fixed32(value)) => put::fixed32(number, value, out),
         }
     }
     Some(is_changed)

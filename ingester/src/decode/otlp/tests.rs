@@ -5,8 +5,8 @@ use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message;
 use tricord_model::TraceId;
+use tricord_model::protobuf::put;
 
-use super::super::wire::put;
 use super::*;
 use crate::Error;
 use crate::decode::Allowance;

@@ -1,9 +1,9 @@
 //! Spans, cut out of the request as they came.
 
 use bytes::Bytes;
+use tricord_model::protobuf::{Fields, WireError};
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::wire::{Message, WireError};
 use super::super::{Allowance, Decoded};
 use super::Signal;
 use crate::Error;
@@ -22,10 +22,10 @@ pub fn decode(body: &Bytes, allowance: &mut Allowance) -> Result<Decoded, Error>
     super::check(Signal::Traces, body, allowance)?;
     let mut decoded = Decoded::default();
     decoded.batch.spans.reserve(count(body, 3)?);
-    let mut message = Message::new(body);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(body);
+    while let Some((number, field)) = message.try_next()? {
         if number == 1 {
-            resource_spans(body, field.bytes(number)?, allowance, &mut decoded)?;
+            resource_spans(body, field.try_bytes(number)?, allowance, &mut decoded)?;
         }
     }
     Ok(decoded)
@@ -33,11 +33,11 @@ pub fn decode(body: &Bytes, allowance: &mut Allowance) -> Result<Decoded, Error>
 
 /// How many spans a request has. They lie three levels deep: it has them in resources, and these in scopes.
 fn count(bytes: &[u8], levels: u32) -> Result<usize, WireError> {
-    let (mut message, mut spans) = (Message::new(bytes), 0);
-    while let Some((number, field)) = message.next()? {
+    let (mut message, mut spans) = (Fields(bytes), 0);
+    while let Some((number, field)) = message.try_next()? {
         // Resources stand in the first field of a request, the others in the second.
         if number == if levels == 3 { 1 } else { 2 } {
-            spans += if levels == 1 { 1 } else { count(field.bytes(number)?, levels - 1)? };
+            spans += if levels == 1 { 1 } else { count(field.try_bytes(number)?, levels - 1)? };
         }
     }
     Ok(spans)
@@ -73,19 +73,19 @@ fn resource_spans(
 ) -> Result<(), Error> {
     let mut context = Context::default();
     // Fields may come in any order, and the schema URL usually comes last.
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => context.resource = body.slice_ref(field.bytes(number)?),
-            3 => field.str(number)?.clone_into(&mut context.resource_schema_url),
+            1 => context.resource = body.slice_ref(field.try_bytes(number)?),
+            3 => field.try_str(number)?.clone_into(&mut context.resource_schema_url),
             _ => {}
         }
     }
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         if number == 2 {
             allowance.charge(context.url_bytes())?;
-            scope_spans(body, field.bytes(number)?, context.clone(), allowance, decoded)?;
+            scope_spans(body, field.try_bytes(number)?, context.clone(), allowance, decoded)?;
         }
     }
     Ok(())
@@ -98,19 +98,19 @@ fn scope_spans(
     allowance: &mut Allowance,
     decoded: &mut Decoded,
 ) -> Result<(), Error> {
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => context.scope = body.slice_ref(field.bytes(number)?),
-            3 => field.str(number)?.clone_into(&mut context.scope_schema_url),
+            1 => context.scope = body.slice_ref(field.try_bytes(number)?),
+            3 => field.try_str(number)?.clone_into(&mut context.scope_schema_url),
             _ => {}
         }
     }
-    let (mut message, first) = (Message::new(bytes), decoded.batch.spans.len());
-    while let Some((number, field)) = message.next()? {
+    let (mut message, first) = (Fields(bytes), decoded.batch.spans.len());
+    while let Some((number, field)) = message.try_next()? {
         if number == 2 {
             allowance.charge(context.copied_bytes(decoded.batch.spans.len() - first))?;
-            match span(body, field.bytes(number)?, &context)? {
+            match span(body, field.try_bytes(number)?, &context)? {
                 Ok(record) => decoded.batch.spans.push(record),
                 Err(reason) => {
                     decoded.rejected.spans += 1;
@@ -126,14 +126,14 @@ fn scope_spans(
 fn span(body: &Bytes, bytes: &[u8], context: &Context) -> Result<Result<SpanRecord, String>, WireError> {
     let (mut trace_id, mut span_id, mut name): (&[u8], &[u8], &str) = (&[], &[], "");
     let (mut start_ns, mut end_ns) = (0, 0);
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => trace_id = field.bytes(number)?,
-            2 => span_id = field.bytes(number)?,
-            5 => name = field.str(number)?,
-            7 => start_ns = field.fixed64(number)?,
-            8 => end_ns = field.fixed64(number)?,
+            1 => trace_id = field.try_bytes(number)?,
+            2 => span_id = field.try_bytes(number)?,
+            5 => name = field.try_str(number)?,
+            7 => start_ns = field.try_fixed64(number)?,
+            8 => end_ns = field.try_fixed64(number)?,
             _ => {}
         }
     }
@@ -164,8 +164,9 @@ fn id<const N: usize>(bytes: &[u8]) -> Option<[u8; N]> {
 
 #[cfg(test)]
 mod tests {
+    use tricord_model::protobuf::put;
+
     use super::*;
-    use crate::decode::wire::put;
 
     /// Returns a request whose resource has `bytes` in field `number`, with `scopes` scopes of `spans` spans each.
     fn request(number: u32, bytes: &[u8], scopes: usize, spans: usize) -> Bytes {

@@ -4,8 +4,9 @@ use std::net::IpAddr;
 
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
+use tricord_model::protobuf::{Fields, Wire, WireError};
 
-use super::super::{Allowance, Decoded, Field, Message, WireError};
+use super::super::{Allowance, Decoded};
 use super::{Endpoint, Sent, Spans};
 use crate::Error;
 
@@ -15,12 +16,12 @@ use crate::Error;
 /// # Errors
 /// [`Error::Invalid`] for what is no such list, [`Error::TooLarge`] when the allowance is spent.
 pub fn decode(bytes: &[u8], arrival_ns: u64, allowance: &mut Allowance) -> Result<Decoded, Error> {
-    let (mut spans, mut list) = (Spans::new(allowance), Message::new(bytes));
-    while let Some((number, field)) = list.next()? {
+    let (mut spans, mut list) = (Spans::new(allowance), Fields(bytes));
+    while let Some((number, field)) = list.try_next()? {
         if number == 1 {
-            let encoded = field.bytes(number)?;
-            let mut fields = Message::new(encoded);
-            let count_fields = || std::iter::from_fn(|| fields.next().ok().flatten()).count();
+            let encoded = field.try_bytes(number)?;
+            let mut fields = Fields(encoded);
+            let count_fields = || std::iter::from_fn(|| fields.try_next().ok().flatten()).count();
             spans.allowance.charge_items(encoded.len(), count_fields)?;
             let span = span(encoded);
             spans.take(span.map_err(|error| format!("a span is malformed: {error}")))?;
@@ -30,8 +31,8 @@ pub fn decode(bytes: &[u8], arrival_ns: u64, allowance: &mut Allowance) -> Resul
 }
 
 /// Text as it was meant: one wrong byte is no reason to lose a span.
-fn text(field: Field<'_>, number: u32) -> Result<String, WireError> {
-    Ok(String::from_utf8_lossy(field.bytes(number)?).into_owned())
+fn text(field: Wire<'_>, number: u32) -> Result<String, WireError> {
+    Ok(String::from_utf8_lossy(field.try_bytes(number)?).into_owned())
 }
 
 /// An id of this length, or a shorter one with zeros in front; zeros, which are none, for anything else.
@@ -45,14 +46,14 @@ fn id<const N: usize>(bytes: &[u8]) -> [u8; N] {
 
 fn span(bytes: &[u8]) -> Result<Sent, WireError> {
     let mut span = Sent { kind: SpanKind::Internal, ..Sent::default() };
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => span.trace_id = id(field.bytes(number)?),
-            2 => span.parent = id(field.bytes(number)?),
-            3 => span.id = id(field.bytes(number)?),
+            1 => span.trace_id = id(field.try_bytes(number)?),
+            2 => span.parent = id(field.try_bytes(number)?),
+            3 => span.id = id(field.try_bytes(number)?),
             4 => {
-                span.kind = match field.varint(number)? {
+                span.kind = match field.try_varint(number)? {
                     1 => SpanKind::Client,
                     2 => SpanKind::Server,
                     3 => SpanKind::Producer,
@@ -61,13 +62,13 @@ fn span(bytes: &[u8]) -> Result<Sent, WireError> {
                 }
             }
             5 => span.name = text(field, number)?,
-            6 => span.start_us = field.fixed64(number)?,
-            7 => span.duration_us = field.varint(number)?,
-            8 => span.local = endpoint(field.bytes(number)?)?,
-            9 => span.remote = endpoint(field.bytes(number)?)?,
-            10 => span.annotations.push(annotation(field.bytes(number)?)?),
+            6 => span.start_us = field.try_fixed64(number)?,
+            7 => span.duration_us = field.try_varint(number)?,
+            8 => span.local = endpoint(field.try_bytes(number)?)?,
+            9 => span.remote = endpoint(field.try_bytes(number)?)?,
+            10 => span.annotations.push(annotation(field.try_bytes(number)?)?),
             11 => {
-                let (key, value) = tag(field.bytes(number)?)?;
+                let (key, value) = tag(field.try_bytes(number)?)?;
                 span.tags.push((key, Any::StringValue(value)));
             }
             _ => {}
@@ -78,19 +79,19 @@ fn span(bytes: &[u8]) -> Result<Sent, WireError> {
 
 fn endpoint(bytes: &[u8]) -> Result<Endpoint, WireError> {
     let mut endpoint = Endpoint::default();
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match number {
             1 => endpoint.service = text(field, number)?,
             2 => {
-                let address = <[u8; 4]>::try_from(field.bytes(number)?).ok().map(IpAddr::from);
+                let address = <[u8; 4]>::try_from(field.try_bytes(number)?).ok().map(IpAddr::from);
                 endpoint.address = address.or(endpoint.address);
             }
             3 => {
-                let address = <[u8; 16]>::try_from(field.bytes(number)?).ok().map(IpAddr::from);
+                let address = <[u8; 16]>::try_from(field.try_bytes(number)?).ok().map(IpAddr::from);
                 endpoint.address = endpoint.address.or(address);
             }
-            4 => endpoint.port = u16::try_from(field.varint(number)?).unwrap_or(0),
+            4 => endpoint.port = u16::try_from(field.try_varint(number)?).unwrap_or(0),
             _ => {}
         }
     }
@@ -99,10 +100,10 @@ fn endpoint(bytes: &[u8]) -> Result<Endpoint, WireError> {
 
 fn annotation(bytes: &[u8]) -> Result<(u64, String), WireError> {
     let (mut time_us, mut value) = (0, String::new());
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => time_us = field.fixed64(number)?,
+            1 => time_us = field.try_fixed64(number)?,
             2 => value = text(field, number)?,
             _ => {}
         }
@@ -112,8 +113,8 @@ fn annotation(bytes: &[u8]) -> Result<(u64, String), WireError> {
 
 fn tag(bytes: &[u8]) -> Result<(String, String), WireError> {
     let (mut key, mut value) = (String::new(), String::new());
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match number {
             1 => key = text(field, number)?,
             2 => value = text(field, number)?,

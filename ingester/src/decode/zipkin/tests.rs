@@ -1,8 +1,8 @@
 use opentelemetry_proto::tonic::trace::v1::span::Link;
 use serde_json::{Value, json};
+use tricord_model::protobuf::put;
 
 use super::*;
-use crate::decode::put;
 
 const ALLOWED: usize = 1 << 20;
 const ARRIVAL_NS: u64 = 1_000_000;

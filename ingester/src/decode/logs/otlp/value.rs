@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use tricord_model::protobuf::{self, WireError};
+
 use super::super::super::json::quote;
-use super::super::super::wire::{Message, WireError};
 use super::super::{Fields, Text};
 use crate::translate::{base64, number};
 
@@ -13,11 +14,11 @@ const MAX_DEPTH: u32 = 32;
 /// The parts of a `KeyValue`.
 fn key_value(bytes: &[u8]) -> Result<(&str, &[u8]), WireError> {
     let (mut key, mut value) = ("", &[][..]);
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = protobuf::Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => key = field.str(number)?,
-            2 => value = field.bytes(number)?,
+            1 => key = field.try_str(number)?,
+            2 => value = field.try_bytes(number)?,
             _ => {}
         }
     }
@@ -38,16 +39,16 @@ enum Any<'a> {
 
 fn any(bytes: &[u8]) -> Result<Any<'_>, WireError> {
     let mut value = Any::Nothing;
-    let mut message = Message::new(bytes);
-    while let Some((number, field)) = message.next()? {
+    let mut message = protobuf::Fields(bytes);
+    while let Some((number, field)) = message.try_next()? {
         value = match number {
-            1 => Any::Text(field.str(number)?),
-            2 => Any::Bool(field.varint(number)? != 0),
-            3 => Any::Int(field.varint(number)? as i64),
-            4 => Any::Double(field.double(number)?),
-            5 => Any::List(field.bytes(number)?),
-            6 => Any::Map(field.bytes(number)?),
-            7 => Any::Bytes(field.bytes(number)?),
+            1 => Any::Text(field.try_str(number)?),
+            2 => Any::Bool(field.try_varint(number)? != 0),
+            3 => Any::Int(field.try_varint(number)? as i64),
+            4 => Any::Double(field.try_double(number)?),
+            5 => Any::List(field.try_bytes(number)?),
+            6 => Any::Map(field.try_bytes(number)?),
+            7 => Any::Bytes(field.try_bytes(number)?),
             _ => continue,
         };
     }
@@ -70,10 +71,10 @@ fn member<'a>(name: Text<'a>, value: &'a [u8], depth: u32, fields: &mut Fields<'
         return Ok(());
     };
     let deeper = depth.checked_sub(1).ok_or(WireError::TooDeep(MAX_DEPTH))?;
-    let mut message = Message::new(members);
-    while let Some((number, field)) = message.next()? {
+    let mut message = protobuf::Fields(members);
+    while let Some((number, field)) = message.try_next()? {
         if number == 1 {
-            let (key, value) = key_value(field.bytes(number)?)?;
+            let (key, value) = key_value(field.try_bytes(number)?)?;
             let name = fields.inner_name(name, key);
             member(name, value, deeper, fields)?;
         }
@@ -121,24 +122,24 @@ fn json(value: Any<'_>, depth: u32, out: &mut String) -> Result<(), WireError> {
         Any::Nothing | Any::Double(_) => out.push_str("null"),
         Any::Bytes(bytes) => quote(&base64(bytes), out),
         Any::List(values) => {
-            let (mut message, deeper) = (Message::new(values), deeper()?);
+            let (mut message, deeper) = (protobuf::Fields(values), deeper()?);
             out.push('[');
             let start = out.len();
-            while let Some((number, field)) = message.next()? {
+            while let Some((number, field)) = message.try_next()? {
                 if number == 1 {
                     out.push_str(if out.len() > start { "," } else { "" });
-                    json(any(field.bytes(number)?)?, deeper, out)?;
+                    json(any(field.try_bytes(number)?)?, deeper, out)?;
                 }
             }
             out.push(']');
         }
         Any::Map(members) => {
-            let (mut message, deeper) = (Message::new(members), deeper()?);
+            let (mut message, deeper) = (protobuf::Fields(members), deeper()?);
             // If a key is repeated, the last value wins.
             let mut sorted = BTreeMap::new();
-            while let Some((number, field)) = message.next()? {
+            while let Some((number, field)) = message.try_next()? {
                 if number == 1 {
-                    let (key, value) = key_value(field.bytes(number)?)?;
+                    let (key, value) = key_value(field.try_bytes(number)?)?;
                     sorted.insert(key, value);
                 }
             }
