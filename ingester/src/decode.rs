@@ -5,7 +5,7 @@
 //! counted with the first reasons for people to read. Decompression and transport are `receive`'s.
 
 pub mod histogram;
-mod json;
+pub(crate) mod json;
 pub mod labels;
 pub mod logs;
 pub mod otlp;

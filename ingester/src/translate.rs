@@ -11,7 +11,6 @@ mod sent;
 mod target;
 mod walk;
 
-pub(crate) use labels::{base64, number};
 pub use names::{MetricShape, label_name, metric_name, unit_name};
 pub use walk::translate;
 

@@ -307,6 +307,20 @@ pub(crate) fn quote(text: &str, out: &mut String) {
     out.push('"');
 }
 
+/// Formats a float as JavaScript does.
+pub(crate) fn format_float(value: f64) -> String {
+    let size = value.abs();
+    if value.is_infinite() {
+        if value > 0.0 { "Infinity" } else { "-Infinity" }.to_owned()
+    } else if size >= 1e21 {
+        format!("{value:e}").replace('e', "e+")
+    } else if size != 0.0 && size < 1e-6 {
+        format!("{value:e}")
+    } else {
+        value.to_string()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -4,8 +4,6 @@
 //! cannot identify a retry, because equal lines with equal timestamps are common in real logs. The ingester therefore
 //! salts the hash with an ID of the request. Data nodes treat the hash as opaque.
 
-use std::hash::{BuildHasher, RandomState};
-
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// How the log records of a request are identified.
@@ -26,8 +24,7 @@ impl RecordIdentity {
 
     /// Returns a random request ID, for protocols whose senders never retry.
     pub(crate) fn unique() -> Self {
-        // Every `RandomState` has different keys.
-        Self::Request(RandomState::new().hash_one(0u8))
+        Self::Request(rand::random())
     }
 
     /// Returns the salt for the stream hashes of a chunk. `chunk_index` counts the request's chunks for one shard, so

@@ -3,11 +3,13 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
 use tricord_model::{Labels, METRIC_NAME};
 
 use super::{Strategy, label_name};
+use crate::decode::json::format_float;
 use crate::decode::labels::{short, sort};
 use crate::decode::sent::push_label;
 
@@ -198,28 +200,14 @@ pub(super) fn text(value: Option<&AnyValue>) -> Cow<'_, str> {
         Some(Value::StringValue(text)) => Cow::Borrowed(text),
         Some(Value::BoolValue(value)) => Cow::Borrowed(if *value { "true" } else { "false" }),
         Some(Value::IntValue(value)) => Cow::Owned(value.to_string()),
-        Some(Value::DoubleValue(value)) => Cow::Owned(number(*value)),
-        Some(Value::BytesValue(bytes)) => Cow::Owned(base64(bytes)),
+        Some(Value::DoubleValue(value)) => Cow::Owned(format_float(*value)),
+        Some(Value::BytesValue(bytes)) => Cow::Owned(BASE64_STANDARD.encode(bytes)),
         Some(value @ (Value::ArrayValue(_) | Value::KvlistValue(_))) => {
             let mut out = String::new();
             // JSON has no infinity and no NaN, and a value that holds one has no text.
             Cow::Owned(json(Some(value), &mut out).map_or(String::new(), |()| out))
         }
         _ => Cow::Borrowed(""),
-    }
-}
-
-/// A number as JavaScript writes it.
-pub(crate) fn number(value: f64) -> String {
-    let size = value.abs();
-    if value.is_infinite() {
-        if value > 0.0 { "Infinity" } else { "-Infinity" }.to_owned()
-    } else if size >= 1e21 {
-        format!("{value:e}").replace('e', "e+")
-    } else if size != 0.0 && size < 1e-6 {
-        format!("{value:e}")
-    } else {
-        value.to_string()
     }
 }
 
@@ -231,8 +219,8 @@ fn json(value: Option<&Value>, out: &mut String) -> Option<()> {
         Some(Value::StringValue(text)) => out.push_str(&quoted(text)),
         Some(Value::BoolValue(value)) => out.push_str(if *value { "true" } else { "false" }),
         Some(Value::IntValue(value)) => out.push_str(&value.to_string()),
-        Some(Value::DoubleValue(value)) => out.push_str(&value.is_finite().then(|| number(*value))?),
-        Some(Value::BytesValue(bytes)) => out.push_str(&quoted(&base64(bytes))),
+        Some(Value::DoubleValue(value)) => out.push_str(&value.is_finite().then(|| format_float(*value))?),
+        Some(Value::BytesValue(bytes)) => out.push_str(&quoted(&BASE64_STANDARD.encode(bytes))),
         Some(Value::ArrayValue(list)) => {
             out.push('[');
             for (at, value) in list.values.iter().enumerate() {
@@ -257,21 +245,6 @@ fn json(value: Option<&Value>, out: &mut String) -> Option<()> {
         _ => out.push_str("null"),
     }
     Some(())
-}
-
-/// Bytes in base64, padded.
-pub(crate) fn base64(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let bits =
-            group.iter().fold(0u32, |bits, byte| bits << 8 | u32::from(*byte)) << (8 * (3 - group.len()));
-        for at in 0..4 {
-            let six = (bits >> (18 - 6 * at)) & 63;
-            out.push(if at <= group.len() { char::from(ALPHABET[six as usize]) } else { '=' });
-        }
-    }
-    out
 }
 
 #[cfg(test)]

@@ -7,6 +7,9 @@
 use std::cell::{Cell, RefCell};
 use std::fmt;
 
+use base64::Engine;
+use base64::alphabet::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use tricord_model::protobuf::put;
 
@@ -201,7 +204,8 @@ impl<'de> Visitor<'de> for Value<'_> {
                 put::bytes(self.field.number, &id, self.out);
             }
             Kind::Bytes => {
-                let bytes = base64(text).ok_or_else(|| self.unexpected::<E>("text that is not base64"))?;
+                let bytes =
+                    decode_base64(text).ok_or_else(|| self.unexpected::<E>("text that is not base64"))?;
                 put::bytes(self.field.number, &bytes, self.out);
             }
             Kind::Double => {
@@ -248,30 +252,34 @@ impl Value<'_> {
     }
 }
 
-/// Decodes base64, in the standard or the URL alphabet, padded or not.
-fn base64(text: &str) -> Option<Vec<u8>> {
-    let text = text.trim_end_matches('=').as_bytes();
-    let mut out = Vec::with_capacity(text.len() / 4 * 3 + 2);
-    for group in text.chunks(4) {
-        let mut bits = 0u32;
-        for byte in group {
-            let six = match byte {
-                b'A'..=b'Z' => byte - b'A',
-                b'a'..=b'z' => byte - b'a' + 26,
-                b'0'..=b'9' => byte - b'0' + 52,
-                b'+' | b'-' => 62,
-                b'/' | b'_' => 63,
-                _ => return None,
-            };
-            bits = bits << 6 | u32::from(six);
+/// Decodes base64 in the standard or URL-safe alphabet, with any amount of padding.
+fn decode_base64(text: &str) -> Option<Vec<u8>> {
+    static ENGINE: GeneralPurpose =
+        GeneralPurpose::new(&STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
+    let text = text.trim_end_matches('=');
+    ENGINE.decode(text).or_else(|_| ENGINE.decode(text.replace('-', "+").replace('_', "/"))).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::decode_base64;
+
+    #[test]
+    fn base64_accepts_both_alphabets_and_any_padding() {
+        let check = |text: &str, expected: Option<&[u8]>| {
+            assert_eq!(decode_base64(text).as_deref(), expected, "{text}")
+        };
+        for text in ["YQ", "YQ=", "YQ==", "YQ=====", "YR"] {
+            check(text, Some(b"a"));
         }
-        bits <<= 6 * (4 - group.len()) + 8;
-        match group.len() {
-            4 => out.extend_from_slice(&bits.to_be_bytes()[..3]),
-            3 => out.extend_from_slice(&bits.to_be_bytes()[..2]),
-            2 => out.extend_from_slice(&bits.to_be_bytes()[..1]),
-            _ => return None,
+        for text in ["+/+/", "-_-_", "+_-/"] {
+            check(text, Some(&[0xfb, 0xff, 0xbf]));
+        }
+        for text in ["", "=="] {
+            check(text, Some(b""));
+        }
+        for text in ["Y", "YWJjY", "YQ==YQ", "Y=Q", "YQ\n", "Y Q"] {
+            check(text, None);
         }
     }
-    Some(out)
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use tricord_model::protobuf::{self, WireError};
 
-use super::super::super::json::quote;
+use super::super::super::json::{format_float, quote};
 use super::super::{Fields, Text};
-use crate::translate::{base64, number};
 
 /// How deep lists and maps may lie in one another.
 const MAX_DEPTH: u32 = 32;
@@ -99,8 +99,8 @@ fn shown<'a>(value: Any<'a>, fields: &mut Fields<'a>) -> Result<Text<'a>, WireEr
         Any::Text(text) => Text::Sent(text),
         Any::Bool(value) => Text::Sent(if value { "true" } else { "false" }),
         Any::Int(value) => fields.show(value),
-        Any::Double(value) => fields.make(|out| out.push_str(&number(value))),
-        Any::Bytes(bytes) => fields.make(|out| out.push_str(&base64(bytes))),
+        Any::Double(value) => fields.make(|out| out.push_str(&format_float(value))),
+        Any::Bytes(bytes) => fields.make(|out| BASE64_STANDARD.encode_string(bytes, out)),
         Any::List(_) | Any::Map(_) => {
             let mut result = Ok(());
             let text = fields.make(|out| result = json(value, MAX_DEPTH, out));
@@ -117,10 +117,10 @@ fn json(value: Any<'_>, depth: u32, out: &mut String) -> Result<(), WireError> {
         Any::Text(text) => quote(text, out),
         Any::Bool(value) => out.push_str(if value { "true" } else { "false" }),
         Any::Int(value) => out.push_str(&value.to_string()),
-        Any::Double(value) if value.is_finite() => out.push_str(&number(value)),
+        Any::Double(value) if value.is_finite() => out.push_str(&format_float(value)),
         // JSON has no infinity and no NaN.
         Any::Nothing | Any::Double(_) => out.push_str("null"),
-        Any::Bytes(bytes) => quote(&base64(bytes), out),
+        Any::Bytes(bytes) => quote(&BASE64_STANDARD.encode(bytes), out),
         Any::List(values) => {
             let (mut message, deeper) = (protobuf::Fields(values), deeper()?);
             out.push('[');
