@@ -15,16 +15,10 @@ pub(crate) mod sent;
 pub mod text;
 pub mod zipkin;
 
-use std::ops::RangeInclusive;
-
 use tricord_model::{Batch, Labels, MetricMetadata, SeriesBatch, SeriesData};
 
-use crate::Error;
-
-/// How many reasons an answer names; the rest is only counted.
-const MAX_REASONS: usize = 10;
-/// How much of one reason an answer shows.
-const MAX_REASON_CHARS: usize = 400;
+use crate::error::Error;
+pub use crate::outcome::Rejected;
 
 /// Where decoded data goes: into memory, or straight into what is sent to the shards.
 pub trait Sink {
@@ -69,76 +63,6 @@ impl Sink for Decoded {
 
     fn rejected(&mut self) -> &mut Rejected {
         &mut self.rejected
-    }
-}
-
-/// What was refused for good.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rejected {
-    /// Samples (floats and histograms), or data points of an OTLP request.
-    pub samples: u64,
-    /// Exemplars.
-    pub exemplars: u64,
-    /// Spans.
-    pub spans: u64,
-    /// Log records.
-    pub records: u64,
-    /// Series without a sample, where the protocol forbids them.
-    pub series: u64,
-    /// The first reasons, for people.
-    pub reasons: Vec<String>,
-    /// The times that log records may have, in milliseconds, as far as shards say it: they have refused all others.
-    pub accepted_logs: Option<RangeInclusive<i64>>,
-}
-
-impl Rejected {
-    /// Keeps a reason while there are few; repeated ones are kept once.
-    pub fn reason(&mut self, reason: impl Into<String>) {
-        if self.reasons.len() < MAX_REASONS {
-            let mut reason = reason.into();
-            // Label values may be long, and the answer goes into somebody's log.
-            if let Some((end, _)) = reason.char_indices().nth(MAX_REASON_CHARS) {
-                reason.truncate(end);
-                reason.push('…');
-            }
-            if !self.reasons.contains(&reason) {
-                self.reasons.push(reason);
-            }
-        }
-    }
-
-    /// Samples, spans and log records together.
-    #[must_use]
-    pub fn items(&self) -> u64 {
-        self.samples + self.spans + self.records
-    }
-
-    /// Whether nothing was refused.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        !self.fails() && self.exemplars == 0 && self.reasons.is_empty()
-    }
-
-    /// Whether a sender must be told that its request failed, as a whole or in part. Exemplars and what describes data stand
-    /// beside it: without them the write still succeeds.
-    #[must_use]
-    pub fn fails(&self) -> bool {
-        self.samples > 0 || self.spans > 0 || self.records > 0 || self.series > 0
-    }
-
-    /// Adds what another part refused.
-    pub fn add(&mut self, other: Self) {
-        self.samples += other.samples;
-        self.exemplars += other.exemplars;
-        self.spans += other.spans;
-        self.records += other.records;
-        self.series += other.series;
-        other.reasons.into_iter().for_each(|reason| self.reason(reason));
-        // Clocks of data nodes differ: what one of them may have refused was not taken.
-        self.accepted_logs = match (self.accepted_logs.take(), other.accepted_logs) {
-            (Some(a), Some(b)) => Some(*a.start().max(b.start())..=*a.end().min(b.end())),
-            (a, b) => a.or(b),
-        };
     }
 }
 

@@ -11,8 +11,7 @@ use tonic::Code;
 use tricord_model::protobuf::WireError;
 use tricord_wire::ErrorKind;
 
-use crate::decode::Rejected;
-use crate::forward::Written;
+use crate::outcome::{Rejected, Written};
 
 /// A refused or failed write.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -18,9 +18,9 @@ use tricord_routing::Sharder;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error as WireError, ErrorKind};
 
-use crate::decode::Rejected;
 use crate::limits::Taken;
 use crate::metrics::{KindLabel, Metrics};
+use crate::outcome::{Rejected, Written};
 use crate::route::{Piece, Rounds};
 use crate::series::{Rooms, SeriesUse};
 
@@ -28,21 +28,6 @@ use crate::series::{Rooms, SeriesUse};
 const RATE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Permits of a node's semaphore stand for so many bytes.
 const PERMIT_BYTES: usize = 1024;
-
-/// What the shards acknowledged.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Written {
-    /// Float samples.
-    pub samples: u64,
-    /// Native histogram samples.
-    pub histograms: u64,
-    /// Exemplars.
-    pub exemplars: u64,
-    /// Spans.
-    pub spans: u64,
-    /// Log records.
-    pub records: u64,
-}
 
 /// How far a forwarded request is, and in the end how it ended.
 #[derive(Debug, Default)]
@@ -53,13 +38,6 @@ pub(crate) struct Forwarded {
     pub(crate) unknowing: BTreeSet<ShardId>,
     /// Shards that did not acknowledge, each with its last failure.
     pub(crate) failed: BTreeMap<ShardId, WireError>,
-}
-
-impl Written {
-    /// Samples, spans and log records together.
-    pub(crate) fn items(self) -> u64 {
-        self.samples + self.histograms + self.spans + self.records
-    }
 }
 
 impl Forwarded {

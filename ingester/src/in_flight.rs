@@ -5,7 +5,7 @@ use std::time::Duration;
 use prometheus_client::metrics::gauge::Gauge;
 use tricord_runtime::{MemoryBudget, Reservation};
 
-use crate::Error;
+use crate::error::Error;
 
 /// When to come back after a refusal: bodies are gone within seconds.
 const RETRY_AFTER: Duration = Duration::from_secs(2);

@@ -12,7 +12,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use tricord_model::{MetricMetadata, SeriesData, ShardId, Tenant};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::decode::{Rejected, Sink};
+use crate::decode::Sink;
+use crate::outcome::Rejected;
 use crate::route::Router;
 
 /// About what a label set takes here.

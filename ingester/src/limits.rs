@@ -8,9 +8,9 @@ use tricord_model::{ByteSize, LimitOverrides, METRIC_NAME, Tenant, TenantOverrid
 use tricord_routing::ShardMap;
 use tricord_runtime::{Rate, Rates};
 
-use crate::Error;
 use crate::config::{Limits, TenantLimits};
 use crate::decode::labels::short;
+use crate::error::Error;
 
 /// Labels that the description of a target may have, whatever other series may: each attribute of a resource is one, and
 /// Kubernetes alone gives forty.

@@ -21,7 +21,7 @@ use tricord_model::Tenant;
 use self::apply::{Action, Step};
 use self::file::File;
 use self::mask::HashKey;
-use crate::Error;
+use crate::error::Error;
 
 pub(crate) use apply::Ruled;
 pub use file::KeySource;

@@ -7,8 +7,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use tricord_runtime::{Metrics as Registry, latency_histogram, size_histogram};
 
-use crate::decode::Rejected;
-use crate::forward::Written;
+use crate::outcome::{Rejected, Written};
 
 /// A protocol's name.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]

@@ -29,8 +29,9 @@ use http::header::RETRY_AFTER;
 use tricord_model::Tenant;
 
 use crate::decode::otlp::Signal;
+use crate::error::Error;
+use crate::ingester::Ingester;
 use crate::metrics::{ProtocolLabel, RequestLabel};
-use crate::{Error, Ingester};
 
 pub use door::{is_for_writes, not_found};
 pub use grpc::routes as grpc_routes;

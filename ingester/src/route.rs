@@ -18,9 +18,10 @@ use tricord_model::{
 use tricord_routing::Sharder;
 
 use crate::config::TenantLimits;
-use crate::decode::{Decoded, Rejected, Sink};
+use crate::decode::{Decoded, Sink};
 use crate::limits::misshapen;
 use crate::log_rules::LogRules;
+use crate::outcome::Rejected;
 use spread::Spreading;
 
 pub(crate) use identity::RecordIdentity;

@@ -4,7 +4,7 @@ use tricord_model::protobuf::{Fields, Wire, WireError, unzigzag};
 use tricord_model::{BucketSpan, CounterResetHint, FloatHistogram, is_stale};
 
 use super::Allowance;
-use crate::Error;
+use crate::error::Error;
 
 /// The finest resolution that is stored.
 const MAX_SCHEMA: i32 = 8;

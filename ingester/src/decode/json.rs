@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::Error;
+use crate::error::Error;
 
 /// How deep values may lie in one another.
 const MAX_DEPTH: u32 = 128;

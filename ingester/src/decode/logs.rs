@@ -18,7 +18,7 @@ use tricord_model::LogRow;
 
 use super::labels::short;
 use super::{Allowance, Rejected};
-use crate::Error;
+use crate::error::Error;
 
 pub(crate) use fields::{Fields, Text};
 

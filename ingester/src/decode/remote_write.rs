@@ -11,7 +11,7 @@ use tricord_model::{
 
 use super::labels::{plain_labels, shown, sort_series};
 use super::{Allowance, Sink, histogram};
-use crate::Error;
+use crate::error::Error;
 
 /// Decodes a request into a sink. Series that are broken by themselves are counted as rejected; the others are kept.
 ///

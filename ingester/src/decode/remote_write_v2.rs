@@ -8,7 +8,7 @@ use super::labels::{plain_labels, shown, sort_series};
 use super::remote_write::{Parts, sample};
 use super::sent::{means, push_label};
 use super::{Allowance, Sink};
-use crate::Error;
+use crate::error::Error;
 
 /// Labels of more bytes are not remembered: a few bytes of references may name any number of long texts.
 const MAX_REMEMBERED: usize = 16 << 10;

@@ -8,7 +8,7 @@ use tricord_model::{Exemplar, METRIC_NAME, MetricKind, MetricMetadata, Sample, S
 
 use super::labels::{plain_labels, series_labels, short};
 use super::{Allowance, Decoded};
-use crate::Error;
+use crate::error::Error;
 
 /// How to read a text.
 #[derive(Debug, Clone, Default)]

@@ -26,7 +26,7 @@ use tricord_model::{SpanRecord, TraceId};
 
 use super::labels::short;
 use super::{Allowance, Decoded};
-use crate::Error;
+use crate::error::Error;
 
 pub use json::decode as decode_json;
 pub use protobuf::decode as decode_protobuf;

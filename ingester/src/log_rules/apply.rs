@@ -10,8 +10,9 @@ use super::matching::Matching;
 use super::relabel::Relabel;
 use super::sample::Sample;
 use super::{LogRules, file};
+use crate::decode::Allowance;
 use crate::decode::logs::Records;
-use crate::decode::{Allowance, Rejected};
+use crate::outcome::Rejected;
 
 /// A rule, shared by all requests.
 #[derive(Debug)]

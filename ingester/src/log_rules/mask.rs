@@ -13,10 +13,10 @@ use tricord_model::{LogRow, compile_search};
 
 use super::file;
 use super::relabel::check_names;
-use crate::Error;
 use crate::decode::Allowance;
 use crate::decode::logs::document::edit_fields;
 use crate::decode::logs::{Pairs, SERVICE_NAME, is_field_or_duplicate, name_service};
+use crate::error::Error;
 
 /// What a rule calls a record's text.
 pub(super) const LINE: &str = "line";

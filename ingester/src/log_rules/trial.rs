@@ -4,9 +4,9 @@ use serde_json::json;
 use tricord_model::{Labels, LogRow, Tenant};
 
 use super::{LogRules, Ruled};
-use crate::Error;
 use crate::decode::Allowance;
 use crate::decode::logs::{Recorder, Records, push};
+use crate::error::Error;
 
 /// What the rules leave of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]

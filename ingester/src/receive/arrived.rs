@@ -6,10 +6,12 @@ use tokio::time::Instant;
 use tricord_model::Tenant;
 
 use super::Observed;
+use crate::error::Error;
 use crate::in_flight::Held;
+use crate::ingester::compute;
 use crate::label_cache::{LabelCache, Naming, Recalling};
+use crate::outcome::Outcome;
 use crate::route::{Routed, Router};
-use crate::{Error, Outcome, compute};
 
 /// Where a tenant's request goes, with what is remembered of earlier ones.
 pub(super) struct Routing<'a> {

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use tokio::time::Instant;
 
-use crate::Error;
+use crate::error::Error;
 use crate::in_flight::Held;
 
 /// How a body is packed.

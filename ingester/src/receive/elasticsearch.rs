@@ -16,9 +16,10 @@ use super::arrived::{self, Routing};
 use super::otlp::otlp_packing;
 use super::{Observed, body, failed, header, logs, tenant};
 use crate::decode::logs::bulk::{Items, Names, decode};
+use crate::error::Error;
 use crate::in_flight::Held;
+use crate::ingester::Ingester;
 use crate::route::RecordIdentity;
-use crate::{Error, Ingester};
 
 /// Where all of it lies.
 pub(super) const PREFIX: &str = "/elasticsearch";

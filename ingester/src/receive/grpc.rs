@@ -23,7 +23,9 @@ use super::otlp::write;
 use super::status::{self, Encoding};
 use super::{Observed, header, late, tenant};
 use crate::decode::otlp::Signal;
-use crate::{Error, Ingester, Outcome};
+use crate::error::Error;
+use crate::ingester::Ingester;
+use crate::outcome::Outcome;
 
 /// One byte says whether the message is packed, four how long it is.
 const PREFIX: usize = 5;

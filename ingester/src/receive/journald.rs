@@ -20,9 +20,11 @@ use tricord_model::Tenant;
 use super::arrived::{self, Routing};
 use super::{Observed, header, logs, tenant};
 use crate::decode::logs::journald::{MAX_BATCH_BYTES, Reader, decode};
+use crate::error::Error;
 use crate::in_flight::Held;
+use crate::ingester::Ingester;
+use crate::outcome::Outcome;
 use crate::route::RecordIdentity;
-use crate::{Error, Ingester, Outcome};
 
 /// How long one batch may wait for the tenant's rate limit before the upload fails.
 const RATE_LIMIT_TIMEOUT: Duration = Duration::from_secs(3600);

@@ -7,7 +7,7 @@ use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
 
-use crate::Error;
+use crate::error::Error;
 
 /// No sender waits longer than that for a refusal; their own limits are 5 seconds and more.
 const MOST: Duration = Duration::from_secs(1);

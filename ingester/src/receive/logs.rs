@@ -5,11 +5,11 @@ use http::StatusCode;
 
 use super::arrived::Routing;
 use super::failed;
-use crate::decode::Rejected;
 use crate::decode::logs::Recorder;
+use crate::error::Error;
 use crate::in_flight::Held;
+use crate::outcome::{Outcome, Rejected};
 use crate::route::RecordIdentity;
-use crate::{Error, Outcome};
 
 /// Hands a decoder of a body of so many bytes what takes its records, and reserves what those take.
 pub(super) fn record<R>(

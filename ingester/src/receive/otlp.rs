@@ -15,10 +15,12 @@ use super::{Observed, header, tenant};
 use crate::decode::Allowance;
 use crate::decode::logs;
 use crate::decode::otlp::{Signal, decode_traces, json_with_valid_text, to_protobuf, with_valid_text};
+use crate::error::Error;
 use crate::in_flight::Held;
+use crate::ingester::{Ingester, compute};
+use crate::outcome::Outcome;
 use crate::route::RecordIdentity;
 use crate::translate::{Translation, translate};
-use crate::{Error, Ingester, Outcome, compute};
 
 /// `POST /v1/{metrics,traces,logs}`.
 pub(super) async fn export(ingester: Arc<Ingester>, signal: Signal, request: Request) -> Response {

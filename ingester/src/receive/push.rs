@@ -10,9 +10,11 @@ use super::arrived::{self, Routing};
 use super::body::{self, Packing};
 use super::{Observed, header, logs, tenant};
 use crate::decode::logs::push::{decode_json, decode_protobuf};
+use crate::error::Error;
 use crate::in_flight::Held;
+use crate::ingester::Ingester;
+use crate::outcome::Outcome;
 use crate::route::RecordIdentity;
-use crate::{Error, Ingester, Outcome};
 
 pub(super) async fn push(ingester: Arc<Ingester>, request: Request) -> Response {
     let observed = Observed::new(&ingester, "loki");

@@ -12,9 +12,10 @@ use super::arrived::{self, Routing};
 use super::body;
 use super::{Observed, header, late, retry_after_seconds, tenant};
 use crate::decode::{Allowance, remote_write, remote_write_v2};
-use crate::forward::Written;
+use crate::error::Error;
 use crate::in_flight::Held;
-use crate::{Error, Ingester, Outcome};
+use crate::ingester::Ingester;
+use crate::outcome::{Outcome, Written};
 
 /// The message that a request carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

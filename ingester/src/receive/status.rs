@@ -8,7 +8,8 @@ use http::{HeaderValue, StatusCode};
 use tricord_model::protobuf::put;
 
 use crate::decode::otlp::Signal;
-use crate::{Error, Rejected};
+use crate::error::Error;
+use crate::outcome::Rejected;
 
 /// How an OTLP body is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

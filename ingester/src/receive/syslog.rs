@@ -21,11 +21,12 @@ use tricord_runtime::{Seldom, Shutdown, now_ms};
 use self::frames::Frame;
 use super::arrived::{self, Routing};
 use super::{Observed, logs, writable};
-use crate::decode::Rejected;
 use crate::decode::logs::syslog::{Decoder, Origin};
+use crate::error::Error;
 use crate::in_flight::Held;
+use crate::ingester::Ingester;
+use crate::outcome::{Outcome, Rejected};
 use crate::route::RecordIdentity;
-use crate::{Error, Ingester, Outcome};
 
 /// What may wait, with what each message takes beside its text. A burst of this size passes whatever the store does.
 const QUEUE_BYTES: u32 = 32 << 20;

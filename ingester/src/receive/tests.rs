@@ -11,6 +11,7 @@ use prost::Message;
 use tower::ServiceExt;
 use tricord_model::protobuf::put;
 use tricord_model::{ByteSize, HumanDuration, Value};
+use tricord_runtime::now_ms;
 
 use super::*;
 use crate::Config;
@@ -379,8 +380,6 @@ async fn text_is_imported_with_the_time_of_its_arrival() {
     let answer = post(&setup, "/api/v1/import/prometheus?timestamp=x", &[], "up 1").await;
     assert_eq!(answer.status, StatusCode::BAD_REQUEST);
 }
-
-use crate::now_ms;
 
 fn framed(flag: u8, message: &[u8]) -> Vec<u8> {
     let mut out = vec![flag];

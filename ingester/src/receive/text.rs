@@ -12,7 +12,9 @@ use super::otlp::otlp_packing;
 use super::{Observed, body, failed, header, tenant};
 use crate::decode::Allowance;
 use crate::decode::text::{Options, decode};
-use crate::{Error, Ingester, Outcome, compute};
+use crate::error::Error;
+use crate::ingester::{Ingester, compute};
+use crate::outcome::Outcome;
 
 /// Takes an exposition. `timestamp` (milliseconds) stands in for missing times, `extra_label=name=value` is set on all.
 pub(super) async fn import(ingester: Arc<Ingester>, request: Request) -> Response {

@@ -14,8 +14,10 @@ use super::otlp::otlp_packing;
 use super::{Observed, failed, header, tenant};
 use crate::decode::Allowance;
 use crate::decode::zipkin::{decode_json, decode_protobuf};
+use crate::error::Error;
 use crate::in_flight::Held;
-use crate::{Error, Ingester, Outcome};
+use crate::ingester::Ingester;
+use crate::outcome::Outcome;
 
 /// Takes a list of spans. What is refused of it is told; only where all are, the request fails.
 pub(super) async fn spans(ingester: Arc<Ingester>, request: Request) -> Response {

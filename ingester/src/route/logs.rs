@@ -6,13 +6,14 @@ use tricord_runtime::since_epoch;
 
 use super::spread::slice_of;
 use super::{RecordIdentity, Router};
-use crate::Error;
 use crate::config::TenantLimits;
 use crate::decode::labels::short;
 use crate::decode::logs::{Recorder, Records};
-use crate::decode::{Allowance, Rejected, Sink};
+use crate::decode::{Allowance, Sink};
+use crate::error::Error;
 use crate::limits::misshapen_label;
 use crate::log_rules::Ruled;
+use crate::outcome::Rejected;
 
 /// Text that a chunk takes before the next one begins.
 const CHUNK_BYTES: usize = 4 << 20;

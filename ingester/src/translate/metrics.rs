@@ -16,10 +16,10 @@ use tricord_model::{
 use super::labels::{Pairs, scope, text};
 use super::target::{INFO, Target};
 use super::{MetricShape, Translation, histogram, metric_name, unit_name};
-use crate::Error;
 use crate::decode::labels::short;
 use crate::decode::sent::means;
 use crate::decode::{Allowance, Sink};
+use crate::error::Error;
 
 /// The flag of a point that only says that nothing was recorded.
 pub(super) const NO_RECORDED_VALUE: u32 = 1;

@@ -13,10 +13,10 @@ use super::metrics::{Family, NO_RECORDED_VALUE, Output, Told, millis};
 use super::sent::Point;
 use super::target::Target;
 use super::{MetricShape, Translation};
-use crate::Error;
 use crate::decode::otlp::build;
 use crate::decode::sent::push_label;
 use crate::decode::{Allowance, Sink};
+use crate::error::Error;
 
 /// Points of so many bytes are reserved for before they are built.
 const LARGE_POINT: usize = 4 << 10;

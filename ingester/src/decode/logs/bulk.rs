@@ -13,7 +13,7 @@ use super::document::{MAX_FLATTENED_DEPTH, edit_fields};
 use super::fields::{append_key, oversized_reason};
 use super::time::{rfc3339, since_1970};
 use super::{Fields, Pairs, Recorder, Stream, Text, is_field_or_duplicate, recycled, sort_fields};
-use crate::Error;
+use crate::error::Error;
 
 /// What an answer takes for each action.
 const ITEM_BYTES: usize = 64;

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Fields, Recorder, Stream, Text, syslog};
-use crate::Error;
+use crate::error::Error;
 
 /// What of a field's value is kept: a crashed process may leave its memory in one.
 const MAX_VALUE_BYTES: usize = 256 << 10;

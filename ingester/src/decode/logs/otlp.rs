@@ -7,7 +7,7 @@ use tricord_model::protobuf::{self, Wire, WireError};
 
 use super::fields::oversized_reason;
 use super::{Fields, PAIRS_SHARE, Pairs, Recorder, Stream, Text, pair_bytes, sort_fields};
-use crate::Error;
+use crate::error::Error;
 
 /// Attributes of a resource that become labels, under their names as labels.
 const LABELS: [&str; 18] = [

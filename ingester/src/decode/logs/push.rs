@@ -9,7 +9,7 @@ use tricord_model::protobuf::{self, WireError};
 use super::super::json::{Json, JsonError, Quoted, Value};
 use super::time::rfc3339;
 use super::{Fields, Recorder, Stream, Text};
-use crate::Error;
+use crate::error::Error;
 
 fn wrong(error: WireError) -> Error {
     Error::Invalid(format!("body is not a valid push request: {error}"))

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use super::time::{days, rfc3339, year_of};
 use super::{Fields, Recorder, Stream, Text};
-use crate::Error;
+use crate::error::Error;
 
 const SEVERITIES: [&str; 8] = ["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"];
 const FACILITIES: [&str; 24] = [

@@ -9,7 +9,7 @@ use prost::Message;
 use super::super::Allowance;
 use super::check::check_piece;
 use super::schema;
-use crate::Error;
+use crate::error::Error;
 
 fn piece<M: Message + Default>(
     schema: &'static schema::Message,

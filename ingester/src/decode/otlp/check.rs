@@ -8,7 +8,7 @@ use tricord_model::protobuf::{Fields, Wire, WireError, short_pair};
 use super::super::Allowance;
 use super::Signal;
 use super::schema::{Field, KEY_VALUE, Kind, Message, SPAN};
-use crate::Error;
+use crate::error::Error;
 
 /// The first bytes of the values of attributes.
 const TEXT: u8 = 1 << 3 | 2;

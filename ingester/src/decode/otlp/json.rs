@@ -15,8 +15,8 @@ use tricord_model::protobuf::put;
 
 use super::Signal;
 use super::schema::{Field, Kind, LOG_RECORD, METRIC, Message, SPAN};
-use crate::Error;
 use crate::decode::labels::short;
+use crate::error::Error;
 
 /// Turns a JSON request into its protobuf form.
 ///

@@ -58,7 +58,7 @@ impl Message {
         })
     }
 
-    pub(super) fn pay(&self, allowance: &mut Allowance) -> Result<(), crate::Error> {
+    pub(super) fn pay(&self, allowance: &mut Allowance) -> Result<(), crate::error::Error> {
         allowance.charge(self.cost)
     }
 }

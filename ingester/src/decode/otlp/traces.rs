@@ -6,7 +6,7 @@ use tricord_model::{SpanRecord, TraceId};
 
 use super::super::{Allowance, Decoded};
 use super::Signal;
-use crate::Error;
+use crate::error::Error;
 
 /// Routing copies a resource and scope into every message that holds one of their spans. The first this many spans of a
 /// scope are assumed to go to different shards, and one in this many later spans to start a new message.

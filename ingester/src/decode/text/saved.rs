@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::super::Allowance;
-use crate::Error;
+use crate::error::Error;
 
 const NOT_UTF8: &str = "the text is not UTF-8, and no byte-order mark says what it is: save it as UTF-8";
 

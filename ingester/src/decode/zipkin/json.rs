@@ -12,7 +12,7 @@ use super::super::json::{Json as Reader, Value, replace_lone_surrogates};
 use super::super::labels::short;
 use super::super::{Allowance, Decoded};
 use super::{Endpoint, Sent, Spans};
-use crate::Error;
+use crate::error::Error;
 
 /// Decodes a list of spans. Those that are none are counted in `rejected`; the others are kept.
 /// `arrival_ns` is the fallback for spans without a timestamp.

@@ -8,7 +8,7 @@ use tricord_model::protobuf::{Fields, Wire, WireError};
 
 use super::super::{Allowance, Decoded};
 use super::{Endpoint, Sent, Spans};
-use crate::Error;
+use crate::error::Error;
 
 /// Decodes a list of spans. Those that are none are counted in `rejected`; the others are kept.
 /// `arrival_ns` is the fallback for spans without a timestamp.

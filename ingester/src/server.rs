@@ -1,0 +1,50 @@
+//! Serves the ingester's own listeners: OTLP over HTTP and gRPC, and syslog.
+
+use std::sync::Arc;
+
+use tokio::net::TcpListener;
+use tricord_runtime::Shutdown;
+
+use crate::ingester::Ingester;
+use crate::receive::{SyslogListener, grpc_routes, not_found, router, run_syslog};
+
+/// The sockets of an ingester.
+pub struct Listeners {
+    /// OTLP over gRPC (4317).
+    pub otlp_grpc: TcpListener,
+    /// OTLP over HTTP (4318).
+    pub otlp_http: TcpListener,
+    /// Syslog, one for each address.
+    pub syslog: Vec<SyslogListener>,
+    /// Who may come in by OTLP.
+    pub web: tricord_runtime::Web,
+}
+
+/// Serves OTLP and syslog until shutdown. Remote write, the text format and logs of other senders share the process' HTTP port through [`router`].
+///
+/// # Errors
+/// When a listener fails.
+pub async fn run(
+    ingester: Arc<Ingester>,
+    listeners: Listeners,
+    metrics: &tricord_runtime::Metrics,
+    shutdown: Shutdown,
+) -> Result<(), tricord_runtime::Error> {
+    let routes = router(Arc::clone(&ingester)).fallback(not_found);
+    let routes = tricord_runtime::telemetry::traced(routes, metrics);
+    let http =
+        tricord_runtime::serve_http(listeners.otlp_http, routes, shutdown.clone(), listeners.web.clone());
+    let grpc = tricord_runtime::serve_grpc(
+        listeners.otlp_grpc,
+        grpc_routes(Arc::clone(&ingester)),
+        shutdown.clone(),
+        listeners.web,
+    );
+    let syslog = async {
+        let run = |listener| run_syslog(Arc::clone(&ingester), listener, shutdown.clone());
+        futures::future::join_all(listeners.syslog.into_iter().map(run)).await;
+        Ok(())
+    };
+    tokio::try_join!(http, grpc, syslog)?;
+    Ok(())
+}
