@@ -114,14 +114,27 @@ impl Ingester {
         }
         let items = decoded.batch.samples() + decoded.batch.spans.len();
         let mut router = self.router(tenant, items * 256, deadline).await?;
-        let sender = tenant.clone();
         let routing = move || {
-            fair::writing_for(&sender, || router.take(decoded));
+            router.take(decoded);
             router.finish()
         };
-        let routed = compute(items * 512, routing).await;
+        let routed = self.compute(tenant, items * 512, routing).await;
         let sent = self.send(tenant, routed, deadline).await?;
         self.finish(sent, protocol)
+    }
+
+    /// Runs the CPU work of a tenant's write under the fairness scheduler. Work on up to [`INLINE_BYTES`] runs on the current
+    /// thread, and larger work on the blocking pool.
+    pub(crate) async fn compute<R: Send + 'static>(
+        &self,
+        tenant: &Tenant,
+        bytes: usize,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> R {
+        let _write = fair::Write::begin();
+        let tenant = tenant.clone();
+        let work = move || fair::writing_for(&tenant, work);
+        if bytes <= INLINE_BYTES { work() } else { tricord_runtime::blocking(work).await }
     }
 
     /// Until when a request that arrives now is tried.
@@ -366,10 +379,4 @@ fn failure(
             rejected: Box::new(rejected),
         },
     }
-}
-
-/// Runs work on this thread when it is small, else on the pool for blocking work.
-pub(crate) async fn compute<R: Send + 'static>(bytes: usize, work: impl FnOnce() -> R + Send + 'static) -> R {
-    let _write = fair::Write::begin();
-    if bytes <= INLINE_BYTES { work() } else { tricord_runtime::blocking(work).await }
 }

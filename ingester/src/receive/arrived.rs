@@ -8,7 +8,6 @@ use tricord_model::Tenant;
 use super::Observed;
 use crate::error::Error;
 use crate::in_flight::Held;
-use crate::ingester::compute;
 use crate::label_cache::{LabelCache, Naming, Recalling};
 use crate::outcome::Outcome;
 use crate::route::{Routed, Router};
@@ -76,9 +75,9 @@ where
         let (memory, tenant, decode) = (ingester.memory.clone(), self.tenant.clone(), self.decode.clone());
         let work = move || {
             let routing = Routing { memory: &memory, tenant: &tenant, naming, router: &mut router };
-            let size = tricord_runtime::fair::writing_for(&tenant, || decode(&mut held, routing))?;
+            let size = decode(&mut held, routing)?;
             Ok((router.finish(), size, held))
         };
-        compute(self.cost, work).await
+        ingester.compute(self.tenant, self.cost, work).await
     }
 }

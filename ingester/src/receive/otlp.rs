@@ -17,7 +17,7 @@ use crate::decode::logs;
 use crate::decode::otlp::{Signal, decode_traces, json_with_valid_text, to_protobuf, with_valid_text};
 use crate::error::Error;
 use crate::in_flight::Held;
-use crate::ingester::{Ingester, compute};
+use crate::ingester::Ingester;
 use crate::outcome::Outcome;
 use crate::route::RecordIdentity;
 use crate::translate::{Translation, translate};
@@ -81,7 +81,7 @@ pub(super) async fn write(
         Err(Error::Invalid(reason)) => reason,
         result => return result,
     };
-    if let Some((body, held)) = repaired(observed.ingester, signal, encoding, packing, body).await? {
+    if let Some((body, held)) = repaired(observed.ingester, tenant, signal, encoding, packing, body).await? {
         let outcome = write_as_sent(observed, tenant, signal, encoding, Packing::None, body, held).await;
         return outcome.map(|mut outcome| {
             outcome.rejected.reason("text that is not UTF-8 is stored with U+FFFD for what is wrong in it");
@@ -94,6 +94,7 @@ pub(super) async fn write(
 /// A refused body with valid text, and what is held for it; nothing where its text is not what is wrong.
 async fn repaired(
     ingester: &Ingester,
+    tenant: &Tenant,
     signal: Signal,
     encoding: Encoding,
     packing: Packing,
@@ -112,7 +113,7 @@ async fn repaired(
         Ok(valid.map(|body| (Bytes::from(body), held)))
     };
     // Seldom, and nothing that others should wait for.
-    compute(usize::MAX, work).await
+    ingester.compute(tenant, usize::MAX, work).await
 }
 
 async fn write_as_sent(

@@ -6,14 +6,14 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use tricord_runtime::{fair, now_ms};
+use tricord_runtime::now_ms;
 
 use super::otlp::otlp_packing;
 use super::{Observed, body, failed, header, tenant};
 use crate::decode::Allowance;
 use crate::decode::text::{Options, decode};
 use crate::error::Error;
-use crate::ingester::{Ingester, compute};
+use crate::ingester::Ingester;
 use crate::outcome::Outcome;
 
 /// Takes an exposition. `timestamp` (milliseconds) stands in for missing times, `extra_label=name=value` is set on all.
@@ -47,19 +47,19 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, 
     let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
     let body = body::read(body, limit, config.body_timeout.into(), &mut held).await?;
     ingester.check_held_back(&tenant)?;
-    let sender = tenant.clone();
     // Text takes far longer than as many bytes of protobuf.
-    let (result, _held) = compute(body.len().saturating_mul(32), move || {
+    let cost = body.len().saturating_mul(32);
+    let work = move || {
         let result = body::unpack(packing, body, limit, &mut held).and_then(|body| {
             let mut allowance = Allowance::new(decoded_limit);
             held.grow(body.len().saturating_mul(5))?;
-            let decoded = fair::writing_for(&sender, || decode(&body, &options, &mut allowance))?;
+            let decoded = decode(&body, &options, &mut allowance)?;
             held.grow(allowance.used().saturating_sub(body.len().saturating_mul(5)))?;
             Ok((decoded, body.len()))
         });
         (result, held)
-    })
-    .await;
+    };
+    let (result, _held) = ingester.compute(&tenant, cost, work).await;
     let (decoded, size) = result?;
     observed.body(size);
     ingester.write(&tenant, decoded, observed.protocol).await
