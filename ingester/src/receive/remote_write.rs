@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
 use axum::extract::Request;
-use axum::response::Response;
-use http::header::{CONTENT_ENCODING, CONTENT_TYPE, RETRY_AFTER};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http::{HeaderMap, StatusCode};
 
 use super::arrived::{self, Routing};
 use super::body;
-use super::{Observed, header, late, retry_after_seconds, tenant};
+use super::{Observed, failed, header, tenant};
 use crate::decode::{Allowance, remote_write, remote_write_v2};
 use crate::error::Error;
 use crate::in_flight::Held;
@@ -106,9 +105,9 @@ fn snappy(headers: &HeaderMap) -> Result<(), Error> {
 }
 
 fn answer(version: Option<Version>, result: Result<Outcome, Error>) -> Response {
-    let (status, text, written, retry_after) = match &result {
+    let (mut response, written) = match &result {
         Ok(Outcome { written, rejected }) if !rejected.fails() => {
-            (StatusCode::NO_CONTENT, String::new(), *written, None)
+            (StatusCode::NO_CONTENT.into_response(), *written)
         }
         Ok(Outcome { written, rejected }) => {
             // The valid part is written; senders drop the request, people read why.
@@ -118,36 +117,24 @@ fn answer(version: Option<Version>, result: Result<Outcome, Error>) -> Response 
                 rejected.exemplars,
                 rejected.reasons.join("; ")
             );
-            (StatusCode::BAD_REQUEST, text, *written, None)
+            ((StatusCode::BAD_REQUEST, text).into_response(), *written)
         }
         Err(error) => {
             let written = match error {
                 Error::Unavailable { written, .. } => **written,
                 _ => Written::default(),
             };
-            (error.http_status(), format!("{error}\n"), written, error.retry_after())
+            (failed(error, (error.http_status(), format!("{error}\n"))), written)
         }
     };
-    let mut response = Response::new(Body::from(text));
-    *response.status_mut() = status;
-    let headers = response.headers_mut();
-    if status != StatusCode::NO_CONTENT {
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    }
-    if let Some(wait) = retry_after {
-        headers.insert(RETRY_AFTER, retry_after_seconds(wait).into());
-    }
     if version == Some(Version::V2) {
         for (name, count) in [
             ("x-prometheus-remote-write-samples-written", written.samples),
             ("x-prometheus-remote-write-histograms-written", written.histograms),
             ("x-prometheus-remote-write-exemplars-written", written.exemplars),
         ] {
-            headers.insert(name, count.into());
+            response.headers_mut().insert(name, count.into());
         }
-    }
-    if let Err(error) = &result {
-        late::mark(&mut response, error);
     }
     response
 }
