@@ -11,7 +11,7 @@ use tricord_model::{ShardId, Tenant};
 use tricord_runtime::{MemoryBudget, Seldom, fair, now_ms};
 use tricord_wire::{Error as WireError, ErrorKind};
 
-use crate::config::Config;
+use crate::config::{Config, TenantLimits};
 use crate::decode::{self, Decoded};
 use crate::error::Error;
 use crate::forward::{Forwarded, Forwarder};
@@ -177,7 +177,7 @@ impl Ingester {
         routed: Routed,
         deadline: Instant,
     ) -> Result<ForwardedRequest, Error> {
-        let Routed { rounds, items, spans, records, invalid: mut rejected, misshapen } = routed;
+        let Routed { rounds, items, spans, records, invalid: mut rejected, misshapen, limits } = routed;
         self.metrics.rejected("invalid", &rejected);
         self.metrics.rejected("limit", &misshapen);
         self.usage.refused(tenant, "invalid", rejected.items());
@@ -187,11 +187,10 @@ impl Ingester {
             return Ok(ForwardedRequest { rejected, ..ForwardedRequest::new(tenant) });
         }
         let sent = limits::Sent { items, spans, records };
-        let taken = self.take_rates(tenant, &sent).await;
+        let taken = self.take_rates(tenant, &limits, &sent).await;
         taken.inspect_err(|_| self.usage.refused(tenant, "rate", items))?;
         let span = sending_span(tenant, &rounds, items);
-        let allowed = self.limiter.of(tenant).max_series;
-        let writing = self.forwarder.write(tenant, allowed, rounds, deadline);
+        let writing = self.forwarder.write(tenant, limits.max_series, rounds, deadline);
         let forwarded = tracing::Instrument::instrument(writing, span.clone()).await;
         if !forwarded.failed.is_empty() {
             span.record("otel.status", "error");
@@ -200,8 +199,13 @@ impl Ingester {
     }
 
     /// Takes a request out of the tenant's rates, which all ingesters share.
-    async fn take_rates(&self, tenant: &Tenant, sent: &limits::Sent) -> Result<(), Error> {
-        for of in self.limiter.rates(tenant, sent) {
+    async fn take_rates(
+        &self,
+        tenant: &Tenant,
+        limits: &TenantLimits,
+        sent: &limits::Sent,
+    ) -> Result<(), Error> {
+        for of in limits::rates(tenant, limits, sent) {
             match self.forwarder.take_rate(tenant, &of).await {
                 Ok(None) => {}
                 Ok(Some(wait)) => {
@@ -233,7 +237,7 @@ impl Ingester {
         sent: &mut ForwardedRequest,
     ) {
         let span = sending_span(tenant, &routed.rounds, routed.items);
-        let allowed = self.limiter.of(tenant).max_series;
+        let allowed = routed.limits.max_series;
         let writing =
             self.forwarder.write_named(tenant, allowed, routed.rounds, deadline, &mut sent.forwarded);
         tracing::Instrument::instrument(writing, span).await;

@@ -100,29 +100,6 @@ impl Limiter {
         Ok(())
     }
 
-    /// The rates that a request of these counts is taken out of: those of the whole cluster. Each has a bucket of its own, and that of
-    /// everything has the tenant's name, as older data nodes know it. It comes last: what another one refuses is not taken out of it.
-    #[must_use]
-    pub fn rates(&self, tenant: &Tenant, sent: &Sent) -> Vec<Taken> {
-        let TenantLimits { rate, burst, span_rate, log_rate, .. } = self.of(tenant);
-        let name = tenant.as_str();
-        let rates = [
-            (format!("{name}#spans"), Rate::with_seconds(span_rate, 10.0), sent.spans, "spans", "span_rate"),
-            (
-                format!("{name}#logs"),
-                Rate::with_seconds(log_rate, 10.0),
-                sent.records,
-                "log records",
-                "log_rate",
-            ),
-            (name.to_owned(), Rate { rate, burst }, sent.items, "samples, spans and log records", RATE),
-        ];
-        let is_limited =
-            |(_, allowed, items, ..): &(String, Rate, u64, &str, &str)| allowed.rate > 0.0 && *items > 0;
-        let taken = |(bucket, allowed, items, what, setting)| Taken { bucket, allowed, items, what, setting };
-        rates.into_iter().filter(is_limited).map(taken).collect()
-    }
-
     /// Takes items out of a rate as far as it is counted here; `now` is any monotonic time.
     ///
     /// # Errors
@@ -130,6 +107,23 @@ impl Limiter {
     pub fn take(&self, tenant: &Tenant, of: &Taken, now: Duration) -> Result<(), Error> {
         self.rates.take(&of.bucket, of.items, of.allowed, now).map_err(|wait| of.too_fast(tenant, wait))
     }
+}
+
+/// The rates that a request of these counts is taken out of: those of the whole cluster. Each has a bucket of its own, and that of
+/// everything has the tenant's name, as older data nodes know it. It comes last: what another one refuses is not taken out of it.
+#[must_use]
+pub fn rates(tenant: &Tenant, limits: &TenantLimits, sent: &Sent) -> Vec<Taken> {
+    let TenantLimits { rate, burst, span_rate, log_rate, .. } = *limits;
+    let name = tenant.as_str();
+    let rates = [
+        (format!("{name}#spans"), Rate::with_seconds(span_rate, 10.0), sent.spans, "spans", "span_rate"),
+        (format!("{name}#logs"), Rate::with_seconds(log_rate, 10.0), sent.records, "log records", "log_rate"),
+        (name.to_owned(), Rate { rate, burst }, sent.items, "samples, spans and log records", RATE),
+    ];
+    let is_limited =
+        |(_, allowed, items, ..): &(String, Rate, u64, &str, &str)| allowed.rate > 0.0 && *items > 0;
+    let taken = |(bucket, allowed, items, what, setting)| Taken { bucket, allowed, items, what, setting };
+    rates.into_iter().filter(is_limited).map(taken).collect()
 }
 
 /// The setting of the rate of everything.
@@ -243,7 +237,7 @@ mod tests {
     /// Takes samples.
     fn take(limiter: &Limiter, tenant: &Tenant, items: u64, now: Duration) -> Result<(), Error> {
         let sent = Sent { items, ..Sent::default() };
-        limiter.rates(tenant, &sent).iter().try_for_each(|of| limiter.take(tenant, of, now))
+        rates(tenant, &limiter.of(tenant), &sent).iter().try_for_each(|of| limiter.take(tenant, of, now))
     }
 
     fn ten_thousand() -> Limits {
@@ -278,7 +272,7 @@ mod tests {
         let limiter = Limiter::new(Limits { named, ..Limits::default() });
         let shop = Tenant::new("shop").unwrap();
         let taken = |sent| {
-            let of = limiter.rates(&shop, &sent).pop()?;
+            let of = rates(&shop, &limiter.of(&shop), &sent).pop()?;
             Some(limiter.take(&shop, &of, seconds(0.0)).map_err(|error| error.to_string()))
         };
         assert_eq!(taken(Sent { items: 1_000, spans: 1_000, records: 0 }), None);
@@ -292,7 +286,7 @@ mod tests {
         let named = TenantLimits { rate: 10.0, burst: 10.0, log_rate: 5.0, ..TenantLimits::default() };
         let limiter = Limiter::new(Limits { named, ..Limits::default() });
         let shop = Tenant::new("shop").unwrap();
-        let rates = limiter.rates(&shop, &Sent { items: 1, spans: 0, records: 1 });
+        let rates = rates(&shop, &limiter.of(&shop), &Sent { items: 1, spans: 0, records: 1 });
         let [logs, all] = rates.as_slice() else { panic!("{rates:?}") };
         limiter.hold_back(&shop, logs, seconds(20.0), seconds(0.0));
         assert!(

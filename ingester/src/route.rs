@@ -73,6 +73,8 @@ pub struct Routed {
     pub invalid: Rejected,
     /// What passes the tenant's limits.
     pub misshapen: Rejected,
+    /// The tenant's limits at the time of routing, which also apply to forwarding.
+    pub(crate) limits: TenantLimits,
 }
 
 impl Routed {
@@ -286,7 +288,7 @@ impl Router {
         for round in &mut self.routed.rounds {
             round.sort_unstable_by_key(|piece| piece.shard);
         }
-        self.routed
+        Routed { limits: self.limits, ..self.routed }
     }
 }
 
