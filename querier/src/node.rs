@@ -48,6 +48,8 @@ pub struct Deps {
     pub health: Health,
     /// Where others reach this node. The role is the process' (`querier`, or `all`).
     pub address: NodeAddress,
+    /// Whether all roles run in this process. If so, the node accepts requests while it replays the WAL.
+    pub is_single_process: bool,
 }
 
 /// A running data node.
@@ -84,7 +86,7 @@ pub async fn start_behind(
     let metrics = Metrics::new(&deps.metrics);
     let timing = config.timing()?;
     // In a cluster other copies answer meanwhile, and their writes would wait for this one if it took part before it can.
-    let store = open(&config, deps.address.role == "all").await?;
+    let store = open(&config, deps.is_single_process).await?;
     deps.metrics.registry().register_collector(Box::new(StoreCollector(store.clone())));
     let dir = config.data_dir.join("querier");
     std::fs::create_dir_all(&dir)

@@ -136,6 +136,7 @@ async fn start_with(cluster: &Cluster, dir: &Path, node: u64, config: Config) ->
             memory: MemoryBudget::new(1 << 30),
             health: Health::new(),
             address: address(node),
+            is_single_process: false,
         };
         // Tasks of a node that was just killed may still hold the directory.
         match crate::start(config.clone(), deps, Shutdown::new()).await {
