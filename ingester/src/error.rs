@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use http::StatusCode;
 use tonic::Code;
+use tricord_model::protobuf::WireError;
 use tricord_wire::ErrorKind;
 
-use crate::decode::Rejected;
-use crate::forward::Written;
+use crate::outcome::{Rejected, Written};
 
 /// A refused or failed write.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -155,8 +155,8 @@ impl Error {
     }
 }
 
-impl From<crate::decode::WireError> for Error {
-    fn from(error: crate::decode::WireError) -> Self {
+impl From<WireError> for Error {
+    fn from(error: WireError) -> Self {
         Self::Invalid(format!("body is not a valid protobuf message: {error}"))
     }
 }

@@ -18,9 +18,10 @@ use tricord_model::{
 use tricord_routing::Sharder;
 
 use crate::config::TenantLimits;
-use crate::decode::{Decoded, Rejected, Sink};
+use crate::decode::{Decoded, Sink};
 use crate::limits::misshapen;
 use crate::log_rules::LogRules;
+use crate::outcome::Rejected;
 use spread::Spreading;
 
 pub(crate) use identity::RecordIdentity;
@@ -72,6 +73,8 @@ pub struct Routed {
     pub invalid: Rejected,
     /// What passes the tenant's limits.
     pub misshapen: Rejected,
+    /// The tenant's limits at the time of routing, which also apply to forwarding.
+    pub(crate) limits: TenantLimits,
 }
 
 impl Routed {
@@ -285,7 +288,7 @@ impl Router {
         for round in &mut self.routed.rounds {
             round.sort_unstable_by_key(|piece| piece.shard);
         }
-        self.routed
+        Routed { limits: self.limits, ..self.routed }
     }
 }
 

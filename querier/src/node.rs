@@ -14,14 +14,17 @@ use tricord_model::HumanDuration;
 use tricord_runtime::{Health, MemoryBudget, Metrics as Registry, Rates, Shutdown, blocking};
 use tricord_wire::{DataNode, DataNodeServer};
 
+use crate::config::Config;
 use crate::door::Door;
+use crate::error::Error;
+use crate::execution::FragmentExecutor;
 use crate::maintain::{Maintenance, tell_progress};
 use crate::metrics::{Metrics, StoreCollector};
 use crate::replica::{Parts, Replicas};
+use crate::sampling::{self, TraceRules};
 use crate::service::Service;
-use crate::task::Threads;
+use crate::span_metrics;
 use crate::write::Writer;
-use crate::{Config, Error, TraceRules, sampling, span_metrics};
 use tricord_storage::{FlushReport, Store};
 
 /// How long a start waits for metadata before it gives up.
@@ -45,6 +48,8 @@ pub struct Deps {
     pub health: Health,
     /// Where others reach this node. The role is the process' (`querier`, or `all`).
     pub address: NodeAddress,
+    /// Whether all roles run in this process. If so, the node accepts requests while it replays the WAL.
+    pub is_single_process: bool,
 }
 
 /// A running data node.
@@ -81,7 +86,7 @@ pub async fn start_behind(
     let metrics = Metrics::new(&deps.metrics);
     let timing = config.timing()?;
     // In a cluster other copies answer meanwhile, and their writes would wait for this one if it took part before it can.
-    let store = open(&config, deps.address.role == "all").await?;
+    let store = open(&config, deps.is_single_process).await?;
     deps.metrics.registry().register_collector(Box::new(StoreCollector(store.clone())));
     let dir = config.data_dir.join("querier");
     std::fs::create_dir_all(&dir)
@@ -105,13 +110,25 @@ pub async fn start_behind(
         shutdown: running.clone(),
     });
     let draining = Arc::new(AtomicBool::new(shutdown.is_triggered()));
-    let writer = Writer::new(&config, replicas.clone(), deps.memory.clone(), &deps.metrics, metrics.clone());
+    let writer = Writer::new(
+        replicas.clone(),
+        config.max_concurrent_writes,
+        config.write_timeout.into(),
+        deps.memory.clone(),
+        &deps.metrics,
+        metrics.clone(),
+    );
+    let executor = FragmentExecutor::new(
+        replicas.clone(),
+        config.max_concurrent_queries,
+        config.max_queued_queries,
+        &deps.metrics,
+        metrics.clone(),
+    );
     let service = Arc::new(Service {
         replicas: replicas.clone(),
         writer,
-        threads: Threads::new(config.max_concurrent_queries, &deps.metrics),
-        quick: Arc::default(),
-        max_queued: config.max_queued_queries,
+        executor: Arc::new(executor),
         metrics: metrics.clone(),
         draining: draining.clone(),
         rates: (Rates::default(), std::time::Instant::now()),
@@ -143,7 +160,7 @@ impl Querier {
     /// What a proxy in this process may ask without a request.
     #[must_use]
     pub fn local(&self) -> Arc<dyn LocalNode> {
-        self.service.clone()
+        self.service.executor.clone()
     }
 
     /// Returns a function that reports whether the WAL replay has finished. It does not keep the store open.

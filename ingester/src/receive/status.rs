@@ -5,10 +5,11 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, StatusCode};
+use tricord_model::protobuf::put;
 
 use crate::decode::otlp::Signal;
-use crate::decode::put;
-use crate::{Error, Rejected};
+use crate::error::Error;
+use crate::outcome::Rejected;
 
 /// How an OTLP body is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

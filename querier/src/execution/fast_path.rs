@@ -1,0 +1,120 @@
+//! Cache of fragments whose last run was fast.
+//!
+//! Dashboards and rules repeat the same queries with later time ranges. For a small query, the handoff to another thread
+//! costs more than the evaluation.
+
+use std::hash::BuildHasher;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use foldhash::fast::RandomState;
+use tricord_fragment::{Fragment, FragmentBody, LabelQuery};
+use tricord_model::Tenant;
+
+/// A fragment qualifies for the fast path if it reads no files and finishes within this time.
+const FAST_PATH_THRESHOLD: Duration = Duration::from_millis(2);
+/// The cache capacity. On a collision, the later fingerprint replaces the earlier one.
+const CACHE_SLOTS: usize = 1 << 15;
+const HOUR_MS: i64 = 3_600_000;
+
+/// The fingerprints of fragments whose last run was fast.
+#[derive(Debug)]
+pub(crate) struct FastPathCache {
+    known: Box<[AtomicU64]>,
+    hasher: RandomState,
+}
+
+/// A hash of a fragment that ignores its exact time range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FragmentFingerprint(u64);
+
+impl Default for FastPathCache {
+    fn default() -> Self {
+        Self { known: (0..CACHE_SLOTS).map(|_| AtomicU64::new(0)).collect(), hasher: RandomState::default() }
+    }
+}
+
+impl FastPathCache {
+    /// Returns the fingerprint of a fragment, or `None` for kinds whose last run does not predict the next.
+    pub(crate) fn fingerprint(
+        &self,
+        tenant: &Tenant,
+        shards: usize,
+        fragment: &Fragment,
+    ) -> Option<FragmentFingerprint> {
+        // By powers of two: clients round the ends of a time, and what is older is mostly on disk or not there at all.
+        let about = |start_ms: i64, end_ms: i64| {
+            let hours_ago = fragment.now_ms.saturating_sub(end_ms).max(0) / HOUR_MS;
+            (end_ms.abs_diff(start_ms).leading_zeros(), hours_ago.leading_zeros())
+        };
+        let of_list = |kind: u8, name: &str, query: &LabelQuery| {
+            let matchers = query.matchers.iter().flatten();
+            let matchers = matchers.fold(0, |before: u64, matcher| {
+                self.hasher.hash_one((before, &matcher.name, matcher.op.as_str(), &matcher.value))
+            });
+            self.hasher.hash_one((kind, name, matchers, about(query.start_ms, query.end_ms), query.limit))
+        };
+        let what = match &fragment.body {
+            FragmentBody::Promql(promql) => {
+                let grid = promql.grid;
+                let group = promql.aggregate.as_ref().map(|spec| (spec.op as u8, &spec.grouping.labels));
+                self.hasher.hash_one((&promql.expr, group, about(grid.start_ms, grid.end_ms), grid.step_ms))
+            }
+            FragmentBody::LabelNames(query) => of_list(0, "", query),
+            FragmentBody::LabelValues { name, query } => of_list(1, name, query),
+            FragmentBody::Series(query) => of_list(2, "", query),
+            _ => return None,
+        };
+        // The top bit distinguishes a fingerprint from an empty slot.
+        Some(FragmentFingerprint(self.hasher.hash_one((tenant.as_str(), shards, what)) | 1 << 63))
+    }
+
+    fn slot(&self, FragmentFingerprint(hash): FragmentFingerprint) -> &AtomicU64 {
+        &self.known[hash as usize % CACHE_SLOTS]
+    }
+
+    /// Whether it was quick the last time.
+    fn has(&self, fingerprint: FragmentFingerprint) -> bool {
+        self.slot(fingerprint).load(Ordering::Relaxed) == fingerprint.0
+    }
+
+    /// Forgets a fragment that begins: one that fails or is given up was not quick. Answers whether it was the last time.
+    pub(crate) fn begin(&self, fingerprint: FragmentFingerprint) -> bool {
+        self.has(fingerprint) && self.slot(fingerprint).swap(0, Ordering::Relaxed) == fingerprint.0
+    }
+
+    /// Notes how long a fragment has taken.
+    pub(crate) fn end(&self, fingerprint: FragmentFingerprint, took: Duration) {
+        if took <= FAST_PATH_THRESHOLD {
+            self.slot(fingerprint).store(fingerprint.0, Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_has_ended_quickly_counts_as_quick() {
+        let cache = FastPathCache::default();
+        let fingerprint = |tenant: &str, start_ms: i64, length_ms: i64| {
+            let query = LabelQuery { matchers: vec![], start_ms, end_ms: start_ms + length_ms, limit: 0 };
+            let (body, limits) = (FragmentBody::LabelNames(query), Default::default());
+            let fragment =
+                Fragment { now_ms: HOUR_MS + 16_000, horizon_ms: 0, past_logs: vec![], limits, body };
+            cache.fingerprint(&Tenant::new(tenant).unwrap(), 64, &fragment).unwrap()
+        };
+        let hour = fingerprint("shop", 0, 3_600_000);
+        assert!(!cache.begin(hour));
+        cache.end(hour, FAST_PATH_THRESHOLD / 2);
+        assert!(
+            !cache.has(fingerprint("bank", 0, 3_600_000)) && !cache.has(fingerprint("shop", 0, 86_400_000))
+        );
+        assert!(!cache.has(fingerprint("shop", -86_400_000, 3_600_000)), "yesterday may be another matter");
+        assert!(cache.begin(fingerprint("shop", 15_000, 3_601_000)), "it is the same a little later");
+        assert!(!cache.begin(hour), "that one has not ended");
+        cache.end(hour, FAST_PATH_THRESHOLD * 2);
+        assert!(!cache.begin(hour));
+    }
+}

@@ -1,0 +1,219 @@
+//! Handles fragment requests: inline if the last run was fast, and otherwise on the query thread pools.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use tokio::time::timeout;
+use tracing::{Instrument, Span};
+use tricord_fragment::{Fragment, LocalNode, Partial};
+use tricord_model::{Epoch, ShardId, Tenant};
+use tricord_runtime::telemetry::current_traceparent;
+use tricord_runtime::{Metrics as Registry, fair};
+use tricord_wire::proto::datanode as pb;
+use tricord_wire::{Error, ErrorKind, ResponseStream};
+
+use super::fast_path::{FastPathCache, FragmentFingerprint};
+use super::invalid;
+use super::response_stream::{EncodedResponse, ResponseEncoding};
+use super::task::Task;
+use super::workers::{Threads, run_parallel};
+use crate::metrics::Metrics;
+use crate::replica::Replicas;
+
+/// How long a fragment may run when its caller names no limit.
+const MAX_QUERY_TIME: Duration = Duration::from_secs(120);
+/// How long a fast-path fragment may occupy the thread that received it.
+const INLINE_TIME_BUDGET: Duration = Duration::from_millis(5);
+
+/// Stops a query whose caller is gone or whose time is over.
+struct CancelOnDrop(Arc<AtomicBool>);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The tenant, shards and start time of a fragment.
+struct FragmentContext<'a> {
+    tenant: &'a Tenant,
+    shards: &'a [(ShardId, Epoch)],
+    fingerprint: Option<FragmentFingerprint>,
+    started: Instant,
+}
+
+/// Executes query fragments over the shards of this node.
+pub(crate) struct FragmentExecutor {
+    replicas: Arc<Replicas>,
+    threads: Threads,
+    fast_path: Arc<FastPathCache>,
+    /// New fragments are rejected while this many are waiting for a thread.
+    max_queued: usize,
+    metrics: Metrics,
+}
+
+impl FragmentExecutor {
+    /// Creates an executor that runs `max_concurrent` fragments at a time and queues up to `max_queued` more.
+    pub(crate) fn new(
+        replicas: Arc<Replicas>,
+        max_concurrent: usize,
+        max_queued: usize,
+        registry: &Registry,
+        metrics: Metrics,
+    ) -> Self {
+        let threads = Threads::new(max_concurrent, registry);
+        Self { replicas, threads, fast_path: Arc::default(), max_queued, metrics }
+    }
+
+    /// Executes the fragment of a request and records its metrics.
+    pub(crate) async fn execute(
+        &self,
+        request: pb::ExecuteRequest,
+    ) -> Result<ResponseStream<pb::ExecuteChunk>, Error> {
+        let started = Instant::now();
+        let span = request_span(&request.tenant, &request.traceparent, request.shards.len());
+        let result = fair::working_for(&request.tenant, self.run(&request)).instrument(span).await;
+        self.count(result.as_ref().map(|answer| answer.len() as u64), started);
+        result.map(EncodedResponse::into_messages)
+    }
+
+    fn count(&self, bytes: Result<u64, &Error>, started: Instant) {
+        self.metrics.query(bytes.map_or_else(|error| error.kind.as_str(), |_| "answered"));
+        self.metrics.query_seconds.observe(started.elapsed().as_secs_f64());
+        bytes.into_iter().for_each(|bytes| self.metrics.partial_bytes.observe(bytes as f64));
+    }
+
+    async fn run(&self, request: &pb::ExecuteRequest) -> Result<EncodedResponse, Error> {
+        self.replicas.check_meant(&request.cluster_id, 0)?;
+        let tenant = Tenant::new(&request.tenant)?;
+        let encoding = ResponseEncoding { uncompressed: request.uncompressed, in_parts: request.in_parts };
+        let fragment = Fragment::decode(&request.fragment).map_err(|error| invalid(error.to_string()))?;
+        let shards: Vec<(ShardId, Epoch)> =
+            request.shards.iter().map(|part| (ShardId(part.shard), Epoch(part.epoch))).collect();
+        self.replicas.all_readable(&shards, request.may_be_behind)?;
+        if self.threads.computing.waiting() >= self.max_queued {
+            let text = "too many query fragments wait on this data node: come back shortly";
+            return Err(Error::overloaded(text, Duration::from_secs(1)));
+        }
+        let limit = match request.timeout_ms {
+            0 => MAX_QUERY_TIME,
+            ms => Duration::from_millis(ms).min(MAX_QUERY_TIME),
+        };
+        let context = self.context(&tenant, &shards, &fragment);
+        let inline = self.is_fast_path(&context).then(|| self.run_inline(&context, &fragment)).flatten();
+        let answer = match inline {
+            Some(partial) => EncodedResponse::new(partial, fragment.limits.max_bytes, encoding)?,
+            None => self.run_in_pool(&context, fragment, encoding, limit).await?,
+        };
+        // This process may have been stopped meanwhile, and others may have gone on without it.
+        self.replicas.all_readable(&shards, request.may_be_behind)?;
+        Ok(answer)
+    }
+
+    fn context<'a>(
+        &self,
+        tenant: &'a Tenant,
+        shards: &'a [(ShardId, Epoch)],
+        fragment: &Fragment,
+    ) -> FragmentContext<'a> {
+        FragmentContext {
+            tenant,
+            shards,
+            fingerprint: self.fast_path.fingerprint(tenant, shards.len(), fragment),
+            started: Instant::now(),
+        }
+    }
+
+    fn is_fast_path(&self, context: &FragmentContext<'_>) -> bool {
+        context.fingerprint.is_some_and(|fingerprint| self.fast_path.begin(fingerprint))
+    }
+
+    fn task(
+        &self,
+        context: &FragmentContext<'_>,
+        fragment: Fragment,
+        cancelled: Arc<AtomicBool>,
+    ) -> Result<Task, Error> {
+        let shards = context.shards.iter().map(|(shard, _)| *shard).collect();
+        Task::new(self.replicas.store.clone(), context.tenant.clone(), shards, fragment, cancelled)
+    }
+
+    /// The answer, if it is had without waiting for anything. Whatever goes wrong shows again in the pool.
+    fn run_inline(&self, context: &FragmentContext<'_>, fragment: &Fragment) -> Option<Partial> {
+        let work = || {
+            self.task(context, fragment.clone(), Arc::default())
+                .ok()?
+                .at_once(context.started + INLINE_TIME_BUDGET)
+        };
+        let mut partial = self.threads.computing.run_at_once(context.tenant, work)??;
+        let took = context.started.elapsed();
+        self.fast_path.end(context.fingerprint?, took);
+        partial.stats.micros = took.as_micros() as u64;
+        Some(partial)
+    }
+
+    /// Answers a fragment on as many threads as it is worth.
+    async fn run_in_pool(
+        &self,
+        context: &FragmentContext<'_>,
+        fragment: Fragment,
+        encoding: ResponseEncoding,
+        limit: Duration,
+    ) -> Result<EncodedResponse, Error> {
+        let cancelled = Arc::new(AtomicBool::new(false));
+        let _guard = CancelOnDrop(cancelled.clone());
+        let (max_bytes, fast_path) = (fragment.limits.max_bytes, Arc::clone(&self.fast_path));
+        let (fingerprint, started) = (context.fingerprint, context.started);
+        let finish = move |task: &Task| {
+            let mut partial = task.finish()?;
+            partial.stats.micros = started.elapsed().as_micros() as u64;
+            fair::let_others_pass();
+            let answer = EncodedResponse::new(partial, max_bytes, encoding)?;
+            // In batches, on threads that have just woken, it takes half as long again as at once.
+            if let Some((fingerprint, took)) = fingerprint.zip(task.computed()) {
+                fast_path.end(fingerprint, took * 2 / 3);
+            }
+            Ok(answer)
+        };
+        let task = self.task(context, fragment, cancelled)?;
+        let work = run_parallel(task, &self.threads, self.metrics.cancelled.clone(), finish);
+        let late = |_| Error::new(ErrorKind::Timeout, format!("a query fragment took longer than {limit:?}"));
+        timeout(limit, work).await.map_err(late)?
+    }
+}
+
+impl LocalNode for FragmentExecutor {
+    fn at_once(
+        &self,
+        tenant: &Tenant,
+        shards: &[(ShardId, Epoch)],
+        fragment: &Fragment,
+    ) -> Option<(Partial, u64)> {
+        let context =
+            Some(self.context(tenant, shards, fragment)).filter(|context| self.is_fast_path(context))?;
+        let _span = request_span(tenant.as_str(), &current_traceparent(), shards.len()).entered();
+        self.replicas.all_readable(shards, false).ok()?;
+        let partial = self.run_inline(&context, fragment)?;
+        self.replicas.all_readable(shards, false).ok()?;
+        let bytes = partial.body.encoded_len().ok().filter(|bytes| *bytes <= fragment.limits.max_bytes)?;
+        self.count(Ok(bytes), context.started);
+        Some((partial, bytes))
+    }
+}
+
+/// The span of a fragment, which continues the caller's trace.
+fn request_span(tenant: &str, traceparent: &str, shards: usize) -> Span {
+    if traceparent.is_empty() {
+        return Span::none();
+    }
+    tracing::info_span!(
+        target: "tricord::request",
+        "execute",
+        otel.name = "execute fragment",
+        otel.kind = "server",
+        tenant = %tenant,
+        traceparent = %traceparent,
+        shards,
+    )
+}

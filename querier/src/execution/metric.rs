@@ -1,0 +1,294 @@
+//! Evaluates metric fragments: PromQL expressions and raw samples. Label queries are in `labels`.
+
+pub(super) mod labels;
+mod series_limit;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tricord_fragment::{
+    AggregateSpec, FragmentStats, LabelQuery, Partial, PartialBody, PromqlFragment, QueryLimits,
+};
+use tricord_model::{Labels, Points};
+use tricord_promql::ast::{Expr, ExprKind, RangeMode, VectorSelector};
+use tricord_promql::eval::{self, AggregateParam, EvalError, EvalOptions, NoSources, PartialSpec};
+use tricord_promql::parser::{ParserOptions, parse};
+use tricord_promql::storage::{Selection, Storage, StorageError};
+use tricord_promql::value::Grid;
+use tricord_runtime::fair;
+use tricord_wire::ErrorKind;
+
+use super::Error;
+use super::limit::{LimitCutoff, keep_first};
+use series_limit::run_over_first;
+use tricord_storage::Reader;
+
+/// What all batches of a fragment may read and keep together, and what they have.
+pub(crate) struct Budget {
+    limits: QueryLimits,
+    samples: AtomicU64,
+    series: AtomicU64,
+    kept_bytes: AtomicU64,
+}
+
+impl Budget {
+    pub(crate) fn new(limits: QueryLimits) -> Self {
+        let (samples, series, kept_bytes) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
+        Self { limits, samples, series, kept_bytes }
+    }
+
+    /// How many samples may still be read.
+    fn samples_left(&self) -> u64 {
+        self.limits.max_samples.saturating_sub(self.samples.load(Ordering::Relaxed))
+    }
+
+    /// Counts what was read.
+    fn read(&self, series: &[(Labels, Points)]) -> Result<(), String> {
+        let samples: u64 = series.iter().map(|(_, points)| points.len() as u64).sum();
+        if self.samples.fetch_add(samples, Ordering::Relaxed) + samples > self.limits.max_samples {
+            return Err(too_many_samples(self.limits.max_samples));
+        }
+        let count = series.len() as u64;
+        if self.series.fetch_add(count, Ordering::Relaxed) + count > self.limits.max_series {
+            return Err(format!(
+                "the query's selectors match more than {} series on one data node: narrow them, or raise the proxy's \
+                 max_series",
+                self.limits.max_series
+            ));
+        }
+        Ok(())
+    }
+
+    /// Counts a batch's results, which are kept until all batches are done.
+    pub(crate) fn keep(&self, partial: &Partial) -> Result<(), Error> {
+        let bytes: u64 = match &partial.body {
+            PartialBody::Columns(columns) => {
+                columns.iter().map(|column| column.floats.len() as u64 * 8 + SERIES_BYTES).sum()
+            }
+            PartialBody::Raw(series) => {
+                series.iter().map(|(_, points)| points.len() as u64 * 16 + SERIES_BYTES).sum()
+            }
+            _ => return Ok(()),
+        };
+        if self.kept_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes > self.limits.max_bytes {
+            return Err(super::too_many_bytes(self.limits.max_bytes));
+        }
+        Ok(())
+    }
+}
+
+/// What the labels of a series take at least, in bytes.
+const SERIES_BYTES: u64 = 32;
+
+fn too_many_samples(limit: u64) -> String {
+    format!(
+        "query processing would load too many samples into memory in query execution: more than {limit} on one data \
+         node; ask for fewer series or a shorter range, or raise the proxy's max_samples (a tenant's own limit: max-query-samples)"
+    )
+}
+
+/// A reader as the engine wants it.
+struct Samples<'a> {
+    reader: &'a Reader,
+    budget: &'a Budget,
+    /// No series behind this one is wanted.
+    last: Option<&'a Labels>,
+    /// What the engine has no word for: another replica may have what is damaged here.
+    damage: Mutex<Option<Error>>,
+}
+
+impl Samples<'_> {
+    /// Why an evaluation failed, in the kinds of the wire.
+    fn failure(&self, error: &EvalError) -> Error {
+        self.damage.lock().take().unwrap_or_else(|| failed(error))
+    }
+}
+
+impl Storage for Samples<'_> {
+    fn select(&self, selection: &Selection<'_>) -> Result<Vec<(Labels, Points)>, StorageError> {
+        let max_samples = selection.max_samples.min(self.budget.samples_left());
+        let Selection { matchers, after_ms, until_ms, .. } = *selection;
+        let series = self.reader.select_up_to(matchers, (after_ms, until_ms), max_samples, self.last);
+        let mut series = series.map_err(|error| match error.kind() {
+            ErrorKind::Limit => StorageError::Limit(too_many_samples(self.budget.limits.max_samples)),
+            ErrorKind::Cancelled => StorageError::Cancelled,
+            kind => {
+                let text = error.to_string();
+                if kind == ErrorKind::Corrupt {
+                    self.damage.lock().get_or_insert_with(|| error.into());
+                }
+                StorageError::Failed(text)
+            }
+        })?;
+        self.budget.read(&series).map_err(StorageError::Limit)?;
+        if !selection.any_order && self.last.is_none() {
+            fair::sort_by(&mut series, |(a, _), (b, _)| a.cmp(b));
+        }
+        Ok(series)
+    }
+
+    fn between(&self) {
+        self.reader.look_at_clock();
+        fair::let_others_pass();
+    }
+}
+
+/// A fragment's expression, parsed once for all batches.
+pub(crate) struct PreparedFragment {
+    expr: Expr,
+    options: EvalOptions,
+    grid: Grid,
+    aggregate: Option<PartialSpec>,
+    /// How many series are wanted; 0 for all.
+    first: u64,
+}
+
+impl PreparedFragment {
+    /// Reads a fragment.
+    pub(crate) fn new(
+        fragment: &PromqlFragment,
+        limits: QueryLimits,
+        cancelled: &Arc<AtomicBool>,
+    ) -> Result<Self, Error> {
+        let mut expr = parse(&fragment.expr, &ParserOptions::default())
+            .map_err(|error| super::invalid(error.to_string()))?;
+        let nodes = expr.number_nodes();
+        let options = EvalOptions {
+            lookback_ms: fragment.lookback_ms,
+            delayed_name_removal: fragment.delayed_name_removal,
+            start_timestamps: fragment.start_timestamps,
+            histogram_stats: fragment.histogram_stats,
+            count_steps: fragment.count_steps,
+            max_samples: limits.max_samples,
+            default_subquery_step_ms: fragment.default_subquery_step_ms,
+            cancelled: Some(cancelled.clone()),
+            ..EvalOptions::new(fragment.query)
+        };
+        let aggregate = fragment.aggregate.as_ref().map(|spec| partial_spec(spec, nodes));
+        Ok(Self { expr, options, grid: fragment.grid, aggregate, first: fragment.first })
+    }
+
+    /// Evaluates the expression and, where asked for, folds it into groups. Where only the first series are wanted,
+    /// `cutoff` says behind which one there are enough already.
+    pub(crate) fn run(
+        &self,
+        reader: &Reader,
+        budget: &Budget,
+        cutoff: &LimitCutoff,
+    ) -> Result<Partial, Error> {
+        let Some((selector, range)) = self.first_of() else { return self.run_up_to(reader, budget, None) };
+        run_over_first(reader, (&selector.matchers, range), self.first, cutoff, |last| {
+            let partial = self.run_up_to(reader, budget, last)?;
+            let found = if let PartialBody::Columns(columns) = &partial.body { columns.len() } else { 0 };
+            Ok((partial, found as u64))
+        })
+    }
+
+    /// The selector of which only the first series are read, and when. It must stand by itself: what is computed of series
+    /// may come with notes, or fail, for any of them.
+    fn first_of(&self) -> Option<(&VectorSelector, (i64, i64))> {
+        let ExprKind::VectorSelector(selector) = &self.expr.without_parens().kind else { return None };
+        let is_plain = selector.mode == RangeMode::Default && self.aggregate.is_none();
+        let is_wanted = self.first > 0 && is_plain && !self.options.count_steps;
+        is_wanted.then(|| Some((selector, eval::instant_range(selector, self.grid, &self.options)?)))?
+    }
+
+    /// As [`PreparedFragment::run`], without the series behind one.
+    fn run_up_to(&self, reader: &Reader, budget: &Budget, last: Option<&Labels>) -> Result<Partial, Error> {
+        let storage = Samples { reader, budget, last, damage: Mutex::new(None) };
+        let (body, notes, stats) = match &self.aggregate {
+            None => {
+                let (columns, notes, stats) =
+                    eval::evaluate_part(&self.expr, self.grid, &storage, &NoSources, &self.options)
+                        .map_err(|error| storage.failure(&error))?;
+                (PartialBody::Columns(columns), notes, stats)
+            }
+            Some(spec) => {
+                let (groups, notes, stats) =
+                    eval::evaluate_partial(spec, &self.expr, self.grid, &storage, &NoSources, &self.options)
+                        .map_err(|error| storage.failure(&error))?;
+                (PartialBody::Groups(groups), notes, stats)
+            }
+        };
+        let stats = FragmentStats {
+            series: stats.series,
+            samples: stats.samples_read,
+            bytes: reader.bytes_read(),
+            peak_samples: stats.peak_samples,
+            steps: stats.steps,
+            ..FragmentStats::default()
+        };
+        Ok(Partial { notes, stats, truncated: false, body })
+    }
+}
+
+/// Raw samples of the first alternative of matchers; with a limit, those of the first series that have a value.
+pub(crate) fn raw(
+    reader: &Reader,
+    query: &LabelQuery,
+    budget: &Budget,
+    cutoff: &LimitCutoff,
+) -> Result<Partial, Error> {
+    let matchers = match query.matchers.as_slice() {
+        [matchers] => matchers,
+        _ => return Err(super::invalid("raw samples need exactly one set of matchers")),
+    };
+    let over = |text: String| Error::new(ErrorKind::Limit, text);
+    let select = |last: Option<&Labels>| {
+        // The query's start is inclusive, the reader's is not.
+        let range = (query.start_ms.saturating_sub(1), query.end_ms);
+        let series = reader.select_up_to(matchers, range, budget.samples_left(), last);
+        let mut series = series.map_err(|error| match error.kind() {
+            ErrorKind::Limit => over(too_many_samples(budget.limits.max_samples)),
+            _ => error.into(),
+        })?;
+        budget.read(&series).map_err(over)?;
+        series.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+        let found = if query.limit == 0 { 0 } else { keep_first(&mut series, query.limit) };
+        Ok((series, found))
+    };
+    let range = (query.start_ms, query.end_ms);
+    let series = match query.limit {
+        0 => select(None)?.0,
+        limit => run_over_first(reader, (matchers, range), limit, cutoff, select)?,
+    };
+    let samples = series.iter().map(|(_, points)| points.len() as u64).sum();
+    let stats = FragmentStats {
+        series: series.len() as u64,
+        samples,
+        bytes: reader.bytes_read(),
+        peak_samples: samples,
+        ..FragmentStats::default()
+    };
+    Ok(Partial { stats, ..Partial::of(PartialBody::Raw(series)) })
+}
+
+/// The engine's form of an aggregation over an expression of so many nodes.
+fn partial_spec(spec: &AggregateSpec, nodes: u32) -> PartialSpec {
+    let param = match spec.param.as_slice() {
+        [] => AggregateParam::None,
+        [value] => AggregateParam::Constant(*value),
+        values => AggregateParam::Steps(values.to_vec()),
+    };
+    PartialSpec::numbered(spec.op, spec.grouping.clone(), param, nodes)
+}
+
+/// An evaluation's failure in the kinds of the wire.
+fn failed(error: &EvalError) -> Error {
+    use tricord_wire::ErrorKind as K;
+    let kind = match error.kind() {
+        eval::ErrorKind::BadData => K::Invalid,
+        // A property of the data or a limit: the same everywhere, and not to be tried elsewhere.
+        eval::ErrorKind::Execution => K::Limit,
+        eval::ErrorKind::Canceled => K::Cancelled,
+        eval::ErrorKind::Internal => K::Internal,
+    };
+    let text = match error {
+        EvalError::TooManySamples(_) => format!(
+            "{error}: ask for fewer series, a shorter range or a longer step, or raise the proxy's max_samples (a tenant's own limit: max-query-samples)"
+        ),
+        _ => error.to_string(),
+    };
+    Error::new(kind, text)
+}
