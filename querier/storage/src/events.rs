@@ -6,29 +6,21 @@
 //! - the [`Filter`]: whether a text may be in the block at all;
 //! - [`Minutes`]: counts by minute and level, where these are few;
 //! - [`Heads`] and [`Lengths`]: the time of each row, and how long its line is;
-//! - texts: [`Lines`] and [`Metadata`], which are opened apart from each other, as far as their values are asked for.
+//! - texts: [`Lines`] and [`Metadata`](crate::columns::metadata::Metadata), which are opened apart from each other, as far as their values are asked for.
 //!
-//! Nothing here knows of keys, windows or RocksDB.
+//! The values are encoded by [`crate::columns`]. Nothing here depends on keys, windows or RocksDB.
 
-mod columns;
 mod filter;
 mod grams;
 mod header;
 mod heads;
 mod lines;
-pub(crate) mod metadata;
 mod minutes;
-mod packed;
-pub(crate) mod part;
 mod pattern;
-mod places;
-pub(crate) mod planes;
 mod rows;
 mod search;
 mod short;
-mod stamps;
 mod templates;
-mod values;
 mod words;
 mod writer;
 
@@ -39,7 +31,6 @@ pub use filter::{Filter, Needle};
 pub use header::{Header, StreamRows};
 pub use heads::{Heads, Lengths};
 pub use lines::Lines;
-pub use metadata::{Metadata, Names, Pairs, Values};
 pub use minutes::{MINUTE_NS, Minutes};
 pub(crate) use pattern::{Patterns, pattern};
 pub use rows::each_row;
@@ -50,8 +41,6 @@ pub(crate) use short::{BlockShorts, Shorts};
 pub use writer::BlockWriter;
 pub(crate) use writer::MAX_BYTES;
 
-/// The zstd level of blocks: they are written once and read often.
-const LEVEL: i32 = 3;
 /// Metadata and label that name a record's level.
 pub const LEVEL_NAME: &str = tricord_model::logs::DETECTED_LEVEL;
 
@@ -66,6 +55,6 @@ pub struct Block {
     pub minutes: Vec<u8>,
     /// What [`Heads::read`] and [`Lengths::read`] read.
     pub heads: Vec<u8>,
-    /// What [`Lines::read`] and [`Metadata::read`] read.
+    /// What [`Lines::read`] and `Metadata::read` read.
     pub texts: Vec<u8>,
 }

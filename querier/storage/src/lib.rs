@@ -6,6 +6,7 @@
 //! docs/internals/format.md describes every key and block.
 
 pub mod block;
+pub mod columns;
 mod config;
 mod durable;
 mod error;

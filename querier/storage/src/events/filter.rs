@@ -8,11 +8,11 @@ use tricord_model::codec::Reader;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::grams::{For, Grams};
-use super::header::check_version;
 use super::templates::Templates;
 use super::words::MARK;
 use super::writer::Row;
 use crate::Error;
+use crate::columns::check_version;
 
 const VERSION: u8 = 1;
 /// The largest filter has 64 KiB, the smallest 32 bytes.

@@ -11,9 +11,9 @@ use tricord_model::Labels;
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::logs::frame;
 
-use super::LEVEL;
 use super::writer::Row;
 use crate::Error;
+use crate::columns::{LEVEL, check_version};
 
 const VERSION: u8 = 1;
 
@@ -118,13 +118,6 @@ pub(super) fn read_part(bytes: &[u8], version: u8) -> Result<Vec<u8>, Error> {
     check_version(input, version)?;
     let content = frame::read(input)?;
     if input.is_empty() { Ok(content) } else { Err(Error::corrupt("a block of logs goes on behind its end")) }
-}
-
-pub(super) fn check_version(input: &mut Reader<'_>, version: u8) -> Result<(), Error> {
-    if input.u8()? == version {
-        return Ok(());
-    }
-    Err(Error::corrupt("a block of logs has an unknown version: it may be of a newer build"))
 }
 
 /// Appends the header of sorted rows.

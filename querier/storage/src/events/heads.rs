@@ -7,12 +7,13 @@
 use tricord_model::codec::Reader;
 use tricord_model::logs::frame::{self, Frame};
 
-use super::header::{Header, check_version};
-use super::part::{Part, byte_width};
-use super::planes::Planes;
+use super::header::Header;
 use super::writer::Row;
 use crate::Error;
 use crate::block::integers::{fold, unfold};
+use crate::columns::byte_planes::Planes;
+use crate::columns::check_version;
+use crate::columns::frame_builder::{FrameBuilder, byte_width};
 
 const VERSION: u8 = 1;
 
@@ -88,7 +89,7 @@ impl Heads {
 
 /// Appends the heads of sorted rows.
 pub(super) fn write(rows: &[Row<'_>], out: &mut Vec<u8>) {
-    let mut content = Part::default();
+    let mut content = FrameBuilder::default();
     let power = unit(rows);
     let unit = 1000i64.pow(power);
     let first = rows.first().map_or(0, |row| row.time_ns / unit);
@@ -105,7 +106,7 @@ pub(super) fn write(rows: &[Row<'_>], out: &mut Vec<u8>) {
     to.u8(byte_width(&differences));
     content.planes(&differences, byte_width(&differences));
     let lengths: Vec<u64> = rows.iter().map(|row| row.line.len() as u64).collect();
-    let (mut second, width) = (Part::default(), byte_width(&lengths));
+    let (mut second, width) = (FrameBuilder::default(), byte_width(&lengths));
     second.writer().u8(width);
     second.planes(&lengths, width);
     out.push(VERSION);

@@ -6,7 +6,7 @@
 //!
 //! Layout: version `1`, then a frame of: count of templates without template 0, each a text and for each mark the number of
 //! its column; then the number of each row's template (count of bytes, planes). It is followed by the six parts of
-//! [`columns`](super::columns), each a frame; the last column has the whole lines.
+//! [`columns`](crate::columns::encode), each a frame; the last column has the whole lines.
 
 use std::ops::Range;
 
@@ -14,16 +14,17 @@ use memchr::{memchr, memchr_iter};
 use tricord_model::codec::Reader;
 use tricord_model::logs::frame;
 
-use super::columns::Sink;
-use super::header::{Header, check_version};
-use super::packed::Packed;
-use super::part::{Part, byte_width};
-use super::places::Places;
+use super::header::Header;
 use super::templates::Templates;
-use super::values::Columns;
 use super::words::MARK;
 use super::writer::Row;
 use crate::Error;
+use crate::columns::check_version;
+use crate::columns::decode::Columns;
+use crate::columns::encode::Sink;
+use crate::columns::frame_builder::{FrameBuilder, byte_width};
+use crate::columns::lazy_frame::LazyFrame;
+use crate::columns::row_index::RowIndex;
 
 const VERSION: u8 = 1;
 
@@ -33,7 +34,7 @@ pub struct Lines<'a> {
     /// The first frame, and where the texts of templates are in it.
     content: Vec<u8>,
     templates: Vec<Range<usize>>,
-    pub(super) places: Places,
+    pub(super) places: RowIndex,
     packed: Reader<'a>,
     /// None before the first word is asked for.
     pub(super) columns: Option<Columns<'a>>,
@@ -70,7 +71,7 @@ impl<'a> Lines<'a> {
             return Err(corrupt());
         }
         let bytes = input.u8()?;
-        let places = Places::new((columns, ends), input.rest(), header.rows(), bytes)?;
+        let places = RowIndex::new((columns, ends), input.rest(), header.rows(), bytes)?;
         Ok(Self { templates, places, packed: packed.clone(), columns: None, content })
     }
 
@@ -93,7 +94,7 @@ impl<'a> Lines<'a> {
     /// Inflates the words.
     pub(super) fn open(&mut self) -> Result<(), Error> {
         if self.columns.is_none() {
-            let parts = Packed::parts(&mut self.packed)?;
+            let parts = LazyFrame::parts(&mut self.packed)?;
             if !self.packed.is_empty() {
                 return Err(corrupt());
             }
@@ -128,7 +129,7 @@ impl<'a> Lines<'a> {
 
 /// Appends the lines of sorted rows.
 pub(super) fn write(rows: &[Row<'_>], found: &Templates<'_>, out: &mut Vec<u8>) {
-    let (mut content, mut sink) = (Part::default(), Sink::default());
+    let (mut content, mut sink) = (FrameBuilder::default(), Sink::default());
     let to = &mut content.writer();
     to.u64(found.columns.len() as u64);
     to.u64(found.templates.len() as u64);

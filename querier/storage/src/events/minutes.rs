@@ -12,9 +12,9 @@ use tricord_model::logs::frame;
 use tricord_model::logs::{DETECTED_LEVEL, LEVEL_NAMES};
 
 use super::header::{Header, read_part};
-use super::part::Part;
 use super::writer::Row;
 use crate::Error;
+use crate::columns::frame_builder::FrameBuilder;
 
 const VERSION: u8 = 1;
 /// A minute in nanoseconds. A record belongs to the one at whose end or before which it is.
@@ -126,10 +126,10 @@ pub(super) fn write(names: &[String], rows: &[Row<'_>], out: &mut Vec<u8>) {
 /// Numbers of names and values of metadata that says a level.
 type Level<'a> = Vec<(u32, &'a str)>;
 
-fn count(names: &[String], rows: &[Row<'_>]) -> Option<Part> {
+fn count(names: &[String], rows: &[Row<'_>]) -> Option<FrameBuilder> {
     let says_level: Vec<bool> = names.iter().map(|name| is_level(name)).collect();
     let (mut levels, mut numbers): (Vec<Level<'_>>, HashMap<Level<'_>, u64>) = Default::default();
-    let (mut streams, mut counts) = (Part::default(), 0);
+    let (mut streams, mut counts) = (FrameBuilder::default(), 0);
     for of in rows.chunk_by(|a, b| a.stream == b.stream) {
         let mut minutes: BTreeMap<(i64, u64), u64> = BTreeMap::new();
         let mut last: Option<(Level<'_>, u64)> = None;
@@ -163,7 +163,7 @@ fn count(names: &[String], rows: &[Row<'_>]) -> Option<Part> {
             before = minute;
         }
     }
-    let mut content = Part::default();
+    let mut content = FrameBuilder::default();
     let to = &mut content.writer();
     to.u64(levels.len() as u64);
     for level in &levels {

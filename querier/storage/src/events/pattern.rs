@@ -1,8 +1,9 @@
 //! What lines have in common, as texts for people: `<_>` stands for what varies.
 
 use super::lines::Lines;
-use super::words::{MARK, is_word, split};
+use super::words::{MARK, split};
 use crate::Error;
+use crate::columns::ascii::is_word;
 
 const ANY: &str = "<_>";
 /// Words that are kept of a line that is too long for a template.

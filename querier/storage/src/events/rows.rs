@@ -1,9 +1,23 @@
 //! All records of a block, one after the other.
 
 use tricord_model::LogRow;
+use tricord_model::codec::Reader;
 
-use super::{Header, Heads, Lines, Metadata, Values};
+use super::{Header, Heads, Lines};
 use crate::Error;
+use crate::columns::metadata::{Metadata, Values};
+
+impl<'a> Metadata<'a> {
+    /// Opens the metadata of the block with this header.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] when it is damaged or of another block.
+    pub fn read(header: &Header, texts: &'a [u8]) -> Result<Self, Error> {
+        let input = &mut Reader::new(texts);
+        input.bytes()?;
+        Self::open(input, header.rows())
+    }
+}
 
 /// Hands on each record of a block, in the order of its rows, with the place of its stream in the header.
 ///

@@ -12,9 +12,10 @@ use memchr::memmem;
 use tricord_logql::pipeline::LineTest;
 
 use super::lines::Lines;
-use super::values::Content;
-use super::words::{MARK, is_word};
+use super::words::MARK;
 use crate::Error;
+use crate::columns::ascii::is_word;
+use crate::columns::decode::Content;
 
 /// Of longer texts only the beginning is looked for.
 const MAX_BYTES: usize = u128::BITS as usize;

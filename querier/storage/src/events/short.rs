@@ -8,8 +8,8 @@ use smallvec::SmallVec;
 use tricord_logql::pipeline::{Amount, Short, Shortener, Weighed};
 
 use super::lines::Lines;
-use super::values::Content;
 use crate::Error;
+use crate::columns::decode::Content;
 
 /// So many templates are remembered over the blocks of a query.
 const MAX_KNOWN: usize = 1 << 14;

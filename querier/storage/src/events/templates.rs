@@ -10,9 +10,10 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
-use super::stamps;
-use super::words::{MARK, Word, is_value, is_word, split};
+use super::words::{MARK, Word, is_value, split};
 use super::writer::Row;
+use crate::columns::ascii::is_word;
+use crate::columns::timestamps;
 
 /// A template of fewer lines costs more than it saves.
 const MIN_LINES: usize = 4;
@@ -41,7 +42,7 @@ pub(super) struct Words<'a> {
 
 impl<'a> Words<'a> {
     fn push(&mut self, word: &'a str, time_ns: i64) {
-        if self.words.is_empty() && stamps::len(word.as_bytes()).is_some() || !self.times.is_empty() {
+        if self.words.is_empty() && timestamps::len(word.as_bytes()).is_some() || !self.times.is_empty() {
             self.times.push(time_ns);
         }
         self.words.push(word);

@@ -3,34 +3,13 @@
 //! A word is a run of letters, digits and `_`, a UUID, or a time. It varies where it has a digit, and where it is a value behind a
 //! key, as in `user=alice` and `"user":"alice"`: most of these come in many combinations.
 
-use super::stamps;
+use crate::columns::ascii::{CLASSES, DIGIT, OTHER, UUID, UUID_DASHES, is_uuid};
+use crate::columns::timestamps;
 
 /// Stands for a word in a template.
 pub(super) const MARK: char = '\u{1}';
 /// Lines of more words are no messages.
 const MAX_WORDS: usize = 250;
-
-const OTHER: u8 = 0;
-const LETTER: u8 = 1;
-const DIGIT: u8 = 2;
-const CLASSES: [u8; 256] = {
-    let mut classes = [OTHER; 256];
-    let mut byte = 0usize;
-    while byte < 128 {
-        if (byte as u8).is_ascii_digit() {
-            classes[byte] = DIGIT;
-        } else if (byte as u8).is_ascii_alphabetic() || byte == b'_' as usize {
-            classes[byte] = LETTER;
-        }
-        byte += 1;
-    }
-    classes
-};
-
-/// Whether a byte belongs to a word.
-pub(super) fn is_word(byte: u8) -> bool {
-    CLASSES[usize::from(byte)] != OTHER
-}
 
 /// A word of a line.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +38,7 @@ pub(super) fn split<'a>(line: &'a str, words: &mut Vec<Word<'a>>, template: &mut
                 (at, classes) = (start + UUID, DIGIT);
             }
             if at - start == 4 && classes == DIGIT && bytes.get(at) == Some(&b'-') {
-                at = start + stamps::len(&bytes[start..]).unwrap_or(4);
+                at = start + timestamps::len(&bytes[start..]).unwrap_or(4);
             }
             let varies =
                 classes & DIGIT != 0 || (is_value(&bytes[..start]) && !is_sentence(bytes, start, at));
@@ -87,18 +66,4 @@ pub(super) fn is_value(before: &[u8]) -> bool {
 /// Whether a word in quotes is followed by others: most messages begin so, and the first word of them varies little.
 fn is_sentence(bytes: &[u8], start: usize, end: usize) -> bool {
     start > 0 && bytes[start - 1] == b'"' && bytes.get(end) == Some(&b' ')
-}
-
-/// Characters of a UUID, and where its dashes are.
-pub(super) const UUID: usize = 36;
-pub(super) const UUID_DASHES: [usize; 4] = [8, 13, 18, 23];
-
-/// Whether a UUID in small letters begins here, and no longer word.
-pub(super) fn is_uuid(bytes: &[u8]) -> bool {
-    let Some(uuid) = bytes.first_chunk::<UUID>() else { return false };
-    let is_right = |(at, byte): (usize, &u8)| match UUID_DASHES.contains(&at) {
-        true => *byte == b'-',
-        false => matches!(byte, b'0'..=b'9' | b'a'..=b'f'),
-    };
-    uuid.iter().enumerate().all(is_right) && !bytes.get(UUID).is_some_and(|byte| is_word(*byte))
 }

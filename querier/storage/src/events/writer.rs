@@ -7,8 +7,9 @@ use tricord_model::codec::Writer;
 use tricord_model::logs::frame;
 use tricord_model::{Labels, LogRow};
 
-use super::{Block, LEVEL_NAME, filter, header, heads, lines, metadata, minutes, templates};
+use super::{Block, LEVEL_NAME, filter, header, heads, lines, minutes, templates};
 use crate::Error;
+use crate::columns::metadata;
 
 /// A block is full when its rows have so many bytes of text and metadata.
 pub(crate) const MAX_BYTES: usize = 1 << 20;

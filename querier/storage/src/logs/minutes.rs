@@ -5,7 +5,8 @@ use tricord_model::LogRow;
 use super::reader::Block;
 use super::{Alike, Beside, LogsQuery, LogsVisitor};
 use crate::Error;
-use crate::events::{MINUTE_NS, Minutes, Pairs};
+use crate::columns::metadata::Pairs;
+use crate::events::{MINUTE_NS, Minutes};
 
 /// A window has fewer minutes than this.
 const MAX_MINUTES: usize = 1 << 20;

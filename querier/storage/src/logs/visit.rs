@@ -7,10 +7,8 @@ use tricord_model::logs::{LogsChunk, PATTERN};
 use super::minutes::Sums;
 use super::reader::{Block, Place, Source, within};
 use super::{Alike, Beside, Deletes, LogsQuery, LogsVisitor};
-use crate::events::{
-    BlockShorts, Heads, Lengths, Lines, Metadata, Names, Pairs, Passes, Patterns, Searcher, Shorts, Values,
-    pattern, text,
-};
+use crate::columns::metadata::{Metadata, Names, Pairs, Values};
+use crate::events::{BlockShorts, Heads, Lengths, Lines, Passes, Patterns, Searcher, Shorts, pattern, text};
 use crate::window::keys::{self, Section};
 use crate::{Error, Reader};
 

@@ -10,8 +10,8 @@ use tricord_model::protobuf::Fields;
 
 use super::filter::Builder;
 use super::message::{self, Name, Parts, Text, column};
-use crate::events::metadata;
-use crate::events::part::Part;
+use crate::columns::frame_builder::FrameBuilder;
+use crate::columns::metadata;
 
 /// The code of a span's status that says it has failed.
 const FAILED: u64 = 2;
@@ -90,7 +90,7 @@ impl<'a> Messages<'a> {
         if rows().any(|message| message.is_whole) {
             filter.give_up();
         }
-        let (mut content, mut lens) = (Part::default(), Vec::with_capacity(order.len()));
+        let (mut content, mut lens) = (FrameBuilder::default(), Vec::with_capacity(order.len()));
         rows().for_each(|message| Writer::new(&mut lens).u64(message.rest.len() as u64));
         content.writer().bytes(&lens);
         rows().for_each(|message| content.bytes.extend_from_slice(message.rest));

@@ -14,8 +14,8 @@ use super::write::{LOST, ROOT};
 use super::{BOUNDS_BYTES, Cut, SAMPLED, VERSION};
 use crate::Error;
 use crate::block::integers::unfold;
-use crate::events::metadata::{Metadata, Texts, Values};
-use crate::events::planes::Planes;
+use crate::columns::byte_planes::Planes;
+use crate::columns::metadata::{Metadata, Texts, Values};
 
 /// A block whose texts are inflated as they are asked for.
 pub struct SpanBlock<'a> {

@@ -11,7 +11,7 @@
 //! 3. contexts: count, and each resource and scope with the addresses of their schemas;
 //! 4. what messages have beside texts: lengths of each, then the bytes;
 //!
-//! and the texts, in the layout of [`metadata`](crate::events::metadata).
+//! and the texts, in the layout of [`metadata`](crate::columns::metadata).
 //!
 //! A parent is 0 for a root, 1 for one that is not in the block, else one more than how many rows before it is. A start
 //! counts from that of the parent, else from the earliest one (zigzag). A row without texts is a message that is kept whole.
@@ -29,7 +29,7 @@ use super::messages::Messages;
 use super::{Cut, LEVEL, SAMPLED, VERSION};
 use crate::Error;
 use crate::block::integers::fold;
-use crate::events::part::{Part, byte_width};
+use crate::columns::frame_builder::{FrameBuilder, byte_width};
 
 type FastMap<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
 
@@ -161,8 +161,8 @@ fn contexts(rows: &[&SpanRecord], filter: &mut Builder) -> (Vec<u8>, Vec<u64>) {
 /// Where the parent of each row is, and the one that it names.
 type Parents<'a> = (&'a [Option<u32>], &'a [&'a [u8]]);
 
-fn heads(rows: &[&SpanRecord], (parents, named): Parents<'_>, contexts: &[u64], min: u64) -> Part {
-    let mut content = Part::default();
+fn heads(rows: &[&SpanRecord], (parents, named): Parents<'_>, contexts: &[u64], min: u64) -> FrameBuilder {
+    let mut content = FrameBuilder::default();
     let to = &mut content.writer();
     let traces: Vec<_> = rows.chunk_by(|a, b| a.trace_id == b.trace_id).map(<[_]>::len).collect();
     to.u64(traces.len() as u64);

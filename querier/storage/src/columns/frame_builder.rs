@@ -1,4 +1,4 @@
-//! Bytes of one nature, and where it changes after all.
+//! Builder for a compressed frame. It records the offsets at which the kind of data changes, for the entropy coder.
 
 use tricord_model::codec::Writer;
 use tricord_model::logs::frame;
@@ -10,12 +10,12 @@ const MIN_CUT: usize = 1024;
 
 /// What becomes one frame.
 #[derive(Default)]
-pub(crate) struct Part {
+pub(crate) struct FrameBuilder {
     pub(crate) bytes: Vec<u8>,
     cuts: Vec<usize>,
 }
 
-impl Part {
+impl FrameBuilder {
     pub(crate) fn writer(&mut self) -> Writer<'_> {
         Writer::new(&mut self.bytes)
     }
@@ -37,7 +37,7 @@ impl Part {
     }
 
     /// Appends another part behind its length.
-    pub(super) fn append(&mut self, other: &Self) {
+    pub(crate) fn append(&mut self, other: &Self) {
         self.writer().u64(other.bytes.len() as u64);
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&other.bytes);

@@ -1,8 +1,8 @@
-//! Structured metadata: a column for each name.
+//! Sparse name-value pairs, stored as one column per name: structured metadata of logs and attributes of spans.
 //!
 //! Layout: version `1`; a frame of names (count, texts), shapes (lists of names that rows have: count; count, numbers of
 //! names) and the shape of each row (count of bytes, planes); then a frame for each name's column: the six parts of
-//! [`columns`](super::columns) as bytes.
+//! [`encode`](super::encode) as bytes.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -13,17 +13,17 @@ use tricord_model::codec::Reader;
 use tricord_model::logs::frame::{self, Frame};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::columns::{PARTS, Sink};
-use super::header::{Header, check_version};
-use super::packed::Packed;
-use super::part::{Part, byte_width};
-use super::places::Places;
-use super::values::Columns;
+use super::check_version;
+use super::decode::Columns;
+use super::encode::{PARTS, Sink};
+use super::frame_builder::{FrameBuilder, byte_width};
+use super::lazy_frame::LazyFrame;
+use super::row_index::RowIndex;
 use crate::Error;
 
 const VERSION: u8 = 1;
 /// No block has more pairs than this.
-pub(super) const MAX_PAIRS: usize = 16 << 20;
+pub(crate) const MAX_PAIRS: usize = 16 << 20;
 
 /// Texts of a column among which the next one is looked for.
 const RECENT: usize = 256;
@@ -33,7 +33,7 @@ const RECENT: usize = 256;
 pub struct Metadata<'a> {
     names: Vec<String>,
     columns: Vec<Column<'a>>,
-    places: Places,
+    places: RowIndex,
 }
 
 #[derive(Debug)]
@@ -75,16 +75,6 @@ pub struct Values {
 }
 
 impl<'a> Metadata<'a> {
-    /// Opens the metadata of the block with this header.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`] when it is damaged or of another block.
-    pub fn read(header: &Header, texts: &'a [u8]) -> Result<Self, Error> {
-        let input = &mut Reader::new(texts);
-        input.bytes()?;
-        Self::open(input, header.rows())
-    }
-
     /// Opens what [`write`] wrote for so many rows, up to the end.
     pub(crate) fn open(input: &mut Reader<'a>, rows: usize) -> Result<Self, Error> {
         check_version(input, VERSION)?;
@@ -94,7 +84,7 @@ impl<'a> Metadata<'a> {
         let names = (0..count).map(|_| shapes.str().map(str::to_owned)).collect::<Result<Vec<_>, _>>()?;
         let lists = read_shapes(shapes, names.len())?;
         let bytes = shapes.u8()?;
-        let places = Places::new(lists, shapes.rest(), rows, bytes)?;
+        let places = RowIndex::new(lists, shapes.rest(), rows, bytes)?;
         let mut columns = Vec::with_capacity(names.len());
         for _ in &names {
             columns.push(Column::Packed(input.clone()));
@@ -274,7 +264,7 @@ fn read_column<'a>(content: &[u8]) -> Result<Columns<'a>, Error> {
     for part in &mut parts {
         *part = input.bytes()?.to_vec();
     }
-    let parts = parts.map(Packed::plain);
+    let parts = parts.map(LazyFrame::plain);
     if input.is_empty() { Columns::read(parts) } else { Err(Error::corrupt("a column of metadata goes on")) }
 }
 
@@ -323,7 +313,7 @@ pub(crate) fn write(
         }));
         row.iter().for_each(|(name, value)| columns[*name as usize].push(value));
     }
-    let mut content = Part::default();
+    let mut content = FrameBuilder::default();
     let to = &mut content.writer();
     to.u64(names.len() as u64);
     names.iter().for_each(|name| to.str(name));
@@ -341,7 +331,7 @@ pub(crate) fn write(
         let mut sink = Sink::default();
         let few = sink.push(column);
         tell(name, few.as_deref().unwrap_or(column));
-        let mut part = Part::default();
+        let mut part = FrameBuilder::default();
         sink.parts().into_iter().for_each(|of| part.append(of));
         part.write(out);
     }

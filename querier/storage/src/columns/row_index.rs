@@ -1,16 +1,16 @@
-//! Which value of a column belongs to which row.
+//! Maps rows to positions in sparse columns.
 //!
-//! Rows are of kinds, and each row takes the next value of each column that its kind has. Places are made for the rows of one
-//! stream, when they are asked for; of the rows before them only those of each kind are counted.
+//! Each row has a kind and takes the next value of every column of that kind. Positions are computed on demand for a
+//! range of rows; earlier rows are only counted by kind.
 
 use std::ops::Range;
 
-use super::planes::Planes;
+use super::byte_planes::Planes;
 use crate::Error;
 
 /// The places of a block's rows.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(crate) struct RowIndex {
     /// The columns of all kinds of rows, and where those of each end.
     columns: Vec<u32>,
     ends: Vec<u32>,
@@ -30,10 +30,10 @@ pub(super) struct Places {
     places: Vec<u32>,
 }
 
-impl Places {
+impl RowIndex {
     /// `columns` are those of all kinds, and `ends` where those of each end among them; `rows` are the kinds of so many rows
     /// in planes.
-    pub(super) fn new(
+    pub(crate) fn new(
         (columns, ends): (Vec<u32>, Vec<u32>),
         rows: &[u8],
         count: usize,
@@ -63,24 +63,24 @@ impl Places {
     }
 
     /// How many kinds of rows there are.
-    pub(super) fn kinds(&self) -> usize {
+    pub(crate) fn kinds(&self) -> usize {
         self.ends.len()
     }
 
     /// The kind of a row.
     #[inline]
-    pub(super) fn kind(&self, row: usize) -> usize {
+    pub(crate) fn kind(&self, row: usize) -> usize {
         self.planes.get(&self.rows, row) as usize
     }
 
     #[inline]
-    pub(super) fn columns(&self, kind: usize) -> &[u32] {
+    pub(crate) fn columns(&self, kind: usize) -> &[u32] {
         let start = kind.checked_sub(1).map_or(0, |before| self.ends[before]);
         &self.columns[start as usize..self.ends[kind] as usize]
     }
 
     /// Rows of this range will be asked for. Going on is cheap, going back is not.
-    pub(super) fn enter(&mut self, rows: Range<usize>) {
+    pub(crate) fn enter(&mut self, rows: Range<usize>) {
         if rows.start < self.next {
             self.seen.fill(0);
             self.next = 0;
@@ -90,7 +90,7 @@ impl Places {
 
     /// The columns of a row, and its place in each.
     #[inline]
-    pub(super) fn of(&mut self, row: usize) -> impl Iterator<Item = (u32, u32)> {
+    pub(crate) fn of(&mut self, row: usize) -> impl Iterator<Item = (u32, u32)> {
         if !self.is_ready && !self.are_alike {
             self.prepare();
         }

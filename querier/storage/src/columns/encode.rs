@@ -21,9 +21,9 @@
 
 use std::collections::HashMap;
 
-use super::part::{Part, byte_width};
-use super::stamps::Form;
-use super::words::{UUID, is_uuid};
+use super::ascii::{UUID, is_uuid};
+use super::frame_builder::{FrameBuilder, byte_width};
+use super::timestamps::TimestampFormat;
 use crate::block::integers::fold;
 
 pub(super) const CONSTANT: u8 = 0;
@@ -37,7 +37,7 @@ pub(super) const TIMES: u8 = 7;
 pub(super) const AFFIXES: u8 = 0x80;
 
 /// Parts of a sink.
-pub(super) const PARTS: usize = 6;
+pub(crate) const PARTS: usize = 6;
 /// Digits of the largest number of 64 bits.
 pub(super) const MAX_DIGITS: usize = 20;
 /// A dictionary of more texts mostly needs two bytes for each index.
@@ -47,22 +47,22 @@ const MIN_SEEN: usize = 1024;
 
 /// Takes columns.
 #[derive(Default)]
-pub(super) struct Sink {
-    kinds: Part,
-    indexes: Part,
-    numbers: Part,
-    hex: Part,
-    text: Part,
-    lens: Part,
+pub(crate) struct Sink {
+    kinds: FrameBuilder,
+    indexes: FrameBuilder,
+    numbers: FrameBuilder,
+    hex: FrameBuilder,
+    text: FrameBuilder,
+    lens: FrameBuilder,
 }
 
 impl Sink {
-    pub(super) fn parts(&self) -> [&Part; PARTS] {
+    pub(crate) fn parts(&self) -> [&FrameBuilder; PARTS] {
         [&self.kinds, &self.indexes, &self.numbers, &self.hex, &self.text, &self.lens]
     }
 
     /// Appends a column; answers its distinct values where they are few.
-    pub(super) fn push<'a>(&mut self, values: &[&'a str]) -> Option<Vec<&'a str>> {
+    pub(crate) fn push<'a>(&mut self, values: &[&'a str]) -> Option<Vec<&'a str>> {
         self.kinds.writer().u64(values.len() as u64);
         let first = values.first().copied().unwrap_or_default();
         if values.iter().all(|value| *value == first) {
@@ -88,8 +88,8 @@ impl Sink {
     }
 
     /// Appends a column of times as texts, which are near the times of their rows; answers whether it could.
-    pub(super) fn push_times(&mut self, values: &[&str], times: &[i64]) -> bool {
-        let Some(form) = Form::common(values) else { return false };
+    pub(crate) fn push_times(&mut self, values: &[&str], times: &[i64]) -> bool {
+        let Some(form) = TimestampFormat::common(values) else { return false };
         let difference = |(value, time): (&&str, &i64)| {
             form.read(value).map(|steps| steps.wrapping_sub(time.div_euclid(form.step())))
         };

@@ -1,29 +1,29 @@
-//! Parts of columns that are inflated when they are first read.
+//! Compressed frames that are decompressed on first access.
 
 use std::cell::OnceCell;
 
 use tricord_model::codec::Reader;
 use tricord_model::logs::frame::Frame;
 
-use super::columns::PARTS;
+use super::encode::PARTS;
 use crate::Error;
 
 /// A part, of which only the size may be known.
 #[derive(Debug)]
-pub(super) struct Packed<'a> {
+pub(crate) struct LazyFrame<'a> {
     frame: Option<Frame<'a>>,
     size: usize,
     content: OnceCell<Vec<u8>>,
 }
 
-impl<'a> Packed<'a> {
+impl<'a> LazyFrame<'a> {
     /// One that is inflated already.
-    pub(super) fn plain(content: Vec<u8>) -> Self {
+    pub(crate) fn plain(content: Vec<u8>) -> Self {
         Self { frame: None, size: content.len(), content: OnceCell::from(content) }
     }
 
     /// The parts of a sink, which lie one after the other.
-    pub(super) fn parts(input: &mut Reader<'a>) -> Result<[Self; PARTS], Error> {
+    pub(crate) fn parts(input: &mut Reader<'a>) -> Result<[Self; PARTS], Error> {
         let mut parts = [const { None }; PARTS];
         for part in &mut parts {
             let frame = Frame::take(input)?;
@@ -33,13 +33,13 @@ impl<'a> Packed<'a> {
     }
 
     /// How many bytes it has.
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.size
     }
 
     /// Its bytes.
     #[inline]
-    pub(super) fn get(&self) -> Result<&[u8], Error> {
+    pub(crate) fn get(&self) -> Result<&[u8], Error> {
         match self.content.get() {
             Some(content) => Ok(content),
             None => self.open(),
@@ -53,7 +53,7 @@ impl<'a> Packed<'a> {
     }
 
     /// Its bytes, for good.
-    pub(super) fn take(self) -> Result<Vec<u8>, Error> {
+    pub(crate) fn take(self) -> Result<Vec<u8>, Error> {
         self.get()?;
         Ok(self.content.into_inner().unwrap_or_default())
     }

@@ -1,4 +1,4 @@
-//! Numbers of one width whose bytes of the same worth lie together.
+//! Fixed-width integers stored as byte planes: all least significant bytes first, then the next bytes, and so on.
 
 use crate::Error;
 
@@ -17,7 +17,7 @@ impl Planes {
     }
 
     /// The same in a part of a size.
-    pub(super) fn after(start: &mut usize, size: usize, count: usize, bytes: u8) -> Result<Self, Error> {
+    pub(crate) fn after(start: &mut usize, size: usize, count: usize, bytes: u8) -> Result<Self, Error> {
         let planes = Self { start: *start, count, bytes: usize::from(bytes) };
         let end = count.checked_mul(planes.bytes).and_then(|len| start.checked_add(len));
         let end = end.filter(|end| *end <= size && (1..=8).contains(&bytes));
@@ -26,17 +26,17 @@ impl Planes {
     }
 
     /// How many there are.
-    pub(super) fn count(self) -> usize {
+    pub(crate) fn count(self) -> usize {
         self.count
     }
 
     /// Whether each fits into a byte.
-    pub(super) fn are_small(self) -> bool {
+    pub(crate) fn are_small(self) -> bool {
         self.bytes == 1
     }
 
     #[inline]
-    pub(super) fn get(self, part: &[u8], at: usize) -> u64 {
+    pub(crate) fn get(self, part: &[u8], at: usize) -> u64 {
         let byte = |plane: usize| u64::from(part[self.start + plane * self.count + at]) << (8 * plane);
         match self.bytes {
             1 => byte(0),
@@ -46,7 +46,7 @@ impl Planes {
     }
 
     /// Calls back for each.
-    pub(super) fn each(self, part: &[u8], mut take: impl FnMut(u64)) {
+    pub(crate) fn each(self, part: &[u8], mut take: impl FnMut(u64)) {
         let planes = &part[self.start..self.start + self.count * self.bytes];
         match self.bytes {
             1 => planes.iter().for_each(|byte| take(u64::from(*byte))),

@@ -1,17 +1,17 @@
-//! Times as texts within lines, as in `2025-11-24T10:00:00.123Z`. Mostly they are the record's own time or one shortly
-//! before it, so that their difference is all that needs to be kept.
+//! Timestamps in text, such as `2025-11-24T10:00:00.123Z`. Most are at or shortly before the row's own time, so only the
+//! difference is stored.
 
-use super::words::is_word;
+use super::ascii::is_word;
 
 /// How all times of a column are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Form {
+pub(crate) struct TimestampFormat {
     /// `T` or a space.
-    pub(super) middle: u8,
+    pub(crate) middle: u8,
     /// What stands before the digits of the second's fraction; 0 where there are none.
-    pub(super) point: u8,
+    pub(crate) point: u8,
     /// How many digits these are; [`TRIMMED`] for up to nine of which the last is no zero.
-    pub(super) digits: u8,
+    pub(crate) digits: u8,
     /// What follows: nothing, `Z`, or a distance from UTC. Zeros fill it up.
     zone: [u8; ZONE],
 }
@@ -28,7 +28,7 @@ const SECOND: i64 = 1_000_000_000;
 const SECONDS: std::ops::Range<i64> = -62_167_219_200..253_402_300_800;
 
 /// The time at the start of some bytes, if one is there, as a length in bytes.
-pub(super) fn len(bytes: &[u8]) -> Option<usize> {
+pub(crate) fn len(bytes: &[u8]) -> Option<usize> {
     const SHAPE: &[u8; LEN] = b"0000-00-00T00:00:00";
     let start = bytes.first_chunk::<LEN>()?;
     let is_right = |(byte, shape): (&u8, &u8)| match shape {
@@ -53,22 +53,22 @@ pub(super) fn len(bytes: &[u8]) -> Option<usize> {
     (!bytes.get(len).is_some_and(|byte| is_word(*byte))).then_some(len)
 }
 
-impl Form {
+impl TimestampFormat {
     /// `None` where it is no such form.
-    pub(super) fn new(middle: u8, point: u8, digits: u8, zone: &str) -> Option<Self> {
+    pub(crate) fn new(middle: u8, point: u8, digits: u8, zone: &str) -> Option<Self> {
         let mut form = Self { middle, point, digits, zone: [0; ZONE] };
         form.zone.get_mut(..zone.len())?.copy_from_slice(zone.as_bytes());
         let are_signs = middle.is_ascii() && point.is_ascii() && zone.is_ascii();
         (are_signs && digits <= TRIMMED).then_some(form)
     }
 
-    pub(super) fn zone(&self) -> &[u8] {
+    pub(crate) fn zone(&self) -> &[u8] {
         let len = self.zone.iter().position(|byte| *byte == 0).unwrap_or(ZONE);
         &self.zone[..len]
     }
 
     /// How a time is written, which [`len`] found.
-    pub(super) fn of(text: &str) -> Option<Self> {
+    pub(crate) fn of(text: &str) -> Option<Self> {
         if len(text.as_bytes()) != Some(text.len()) {
             return None;
         }
@@ -81,7 +81,7 @@ impl Form {
     }
 
     /// The form that all of some times have.
-    pub(super) fn common(texts: &[&str]) -> Option<Self> {
+    pub(crate) fn common(texts: &[&str]) -> Option<Self> {
         let mut common = Self::of(texts.first()?)?;
         for text in texts {
             let form = Self::of(text)?;
@@ -100,13 +100,13 @@ impl Form {
     }
 
     /// Nanoseconds of its smallest step.
-    pub(super) fn step(&self) -> i64 {
+    pub(crate) fn step(&self) -> i64 {
         10i64.pow(9 - u32::from(self.digits.min(9)))
     }
 
     /// How many steps since 1970 a time says; `None` where it is not written in this form.
-    pub(super) fn read(&self, text: &str) -> Option<i64> {
-        let form = Form::of(text)?;
+    pub(crate) fn read(&self, text: &str) -> Option<i64> {
+        let form = TimestampFormat::of(text)?;
         let digits = usize::from(form.digits);
         if !form.fits(self) || (self.digits == TRIMMED && digits > 0 && text.as_bytes()[LEN + digits] == b'0')
         {
@@ -132,7 +132,7 @@ impl Form {
     }
 
     /// Appends a time of so many steps; `None` where it has no year of four digits.
-    pub(super) fn write(&self, steps: i64, out: &mut Vec<u8>) -> Option<()> {
+    pub(crate) fn write(&self, steps: i64, out: &mut Vec<u8>) -> Option<()> {
         let step = self.step();
         let per_second = SECOND / step;
         let (seconds, fraction) = (steps.div_euclid(per_second), steps.rem_euclid(per_second) * step);
@@ -210,15 +210,15 @@ mod tests {
             ("0000-01-01T00:00:00", -62_167_219_200),
             ("9999-12-31T23:59:59", 253_402_300_799),
         ] {
-            assert_eq!(Form::of(text).unwrap().read(text), Some(steps), "{text}");
+            assert_eq!(TimestampFormat::of(text).unwrap().read(text), Some(steps), "{text}");
         }
         for text in
             ["2025-02-29T10:00:00Z", "2025-01-00T10:00:00Z", "2025-13-01T10:00:00Z", "2025-01-01T24:00:00Z"]
         {
-            assert_eq!(Form::of(text).unwrap().read(text), None, "{text}");
+            assert_eq!(TimestampFormat::of(text).unwrap().read(text), None, "{text}");
         }
         let trimmed = ["2025-11-24T10:00:00.12Z", "2025-11-24T10:00:00Z", "2025-11-24T10:00:00.000000001Z"];
-        let form = Form::common(&trimmed).unwrap();
+        let form = TimestampFormat::common(&trimmed).unwrap();
         for text in trimmed {
             let mut out = Vec::new();
             form.write(form.read(text).unwrap(), &mut out).unwrap();
@@ -234,7 +234,7 @@ mod tests {
         fn what_is_read_is_written_again(
             text in "[0-9]{4}-[01][0-9]-[0-3][0-9][T ][0-2][0-9]:[0-5][0-9]:[0-5][0-9]([.,][0-9]{1,9})?(Z|[+-][0-9]{2}:?[0-9]{2})?"
         ) {
-            let form = Form::of(&text).unwrap();
+            let form = TimestampFormat::of(&text).unwrap();
             if let Some(steps) = form.read(&text) {
                 let mut out = Vec::new();
                 form.write(steps, &mut out).unwrap();

@@ -1,33 +1,33 @@
-//! Reading [columns](super::columns) value by value: nothing is made of values that nobody asks for.
+//! Decoder for the columns that [`encode`](super::encode) writes. Only the requested values are materialized.
 
 use std::ops::Range;
 
 use tricord_model::codec::Reader;
 
-use super::columns::{
+use super::byte_planes::Planes;
+use super::encode::{
     AFFIXES, CAPITAL_HEX, CONSTANT, DICTIONARY, HEX, MAX_DIGITS, NUMBERS, PARTS, TEXTS, TIMES, UUIDS,
 };
-use super::packed::Packed;
-use super::planes::Planes;
-use super::stamps::Form;
+use super::lazy_frame::LazyFrame;
+use super::timestamps::TimestampFormat;
 use crate::Error;
 use crate::block::integers::unfold;
 
 /// Columns whose parts are inflated as they are read.
 #[derive(Debug)]
-pub(super) struct Columns<'a> {
-    parts: Parts<'a>,
+pub(crate) struct Columns<'a> {
+    parts: ColumnSections<'a>,
     columns: Vec<Column>,
 }
 
 #[derive(Debug)]
-struct Parts<'a> {
+struct ColumnSections<'a> {
     kinds: Vec<u8>,
-    indexes: Packed<'a>,
-    numbers: Packed<'a>,
-    hex: Packed<'a>,
-    text: Packed<'a>,
-    lens: Packed<'a>,
+    indexes: LazyFrame<'a>,
+    numbers: LazyFrame<'a>,
+    hex: LazyFrame<'a>,
+    text: LazyFrame<'a>,
+    lens: LazyFrame<'a>,
 }
 
 #[derive(Debug)]
@@ -53,11 +53,11 @@ struct Values {
     /// What stands before and behind each of them, among the kinds.
     before: Range<usize>,
     behind: Range<usize>,
-    form: Written,
+    form: ColumnEncoding,
 }
 
 #[derive(Debug)]
-enum Written {
+enum ColumnEncoding {
     /// Where the only one is, among the kinds.
     Constant(Range<usize>),
     Texts {
@@ -86,7 +86,7 @@ enum Written {
         start: usize,
     },
     Times {
-        form: Form,
+        form: TimestampFormat,
         least: i64,
         planes: Planes,
     },
@@ -98,7 +98,7 @@ fn corrupt() -> Error {
 
 /// How far the columns have come in each part.
 #[derive(Default)]
-struct Ends {
+struct SectionOffsets {
     indexes: usize,
     numbers: usize,
     hex: usize,
@@ -122,10 +122,11 @@ fn text(input: &mut Reader<'_>, kinds: &[u8]) -> Result<Range<usize>, Error> {
 
 impl<'a> Columns<'a> {
     /// Finds the columns in their parts.
-    pub(super) fn read(parts: [Packed<'a>; PARTS]) -> Result<Self, Error> {
+    pub(crate) fn read(parts: [LazyFrame<'a>; PARTS]) -> Result<Self, Error> {
         let [kinds, indexes, numbers, hex, text, lens] = parts;
-        let parts = Parts { kinds: kinds.take()?, indexes, numbers, hex, text, lens };
-        let (input, mut ends, mut columns) = (&mut Reader::new(&parts.kinds), Ends::default(), Vec::new());
+        let parts = ColumnSections { kinds: kinds.take()?, indexes, numbers, hex, text, lens };
+        let (input, mut ends, mut columns) =
+            (&mut Reader::new(&parts.kinds), SectionOffsets::default(), Vec::new());
         while !input.is_empty() {
             columns.push(parts.column(input, &mut ends)?);
         }
@@ -138,7 +139,7 @@ impl<'a> Columns<'a> {
     }
 
     #[inline]
-    fn open(&mut self, column: u32, place: u32) -> Result<(&Parts<'a>, &Values, usize), Error> {
+    fn open(&mut self, column: u32, place: u32) -> Result<(&ColumnSections<'a>, &Values, usize), Error> {
         let Self { parts, columns } = self;
         let column = columns.get_mut(column as usize).ok_or_else(corrupt)?;
         let mut place = place as usize;
@@ -156,7 +157,7 @@ impl<'a> Columns<'a> {
 
     /// Appends a value, by its place in its column. Times in texts need that of their row.
     #[inline]
-    pub(super) fn write(
+    pub(crate) fn write(
         &mut self,
         column: u32,
         place: u32,
@@ -171,11 +172,11 @@ impl<'a> Columns<'a> {
     }
 
     /// Which of its column's texts a value is, where these are few: values with one number are equal.
-    pub(super) fn kind(&mut self, column: u32, place: u32) -> Result<Option<u16>, Error> {
+    pub(crate) fn kind(&mut self, column: u32, place: u32) -> Result<Option<u16>, Error> {
         let (parts, values, at) = self.open(column, place)?;
         let is_few = match &values.form {
-            Written::Constant(_) => return Ok(Some(0)),
-            Written::Numbers { planes, .. } if planes.are_small() => {
+            ColumnEncoding::Constant(_) => return Ok(Some(0)),
+            ColumnEncoding::Numbers { planes, .. } if planes.are_small() => {
                 return Ok(u16::try_from(planes.get(parts.numbers.get()?, at)).ok());
             }
             _ => self.columns.get(column as usize).is_some_and(|column| column.indexes.is_some()),
@@ -184,18 +185,18 @@ impl<'a> Columns<'a> {
     }
 
     /// Which bytes the values of a column may have, and the texts in which all of them are.
-    pub(super) fn content(&self, column: u32) -> Result<Content<'_>, Error> {
+    pub(crate) fn content(&self, column: u32) -> Result<Content<'_>, Error> {
         let Some(Column { values, .. }) = self.columns.get(column as usize) else {
             return Ok(Content { other: b"", texts: [b"", b"", b""] });
         };
         let parts = &self.parts;
         let (other, text): (&[u8], &[u8]) = match &values.form {
-            Written::Constant(text) => (b"", &parts.kinds[text.clone()]),
-            Written::Texts { text, .. } => (b"", &parts.text.get()?[text.clone()]),
-            Written::Numbers { .. } | Written::Differences { .. } => (b"0123456789", b""),
-            Written::Hex { digits, .. } => (&digits[..], b""),
-            Written::Uuids { .. } => (b"0123456789abcdef-", b""),
-            Written::Times { .. } => (b"0123456789-+:.,TZ ", b""),
+            ColumnEncoding::Constant(text) => (b"", &parts.kinds[text.clone()]),
+            ColumnEncoding::Texts { text, .. } => (b"", &parts.text.get()?[text.clone()]),
+            ColumnEncoding::Numbers { .. } | ColumnEncoding::Differences { .. } => (b"0123456789", b""),
+            ColumnEncoding::Hex { digits, .. } => (&digits[..], b""),
+            ColumnEncoding::Uuids { .. } => (b"0123456789abcdef-", b""),
+            ColumnEncoding::Times { .. } => (b"0123456789-+:.,TZ ", b""),
         };
         let texts = [text, &parts.kinds[values.before.clone()], &parts.kinds[values.behind.clone()]];
         Ok(Content { other, texts })
@@ -203,15 +204,15 @@ impl<'a> Columns<'a> {
 }
 
 /// What the values of a column are made of.
-pub(super) struct Content<'a> {
+pub(crate) struct Content<'a> {
     /// Bytes that digits and signs of them have.
-    pub(super) other: &'a [u8],
+    pub(crate) other: &'a [u8],
     /// Texts of them, and what stands before and behind each.
-    pub(super) texts: [&'a [u8]; 3],
+    pub(crate) texts: [&'a [u8]; 3],
 }
 
-impl Parts<'_> {
-    fn column(&self, input: &mut Reader<'_>, ends: &mut Ends) -> Result<Column, Error> {
+impl ColumnSections<'_> {
+    fn column(&self, input: &mut Reader<'_>, ends: &mut SectionOffsets) -> Result<Column, Error> {
         let (count, kind) = (input.u32()? as usize, input.u8()?);
         if kind != DICTIONARY {
             let values = self.values(kind, count, input, ends)?;
@@ -229,17 +230,17 @@ impl Parts<'_> {
         kind: u8,
         count: usize,
         input: &mut Reader<'_>,
-        ends: &mut Ends,
+        ends: &mut SectionOffsets,
     ) -> Result<Values, Error> {
         let (mut before, mut behind) = (0..0, 0..0);
         if kind & AFFIXES != 0 {
             (before, behind) = (text(input, &self.kinds)?, text(input, &self.kinds)?);
         }
         let form = match kind & !AFFIXES {
-            CONSTANT => Written::Constant(text(input, &self.kinds)?),
+            CONSTANT => ColumnEncoding::Constant(text(input, &self.kinds)?),
             TEXTS => {
                 let (text, lens) = (input.u32()? as usize, input.u32()? as usize);
-                Written::Texts {
+                ColumnEncoding::Texts {
                     text: take(&mut ends.text, self.text.size(), text)?,
                     lens: take(&mut ends.lens, self.lens.size(), lens)?,
                     ends: Vec::new(),
@@ -250,26 +251,30 @@ impl Parts<'_> {
                 let planes = Planes::after(&mut ends.numbers, self.numbers.size(), count, input.u8()?)?;
                 match is_difference {
                     _ if width > MAX_DIGITS => return Err(corrupt()),
-                    0 => Written::Numbers { width, least, planes },
-                    1 => Written::Differences { width, least, planes, sums: Vec::new() },
+                    0 => ColumnEncoding::Numbers { width, least, planes },
+                    1 => ColumnEncoding::Differences { width, least, planes, sums: Vec::new() },
                     _ => return Err(corrupt()),
                 }
             }
             digits @ (HEX | CAPITAL_HEX) => {
                 let len = input.u32()? as usize;
                 let all = take(&mut ends.hex, self.hex.size(), count.checked_mul(len).ok_or_else(corrupt)?)?;
-                Written::Hex { start: all.start, len, digits: if digits == HEX { SMALL } else { CAPITAL } }
+                ColumnEncoding::Hex {
+                    start: all.start,
+                    len,
+                    digits: if digits == HEX { SMALL } else { CAPITAL },
+                }
             }
             UUIDS => {
                 let all = take(&mut ends.hex, self.hex.size(), count.checked_mul(16).ok_or_else(corrupt)?)?;
-                Written::Uuids { start: all.start }
+                ColumnEncoding::Uuids { start: all.start }
             }
             TIMES => {
                 let (middle, point, digits) = (input.u8()?, input.u8()?, input.u8()?);
-                let form = Form::new(middle, point, digits, input.str()?).ok_or_else(corrupt)?;
+                let form = TimestampFormat::new(middle, point, digits, input.str()?).ok_or_else(corrupt)?;
                 let least = input.i64()?;
                 let planes = Planes::after(&mut ends.numbers, self.numbers.size(), count, input.u8()?)?;
-                Written::Times { form, least, planes }
+                ColumnEncoding::Times { form, least, planes }
             }
             _ => return Err(corrupt()),
         };
@@ -292,7 +297,7 @@ fn look_up(planes: Planes, part: &[u8], distinct: usize) -> Result<Vec<u16>, Err
 
 impl Column {
     #[cold]
-    fn open(&mut self, parts: &Parts<'_>) -> Result<(), Error> {
+    fn open(&mut self, parts: &ColumnSections<'_>) -> Result<(), Error> {
         self.values.open(parts)?;
         if let Some(Indexes { planes, places }) = &mut self.indexes {
             *places = look_up(*planes, parts.indexes.get()?, self.values.count)?;
@@ -304,9 +309,9 @@ impl Column {
 
 impl Values {
     /// Finds out what is needed before any value can be told.
-    fn open(&mut self, parts: &Parts<'_>) -> Result<(), Error> {
+    fn open(&mut self, parts: &ColumnSections<'_>) -> Result<(), Error> {
         match &mut self.form {
-            Written::Texts { text, lens, ends } => {
+            ColumnEncoding::Texts { text, lens, ends } => {
                 let (input, mut end, mut found) =
                     (&mut Reader::new(&parts.lens.get()?[lens.clone()]), 0, Vec::new());
                 while !input.is_empty() {
@@ -318,7 +323,7 @@ impl Values {
                 }
                 *ends = found;
             }
-            Written::Differences { least, planes, sums, .. } => {
+            ColumnEncoding::Differences { least, planes, sums, .. } => {
                 let mut number = *least;
                 let add = |difference| {
                     number = number.wrapping_add(unfold(difference) as u64);
@@ -331,24 +336,30 @@ impl Values {
         Ok(())
     }
 
-    fn write(&self, parts: &Parts<'_>, place: usize, time_ns: i64, out: &mut Vec<u8>) -> Result<(), Error> {
+    fn write(
+        &self,
+        parts: &ColumnSections<'_>,
+        place: usize,
+        time_ns: i64,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Error> {
         match &self.form {
-            Written::Constant(text) => out.extend_from_slice(&parts.kinds[text.clone()]),
-            Written::Texts { text, ends, .. } => {
+            ColumnEncoding::Constant(text) => out.extend_from_slice(&parts.kinds[text.clone()]),
+            ColumnEncoding::Texts { text, ends, .. } => {
                 let (from, to) = span(ends, place);
                 out.extend_from_slice(&parts.text.get()?[text.start + from..text.start + to]);
             }
-            Written::Numbers { width, least, planes } => {
+            ColumnEncoding::Numbers { width, least, planes } => {
                 push_decimal(least.wrapping_add(planes.get(parts.numbers.get()?, place)), *width, out);
             }
-            Written::Differences { width, sums, .. } => {
+            ColumnEncoding::Differences { width, sums, .. } => {
                 push_decimal(sums[place], *width, out);
             }
-            Written::Hex { start, len, digits } => {
+            ColumnEncoding::Hex { start, len, digits } => {
                 let bytes = &parts.hex.get()?[start + place * len..start + (place + 1) * len];
                 bytes.iter().for_each(|byte| push_hex(*byte, digits, out));
             }
-            Written::Uuids { start } => {
+            ColumnEncoding::Uuids { start } => {
                 let bytes = &parts.hex.get()?[start + place * 16..start + (place + 1) * 16];
                 for (at, byte) in bytes.iter().enumerate() {
                     if matches!(at, 4 | 6 | 8 | 10) {
@@ -357,7 +368,7 @@ impl Values {
                     push_hex(*byte, SMALL, out);
                 }
             }
-            Written::Times { form, least, planes } => {
+            ColumnEncoding::Times { form, least, planes } => {
                 let steps = time_ns.div_euclid(form.step()).wrapping_add(*least);
                 let steps = steps.wrapping_add(planes.get(parts.numbers.get()?, place) as i64);
                 form.write(steps, out).ok_or_else(corrupt)?;
@@ -395,7 +406,7 @@ fn push_decimal(mut number: u64, width: usize, out: &mut Vec<u8>) {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::columns::Sink;
+    use super::super::encode::Sink;
     use super::*;
 
     /// Writes a column and reads it; answers its kind.
@@ -405,7 +416,8 @@ mod tests {
         if !is_timed {
             sink.push(&values);
         }
-        let mut columns = Columns::read(sink.parts().map(|part| Packed::plain(part.bytes.clone()))).unwrap();
+        let mut columns =
+            Columns::read(sink.parts().map(|part| LazyFrame::plain(part.bytes.clone()))).unwrap();
         let mut kinds = std::collections::HashMap::new();
         for (place, value) in values.iter().enumerate() {
             let (mut out, time_ns) = (Vec::new(), times.map_or(0, |times| times[place]));
@@ -485,7 +497,7 @@ mod tests {
             parts in prop::collection::vec(prop::collection::vec(prop_oneof![0..9u8, any::<u8>()], 0..60), PARTS),
         ) {
             let mut parts = parts.into_iter();
-            if let Ok(mut columns) = Columns::read(std::array::from_fn(|_| Packed::plain(parts.next().unwrap_or_default()))) {
+            if let Ok(mut columns) = Columns::read(std::array::from_fn(|_| LazyFrame::plain(parts.next().unwrap_or_default()))) {
                 for column in 0..columns.columns.len() as u32 {
                     let _ = (0..9).try_for_each(|at| columns.write(column, at, 7, &mut Vec::new()));
                     let _ = (0..9).try_for_each(|at| columns.kind(column, at).map(drop));

@@ -1,0 +1,30 @@
+//! Column codecs for strings and integers, independent of any signal. Log blocks and span blocks are built from them.
+//!
+//! `encode` picks an encoding for each string column and `decode` reads single values back. [`metadata`] stores sparse
+//! name-value pairs as one column per name. Integers are stored as byte planes. Everything ends up in zstd frames,
+//! which are decompressed on first access.
+
+pub(crate) mod ascii;
+pub(crate) mod byte_planes;
+pub(crate) mod decode;
+pub(crate) mod encode;
+pub(crate) mod frame_builder;
+pub(crate) mod lazy_frame;
+pub mod metadata;
+pub(crate) mod row_index;
+pub(crate) mod timestamps;
+
+use tricord_model::codec::Reader;
+
+use crate::Error;
+
+/// The zstd level of frames, which are written once and read often.
+pub(crate) const LEVEL: i32 = 3;
+
+/// Consumes the version byte. Fails unless it equals `version`.
+pub(crate) fn check_version(input: &mut Reader<'_>, version: u8) -> Result<(), Error> {
+    if input.u8()? == version {
+        return Ok(());
+    }
+    Err(Error::corrupt("a block of logs has an unknown version: it may be of a newer build"))
+}

@@ -1,0 +1,38 @@
+//! Byte classes and UUID detection, shared by the column codecs and by the tokenizers that feed them.
+
+pub(crate) const OTHER: u8 = 0;
+const LETTER: u8 = 1;
+pub(crate) const DIGIT: u8 = 2;
+/// The class of each byte. `_` counts as a letter.
+pub(crate) const CLASSES: [u8; 256] = {
+    let mut classes = [OTHER; 256];
+    let mut byte = 0usize;
+    while byte < 128 {
+        if (byte as u8).is_ascii_digit() {
+            classes[byte] = DIGIT;
+        } else if (byte as u8).is_ascii_alphabetic() || byte == b'_' as usize {
+            classes[byte] = LETTER;
+        }
+        byte += 1;
+    }
+    classes
+};
+
+/// Whether a byte belongs to a word.
+pub(crate) fn is_word(byte: u8) -> bool {
+    CLASSES[usize::from(byte)] != OTHER
+}
+
+/// Characters of a UUID, and where its dashes are.
+pub(crate) const UUID: usize = 36;
+pub(crate) const UUID_DASHES: [usize; 4] = [8, 13, 18, 23];
+
+/// Whether a UUID in small letters begins here, and no longer word.
+pub(crate) fn is_uuid(bytes: &[u8]) -> bool {
+    let Some(uuid) = bytes.first_chunk::<UUID>() else { return false };
+    let is_right = |(at, byte): (usize, &u8)| match UUID_DASHES.contains(&at) {
+        true => *byte == b'-',
+        false => matches!(byte, b'0'..=b'9' | b'a'..=b'f'),
+    };
+    uuid.iter().enumerate().all(is_right) && !bytes.get(UUID).is_some_and(|byte| is_word(*byte))
+}
