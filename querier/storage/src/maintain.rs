@@ -123,7 +123,7 @@ impl Inner {
 
     /// Removes what neither this node nor a replica that lags needs of the log.
     pub(crate) fn trim(&self) -> Result<(), Error> {
-        if self.phases.is_pinned() {
+        if self.locks.is_pinned() {
             return Ok(());
         }
         let (log, keep) = (self.log()?, self.config.keep_segments);
@@ -143,10 +143,10 @@ impl Inner {
 
     /// Drops whole windows that are past retention, class by class.
     fn apply_retention(&self, now_ms: i64) -> Result<(), Error> {
-        if self.phases.is_pinned() {
+        if self.locks.is_pinned() {
             return Ok(());
         }
-        let _no_flush = self.phases.flush();
+        let _no_flush = self.locks.flush();
         for class in self.classes.numbers() {
             if let Some(keep_ms) = self.classes.keep_ms(class) {
                 self.drop_before(class, now_ms.saturating_sub(keep_ms))?;

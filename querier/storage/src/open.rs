@@ -8,10 +8,10 @@ use rustix::fs::Advice::WillNeed;
 use tricord_model::{Seq, ShardId};
 use tricord_rocks::Rocks;
 
-use crate::phases::Phases;
-use crate::recovery::bookkeeping::Bookkeeping;
+use crate::locks::MaintenanceLocks;
 use crate::recovery::damage::Damages;
 use crate::recovery::guard;
+use crate::recovery::ledger_writer::Bookkeeping;
 use crate::recovery::lost_files::{self, LostFiles};
 use crate::recovery::manifest_copy::{self, Account, ManifestCopy};
 use crate::recovery::repair::RowsHealth;
@@ -23,7 +23,7 @@ use crate::wal::files::{Files, RealFiles};
 use crate::wal::{self, Checked, LogConfig, Opened};
 use crate::window::cache::ReadCache;
 use crate::window::classes::Classes;
-use crate::window::compact::{Merges, Retired};
+use crate::window::compact::{Merges, ObsoleteGenerations};
 use crate::window::flush::MAX_WINDOWS;
 use crate::window::generations::Generations;
 use crate::window::keys::{self, Generation};
@@ -87,9 +87,9 @@ impl Store {
             cache,
             classes,
             shards: Shards::default(),
-            phases: Phases::default(),
+            locks: MaintenanceLocks::default(),
             merges: Merges::default(),
-            retired: Retired::default(),
+            retired: ObsoleteGenerations::default(),
             generations: Generations::default(),
             counters: crate::store::Counters::default(),
             bookkeeping: Bookkeeping::default(),

@@ -16,7 +16,7 @@ use crate::metrics::deletes::Tombstone;
 use crate::shard::handle::ShardHandle;
 use crate::shard::{ManifestEntry, Shard};
 use crate::store::Inner;
-use crate::window::disk::{Disk, OnDisk, Patience};
+use crate::window::disk::{DiskReadContext, GenerationReader, IoPolicy};
 use crate::window::flush::MAX_WINDOWS;
 
 /// Up to so many series of a generation are looked at themselves, with all their labels, by lists of series, names and
@@ -35,7 +35,7 @@ pub struct Reader {
     pub(crate) between: fn(),
     pub(crate) bytes: AtomicU64,
     skipped: Skipped,
-    pub(crate) patience: Patience,
+    pub(crate) patience: IoPolicy,
     /// While it is held, no generation is removed that it may have found.
     _guard: Arc<()>,
 }
@@ -217,8 +217,8 @@ impl Reader {
         self.inner.config.window_ms.saturating_mul(i64::from(listed.windows))
     }
 
-    pub(crate) fn disk(&self, of: (i64, ManifestEntry), shard: ShardId) -> Disk<'_> {
-        let on = OnDisk { patience: Some(&self.patience), ..self.inner.on_disk() };
-        Disk::new(on, &self.inner.cache, of, shard, &self.tenant, &self.bytes)
+    pub(crate) fn disk(&self, of: (i64, ManifestEntry), shard: ShardId) -> GenerationReader<'_> {
+        let on = DiskReadContext { patience: Some(&self.patience), ..self.inner.read_context() };
+        GenerationReader::new(on, &self.inner.cache, of, shard, &self.tenant, &self.bytes)
     }
 }

@@ -9,10 +9,10 @@ use std::sync::mpsc::{Sender, channel};
 
 use tricord_model::{Seq, ShardId};
 
+use crate::parallel::side_by_side;
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::shard::state::Meta;
-use crate::side_by_side::side_by_side;
 use crate::store::Inner;
 use crate::window::keys;
 use crate::{Entry, Error, Progress, Store};

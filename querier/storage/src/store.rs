@@ -10,9 +10,9 @@ use tokio::sync::oneshot;
 use tricord_model::{Epoch, Seq, ShardId, Tenant};
 use tricord_rocks::Rocks;
 
-use crate::phases::Phases;
-use crate::recovery::bookkeeping::Bookkeeping;
+use crate::locks::MaintenanceLocks;
 use crate::recovery::damage::Damages;
+use crate::recovery::ledger_writer::Bookkeeping;
 use crate::recovery::repair::RowsHealth;
 use crate::shard::Shard;
 use crate::shard::handle::{ShardHandle, Shards};
@@ -20,8 +20,8 @@ use crate::signal::{SIGNALS, Signal};
 use crate::wal::{Done, Kind, Log, Sink};
 use crate::window::cache::ReadCache;
 use crate::window::classes::Classes;
-use crate::window::compact::{Merges, Retired};
-use crate::window::disk::OnDisk;
+use crate::window::compact::{Merges, ObsoleteGenerations};
+use crate::window::disk::DiskReadContext;
 use crate::window::generations::Generations;
 use crate::window::keys;
 use crate::{ClassStats, Entry, Error, FlushReport, Position, Reader, StoreConfig, StoreStats};
@@ -66,10 +66,10 @@ pub(crate) struct Inner {
     pub(crate) cache: ReadCache,
     pub(crate) classes: Classes,
     pub(crate) shards: Shards,
-    pub(crate) phases: Phases,
+    pub(crate) locks: MaintenanceLocks,
     pub(crate) merges: Merges,
     /// Generations that merges have replaced.
-    pub(crate) retired: Retired,
+    pub(crate) retired: ObsoleteGenerations,
     pub(crate) generations: Generations,
     pub(crate) counters: Counters,
     pub(crate) bookkeeping: Bookkeeping,
@@ -112,9 +112,9 @@ impl Inner {
     }
 
     /// What windows are read with.
-    pub(crate) fn on_disk(&self) -> OnDisk<'_> {
+    pub(crate) fn read_context(&self) -> DiskReadContext<'_> {
         let (rocks, damages, window_len_ms) = (&self.rocks, &self.damages, self.config.window_ms);
-        OnDisk { rocks, damages, shards: Some(&self.shards), window_len_ms, patience: None }
+        DiskReadContext { rocks, damages, shards: Some(&self.shards), window_len_ms, patience: None }
     }
 
     pub(crate) fn log(&self) -> Result<&Arc<Log>, Error> {
@@ -203,7 +203,7 @@ impl Store {
         }
         if self.inner.has_rows(shard)? {
             // Its removal was not done, or a snapshot goes in right now.
-            let _no_flush = self.inner.phases.flush();
+            let _no_flush = self.inner.locks.flush();
             if self.inner.find(shard).is_some() {
                 return Ok(());
             }
@@ -223,7 +223,7 @@ impl Store {
     /// # Errors
     /// [`Error`] when the disk fails. The shard may be gone then, and this may be called again to have it removed.
     pub fn drop_shard(&self, shard: ShardId) -> Result<(), Error> {
-        let _no_flush = self.inner.phases.flush();
+        let _no_flush = self.inner.locks.flush();
         if self.inner.find(shard).is_none() && !self.inner.has_rows(shard)? {
             return Ok(());
         }
@@ -331,7 +331,7 @@ impl Store {
     /// # Errors
     /// [`Error::Invalid`] when committed entries would go; [`Error`] when the disk fails.
     pub fn cut(&self, shard: ShardId, after: Seq) -> Result<(), Error> {
-        let _no_flush = self.inner.phases.flush();
+        let _no_flush = self.inner.locks.flush();
         let handle = self.inner.handle(shard)?;
         let (committed, epoch) = (handle.state.read().committed, handle.state.read().epoch);
         if after < committed {

@@ -9,5 +9,4 @@ pub(crate) mod flush;
 pub(crate) mod generations;
 pub(crate) mod keys;
 pub(crate) mod manifest;
-pub(crate) mod retired;
 pub(crate) mod warm;

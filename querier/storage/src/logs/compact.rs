@@ -11,7 +11,7 @@ use crate::events::{Block, BlockWriter, Header, each_row};
 use crate::metrics::deletes::Tombstone;
 use crate::signal::Signal;
 use crate::window::compact::{Builder, ShardSources};
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, BLOCKS_PER_WINDOW, Section};
 
 impl Builder<'_, '_> {
@@ -28,7 +28,14 @@ impl Builder<'_, '_> {
         let (mut used, mut records) = (vec![0u32; usize::from(self.plan.windows)], 0);
         for of in part.sources.iter().filter(|(_, listed)| listed.records[Signal::Logs] > 0) {
             let first = self.plan.place(of.0, window_ms);
-            let disk = Disk::new(inner.on_disk(), &self.cache, *of, part.handle.id, tenant, &self.bytes);
+            let disk = GenerationReader::new(
+                inner.read_context(),
+                &self.cache,
+                *of,
+                part.handle.id,
+                tenant,
+                &self.bytes,
+            );
             let deletes = disk.not_carried_out(&deletes)?;
             for place in 0..of.1.windows {
                 let start_ms = of.0.saturating_add(window_ms.saturating_mul(i64::from(place)));
@@ -66,7 +73,7 @@ impl Builder<'_, '_> {
 
 /// A block without deleted records, and how many it has; none where nothing is left.
 fn left(
-    disk: &Disk<'_>,
+    disk: &GenerationReader<'_>,
     number: u32,
     header: &Header,
     deletes: &mut Deletes,

@@ -9,10 +9,10 @@ use super::deletes::has_of;
 use crate::Error;
 use crate::events::{Header, Heads, Minutes};
 use crate::window::cache::{AllMinutes, Headers, Kind};
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
 
-impl Disk<'_> {
+impl GenerationReader<'_> {
     /// The headers of blocks with their numbers: all, or of merged windows those of the one at a place.
     pub(super) fn log_headers(&self, place: Option<u16>) -> Result<Headers, Error> {
         let (from, to) = self.block_range(Section::LogHeaders, place);

@@ -20,7 +20,7 @@ use crate::signal::Signal;
 use crate::store::Inner;
 use crate::window::cache::ReadCache;
 use crate::window::compact::ShardSources;
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
 use crate::{Error, Reader};
 
@@ -72,7 +72,7 @@ impl Reader {
     }
 }
 
-impl Disk<'_> {
+impl GenerationReader<'_> {
     /// Those of some deletes that may still hide something here: not the rules that were carried out.
     pub(super) fn not_carried_out(&self, deletes: &[Arc<Tombstone>]) -> Result<Vec<Arc<Tombstone>>, Error> {
         let mut left = deletes.to_vec();
@@ -110,7 +110,8 @@ impl Inner {
         for tenant in part.tenants(&self.rocks)? {
             let past = self.past_logs(&tenant, end_ms, now_ms)?;
             for of in part.sources.iter().filter(|(_, listed)| listed.records[Signal::Logs] > 0) {
-                let disk = Disk::new(self.on_disk(), &cache, *of, part.handle.id, &tenant, &bytes);
+                let disk =
+                    GenerationReader::new(self.read_context(), &cache, *of, part.handle.id, &tenant, &bytes);
                 for one in disk.not_carried_out(&past)? {
                     if disk.has_logs_of(&one.deletion)? {
                         return Ok(true);

@@ -17,7 +17,7 @@ use crate::block::pack;
 use crate::shard::ManifestEntry;
 use crate::shard::payload::encode_exemplars;
 use crate::window::compact::{Builder, ShardSources};
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
 use hidden::{Hidden, HiddenExemplars};
 use source::{Exemplars, MergedSeries};
@@ -29,7 +29,9 @@ impl Builder<'_, '_> {
         let prefix = keys::tenant(self.of, part.handle.id, tenant);
         let inner = self.inner;
         let (shard, cache, bytes) = (part.handle.id, &self.cache, &self.bytes);
-        let disk = |of: &(i64, ManifestEntry)| Disk::new(inner.on_disk(), cache, *of, shard, tenant, bytes);
+        let disk = |of: &(i64, ManifestEntry)| {
+            GenerationReader::new(inner.read_context(), cache, *of, shard, tenant, bytes)
+        };
         let (hidden, hidden_exemplars) = self.hidden(part, tenant)?;
         let mut merged = MergedSeries::new(part.sources.iter().map(disk).collect(), hidden)?;
         let (mut labels, mut places): (Vec<Labels>, Vec<(u32, u32)>) = (Vec::new(), Vec::new());
@@ -82,7 +84,14 @@ impl Builder<'_, '_> {
             return Ok((Hidden::default(), none.collect()));
         }
         let disk = |of: &(i64, ManifestEntry)| {
-            let disk = Disk::new(self.inner.on_disk(), &self.cache, *of, part.handle.id, tenant, &self.bytes);
+            let disk = GenerationReader::new(
+                self.inner.read_context(),
+                &self.cache,
+                *of,
+                part.handle.id,
+                tenant,
+                &self.bytes,
+            );
             (disk, of.1.deleted)
         };
         Hidden::read(Deletes::new(deletes), &part.sources.iter().map(disk).collect::<Vec<_>>())
@@ -99,7 +108,14 @@ impl Builder<'_, '_> {
         let inner = self.inner;
         let mut sources = Vec::new();
         for (of, (places, hidden)) in part.sources.iter().zip(places) {
-            let disk = Disk::new(inner.on_disk(), &self.cache, *of, part.handle.id, tenant, &self.bytes);
+            let disk = GenerationReader::new(
+                inner.read_context(),
+                &self.cache,
+                *of,
+                part.handle.id,
+                tenant,
+                &self.bytes,
+            );
             sources.push(Exemplars::new(&inner.rocks, &disk, places, hidden)?);
         }
         let (mut number, mut body) = (0, Vec::new());

@@ -14,7 +14,7 @@ use crate::Error;
 use crate::block::{postings, times, unpack};
 use crate::shard::payload::decode_exemplars;
 use crate::window::cache::{Kind, Place, Row, Times};
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
 
 /// Visits a label value with its series, encoded; answers whether to go on.
@@ -66,7 +66,7 @@ impl Found<'_> {
     }
 }
 
-impl<'a> Disk<'a> {
+impl<'a> GenerationReader<'a> {
     /// A block of values, from the cache where it is there.
     pub(crate) fn value_block(&self, number: u32) -> Result<Arc<values::Block>, Error> {
         let key = self.key(Kind::Block).number(u64::from(number)).finish();
@@ -115,7 +115,7 @@ impl<'a> Disk<'a> {
         rows.map(Chosen::Rows)
     }
 
-    /// The places of the series that satisfy all matchers, as [`Disk::select`] finds them, from the cache where they are
+    /// The places of the series that satisfy all matchers, as [`GenerationReader::select`] finds them, from the cache where they are
     /// there.
     pub(crate) fn places(&self, matchers: &[Matcher]) -> Result<Arc<RoaringBitmap>, Error> {
         self.cache.places(self.chosen(Kind::Places, matchers), || self.select(matchers))

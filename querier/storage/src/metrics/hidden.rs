@@ -9,7 +9,7 @@ use crate::Error;
 use crate::logs::LogsQuery;
 use crate::reader::{Range, Reader};
 use crate::shard::{ManifestEntry, Shard};
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 
 impl Reader {
     /// The deletes of a shard that may hide something of the tenant in a range.
@@ -38,7 +38,7 @@ impl Reader {
     /// The places of the series of a generation of which deletes have left no sample.
     pub(super) fn gone_of(
         &self,
-        disk: &Disk<'_>,
+        disk: &GenerationReader<'_>,
         of: &(i64, ManifestEntry),
         deletes: &mut Deletes,
     ) -> Result<RoaringBitmap, Error> {

@@ -14,7 +14,7 @@ use tricord_rocks::Pinned;
 use super::flush::SERIES_PER_INDEX_BLOCK;
 use crate::Error;
 use crate::block::postings;
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 
 /// Several sorted lists as one.
 pub(super) struct Ordered<'a> {
@@ -67,7 +67,7 @@ impl<'a> Ordered<'a> {
 /// Some series of a generation in the order of their labels, but for those that have a label which sorts before the name.
 /// Its places are in the order of names first, which is the same for all others but those that have no name.
 pub(super) struct Places<'a> {
-    disk: Disk<'a>,
+    disk: GenerationReader<'a>,
     named: roaring::bitmap::IntoIter,
     /// They come last.
     nameless: roaring::bitmap::IntoIter,
@@ -78,7 +78,7 @@ impl<'a> Places<'a> {
     /// The series at some places, all where none are given; `None` where there are none. Those with a label that sorts
     /// before the name are handed to `loose`.
     pub(super) fn new(
-        disk: Disk<'a>,
+        disk: GenerationReader<'a>,
         places: Option<RoaringBitmap>,
         loose: &mut dyn FnMut(Labels) -> Result<(), Error>,
     ) -> Result<Option<Self>, Error> {

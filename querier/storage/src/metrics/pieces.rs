@@ -13,7 +13,7 @@ use super::registry::FastMap;
 use super::values::{Block, Scratch};
 use crate::Error;
 use crate::window::cache::{Place, Times};
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 
 /// Bytes of blocks that are held before what was found in them is read. Tests have small blocks, and pass it too.
 const HELD_BYTES: usize = if cfg!(test) { 2 << 10 } else { 16 << 20 };
@@ -81,7 +81,7 @@ impl Blocks {
     /// their hints hang on them. Series should come in ascending order, so that each block is opened once.
     pub(crate) fn find(
         &mut self,
-        disk: &Disk<'_>,
+        disk: &GenerationReader<'_>,
         place: Place,
         from_ms: i64,
         until_ms: i64,
@@ -133,7 +133,7 @@ impl Blocks {
         Ok(())
     }
 
-    fn value_block(&mut self, disk: &Disk<'_>, number: u32) -> Result<u32, Error> {
+    fn value_block(&mut self, disk: &GenerationReader<'_>, number: u32) -> Result<u32, Error> {
         match self.value_block {
             Some((known, at)) if known == number => Ok(at),
             _ => {
@@ -147,7 +147,7 @@ impl Blocks {
         }
     }
 
-    fn time_block(&mut self, disk: &Disk<'_>, number: u32) -> Result<u32, Error> {
+    fn time_block(&mut self, disk: &GenerationReader<'_>, number: u32) -> Result<u32, Error> {
         match self.time_blocks.entry(number) {
             Entry::Occupied(known) => Ok(*known.get()),
             Entry::Vacant(new) => {

@@ -13,7 +13,7 @@ use crate::Error;
 use crate::reader::{FEW, Range, Reader};
 use crate::shard::Shard;
 use crate::signal::Signal;
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 
 impl Reader {
     /// Label sets of series that satisfy any of the alternatives (all series where none is given) and that have
@@ -160,7 +160,7 @@ impl Reader {
 /// Adds the series of a generation that satisfy any of the alternatives where those are few: their labels are read once
 /// for many questions, and are soon sorted. `seen` has the fingerprints of those that other generations have added.
 fn few(
-    disk: &Disk<'_>,
+    disk: &GenerationReader<'_>,
     matchers: &[Vec<Matcher>],
     seen: &mut HashSet<u128>,
     found: &mut Vec<Labels>,

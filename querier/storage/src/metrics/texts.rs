@@ -14,7 +14,7 @@ use crate::reader::{FEW, Range, Reader};
 use crate::shard::{ManifestEntry, Shard};
 use crate::signal::Signal;
 use crate::window::cache::Kind;
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 
 /// So many values of a label are looked at for each series before the series are looked at instead.
 const VALUES_PER_SERIES: u64 = 4;
@@ -135,7 +135,7 @@ impl Reader {
     /// of; `None` where those are all.
     pub(super) fn places(
         &self,
-        disk: &Disk<'_>,
+        disk: &GenerationReader<'_>,
         of: &(i64, ManifestEntry),
         matchers: &[Vec<Matcher>],
         deletes: &mut Deletes,
@@ -217,7 +217,7 @@ impl Reader {
 }
 
 /// All values of a label, or all names, in the index of a generation, sorted.
-fn stored_texts(only: Option<&str>, disk: &Disk<'_>) -> Result<Vec<String>, Error> {
+fn stored_texts(only: Option<&str>, disk: &GenerationReader<'_>) -> Result<Vec<String>, Error> {
     let mut texts = Vec::new();
     let mut take = |text: &str| {
         texts.push(text.to_owned());
@@ -232,7 +232,11 @@ fn stored_texts(only: Option<&str>, disk: &Disk<'_>) -> Result<Vec<String>, Erro
 }
 
 /// Adds those of some series of a generation.
-fn texts_of(wanted: &mut Wanted<'_>, disk: &Disk<'_>, places: &RoaringBitmap) -> Result<(), Error> {
+fn texts_of(
+    wanted: &mut Wanted<'_>,
+    disk: &GenerationReader<'_>,
+    places: &RoaringBitmap,
+) -> Result<(), Error> {
     if places.len() <= FEW {
         return texts_of_series(wanted, disk, places);
     }
@@ -267,7 +271,11 @@ fn texts_of(wanted: &mut Wanted<'_>, disk: &Disk<'_>, places: &RoaringBitmap) ->
 }
 
 /// The same, from the labels of the series themselves.
-fn texts_of_series(wanted: &mut Wanted<'_>, disk: &Disk<'_>, places: &RoaringBitmap) -> Result<(), Error> {
+fn texts_of_series(
+    wanted: &mut Wanted<'_>,
+    disk: &GenerationReader<'_>,
+    places: &RoaringBitmap,
+) -> Result<(), Error> {
     disk.series(places, &mut |_, found| {
         found.pairs(&mut |name, value| match wanted.only {
             Some(only) if only == name => wanted.add(value),

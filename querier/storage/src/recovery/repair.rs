@@ -56,8 +56,8 @@ impl Store {
         if !inner.rows_health.is_damaged() {
             return;
         }
-        let _no_flush = inner.phases.flush();
-        let _no_rows = inner.phases.write_rows();
+        let _no_flush = inner.locks.flush();
+        let _no_rows = inner.locks.write_rows();
         // What a fenced shard had stays until the shard is replaced.
         if inner.handles().iter().any(|handle| handle.state.read().damage.is_some()) {
             return;

@@ -237,7 +237,7 @@ impl Inner {
     /// Removes a shard with everything of it. It is void before the manifest copy forgets it, so that after a crash in
     /// between nothing of it comes back; where this fails it can be repeated. While nothing is flushed.
     pub(crate) fn remove_shard(&self, shard: ShardId) -> Result<(), Error> {
-        let _no_rows = self.phases.write_rows();
+        let _no_rows = self.locks.write_rows();
         // What comes in its place must be readable.
         self.repair_rows()?;
         self.make_void(shard)?;
@@ -249,7 +249,7 @@ impl Inner {
 
     /// Writes a shard's own row; durable on return.
     pub(crate) fn write_meta(&self, handle: &ShardHandle) -> Result<(), Error> {
-        let _in_order = self.phases.write_rows();
+        let _in_order = self.locks.write_rows();
         let meta = Meta::of(&handle.state.read());
         let mut batch = self.rocks.batch();
         batch.put(keys::STATE, &keys::row(handle.id, Row::Meta), &meta.encode());
@@ -259,7 +259,7 @@ impl Inner {
     /// Writes the rows of committed entries, and moves the shards' bases to what is no longer needed of their logs.
     /// All of a shard becomes durable together: a series is only removed once no entry that names it is replayed.
     pub(crate) fn write_rows(&self, handles: &[Arc<ShardHandle>]) -> Result<(), Error> {
-        let _in_order = self.phases.write_rows();
+        let _in_order = self.locks.write_rows();
         let mut handles = handles.iter();
         while self.write_batch(&mut handles)? >= BATCH_BYTES {
             // A start would read them from RocksDB's log, which takes ten times as long as from a sorted file.

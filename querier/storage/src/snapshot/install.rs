@@ -71,7 +71,7 @@ impl Store {
         origin: Origin,
     ) -> Result<(), Error> {
         let inner = &self.inner;
-        let _no_flush = inner.phases.flush();
+        let _no_flush = inner.locks.flush();
         let epoch = inner.find(shard).map(|handle| handle.state.read().epoch);
         inner.remove_shard(shard)?;
         let mut installing = Installing::begin(inner, shard, origin)?;

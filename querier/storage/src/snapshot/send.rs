@@ -12,7 +12,7 @@ use tricord_model::codec::Writer as Out;
 use tricord_model::{Seq, ShardId};
 
 use crate::format::{DENSE_SINCE, FORMAT, LOGS_SINCE, SPAN_COLUMNS_SINCE};
-use crate::phases::Pin;
+use crate::locks::Pin;
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
@@ -80,11 +80,11 @@ impl Store {
     /// dropped or replaced before the last one was read.
     pub fn snapshot(&self, shard: ShardId) -> Result<(Position, SnapshotChunks), Error> {
         let inner = &self.inner;
-        let _no_flush = inner.phases.flush();
-        let _no_rows = inner.phases.write_rows();
+        let _no_flush = inner.locks.flush();
+        let _no_rows = inner.locks.write_rows();
         // Under the lock of whoever removes shards, so that it is the one of which the rows are read.
         let handle = inner.handle(shard)?;
-        let pin = inner.phases.pin();
+        let pin = inner.locks.pin();
         let mut ranges = VecDeque::new();
         let mut buffer = Vec::new();
         let (position, base) = {
@@ -141,7 +141,7 @@ impl Store {
         through: Seq,
     ) -> Result<Option<(Position, SnapshotChunks)>, Error> {
         let (inner, handle) = (Arc::clone(&self.inner), self.inner.handle(shard)?);
-        let _pin = inner.phases.pin();
+        let _pin = inner.locks.pin();
         let is_readable = through <= self.committed(shard) && self.entries(shard, after, 1)?.is_some();
         let Some(epoch) = inner.log_epoch_at(shard, through).filter(|_| is_readable) else { return Ok(None) };
         let (buffer, ranges) = Default::default();

@@ -6,7 +6,7 @@ use tricord_wire::ErrorKind;
 
 use super::*;
 use crate::window::cache::ReadCache;
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::keys::Generation;
 
 /// A window that is over, and some behind it are.
@@ -24,7 +24,7 @@ fn what_is_removed_under_a_reader_is_no_damage() {
     let disk = |shard: u32| {
         let handle = inner.find(ShardId(shard)).unwrap();
         let listed = handle.state.read().manifest[&T0][0];
-        Disk::new(inner.on_disk(), &cache, (T0, listed), ShardId(shard), &tenant, &bytes)
+        GenerationReader::new(inner.read_context(), &cache, (T0, listed), ShardId(shard), &tenant, &bytes)
     };
     let (dropped, past) = (disk(0), disk(1));
     assert!(dropped.value_block(0).is_ok() && past.value_block(0).is_ok());
@@ -48,7 +48,7 @@ fn a_block_that_is_missing_of_what_counts_is_damage() {
     let listed = inner.find(ShardId(0)).unwrap().state.read().manifest[&T0][0];
     // Deletes that were noted as carried out since it began to read do not make it another one.
     let older = crate::shard::ManifestEntry { deleted: Seq(0), ..listed };
-    let disk = Disk::new(inner.on_disk(), &cache, (T0, older), ShardId(0), &tenant, &bytes);
+    let disk = GenerationReader::new(inner.read_context(), &cache, (T0, older), ShardId(0), &tenant, &bytes);
     assert!(disk.value_block(7).err().is_some_and(|error| error.is_damage()));
     assert!(node.store().damage(ShardId(0)).is_some());
 }

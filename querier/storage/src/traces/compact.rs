@@ -13,7 +13,7 @@ use super::thinned::{Moved, thin};
 use super::{Sampling, spans};
 use crate::Error;
 use crate::window::compact::{Builder, ShardSources};
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, BLOCKS_PER_WINDOW, Section};
 
 impl Builder<'_, '_> {
@@ -28,7 +28,14 @@ impl Builder<'_, '_> {
         let (mut sources, mut long_spans) = (Vec::new(), BTreeSet::new());
         for of in &part.sources {
             let first = self.plan.place(of.0, inner.config.window_ms);
-            let disk = Disk::new(inner.on_disk(), &self.cache, *of, part.handle.id, tenant, &self.bytes);
+            let disk = GenerationReader::new(
+                inner.read_context(),
+                &self.cache,
+                *of,
+                part.handle.id,
+                tenant,
+                &self.bytes,
+            );
             if !disk.has_traces()? {
                 continue;
             }
@@ -154,7 +161,7 @@ pub(crate) struct TraceIds<'a> {
 }
 
 impl<'a> TraceIds<'a> {
-    pub(crate) fn new(rocks: &'a Rocks, disk: &Disk<'_>) -> Result<Self, Error> {
+    pub(crate) fn new(rocks: &'a Rocks, disk: &GenerationReader<'_>) -> Result<Self, Error> {
         let prefix = keys::section(disk.prefix(), Section::Traces);
         let cursor = rocks.cursor(keys::INDEX, &prefix, &keys::after(&prefix))?;
         Ok(Self { cursor, prefix: prefix.len() })

@@ -12,7 +12,7 @@ use super::{block, spans};
 use crate::Error;
 use crate::reader::Reader;
 use crate::window::cache::{Contexts, Kind};
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::keys;
 
 /// Takes a resource and a scope.
@@ -112,7 +112,7 @@ impl Reader {
     }
 }
 
-impl Disk<'_> {
+impl GenerationReader<'_> {
     /// Who its spans come from, each once, or those of merged windows that lie at a place; kept for the next query.
     fn known_span_contexts(&self, place: Option<u16>) -> Result<Arc<Contexts>, Error> {
         let mut key = self.key(Kind::SpanContexts);

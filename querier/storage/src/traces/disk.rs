@@ -11,10 +11,10 @@ use super::block::Wanted;
 use super::spans;
 use crate::Error;
 use crate::window::cache::{Kind, SpanFilters};
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
 
-impl Disk<'_> {
+impl GenerationReader<'_> {
     /// Visits the spans of a trace, block by block.
     pub(crate) fn trace(
         &self,

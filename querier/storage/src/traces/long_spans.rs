@@ -15,7 +15,7 @@ use crate::reader::Reader;
 use crate::shard::{ManifestEntry, Shard};
 use crate::signal::Signal;
 use crate::window::cache::Kind;
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
 
 /// Maximum number of long traces per shard that a query may follow.
@@ -63,7 +63,7 @@ impl LongSpan {
     }
 }
 
-impl Disk<'_> {
+impl GenerationReader<'_> {
     /// Visits the long spans that end at or after `min_end_ns`, until `visit` returns `false`.
     pub(super) fn scan_long_spans(
         &self,

@@ -11,7 +11,7 @@ use super::rollup::{Counter, FINEST, Rollup};
 use super::{Sampling, spans};
 use crate::Error;
 use crate::window::compact::{Builder, ShardSources};
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::keys;
 
 /// Where the blocks of a window of a source have gone.
@@ -36,7 +36,7 @@ type Put<'p> = &'p mut dyn FnMut(u32, Encoded) -> Result<(), Error>;
 
 /// Writes what sampling leaves of a source's blocks between two keys, under numbers from one on.
 pub(super) fn thin(
-    disk: &Disk<'_>,
+    disk: &GenerationReader<'_>,
     (from, to): (&[u8], &[u8]),
     sampling: &Sampling,
     first: u32,
@@ -105,14 +105,21 @@ impl Builder<'_, '_> {
         part: &'d ShardSources,
         tenant: &'d Tenant,
         window: usize,
-    ) -> impl Iterator<Item = (Disk<'d>, Option<u16>, Sampling)> + 'd {
+    ) -> impl Iterator<Item = (GenerationReader<'d>, Option<u16>, Sampling)> + 'd {
         let window_len_ms = self.inner.config.window_ms;
         let start_ms = self.plan.start_ms.saturating_add(window_len_ms.saturating_mul(window as i64));
         let until_ms = start_ms.saturating_add(window_len_ms - 1);
         part.sources.iter().filter_map(move |of| {
             let first = self.plan.place(of.0, window_len_ms);
             let place = window.checked_sub(first).filter(|at| *at < usize::from(of.1.windows))?;
-            let disk = Disk::new(self.inner.on_disk(), &self.cache, *of, part.handle.id, tenant, &self.bytes);
+            let disk = GenerationReader::new(
+                self.inner.read_context(),
+                &self.cache,
+                *of,
+                part.handle.id,
+                tenant,
+                &self.bytes,
+            );
             let sampling = Sampling::new(part.deletes.iter(), tenant, of.1.deleted, start_ms, until_ms);
             Some((disk, of.1.is_merged.then_some(place as u16), sampling))
         })

@@ -10,7 +10,7 @@ use super::files::Files;
 use super::index::Place;
 use super::record::{self, Kind, Record};
 use super::{Checked, summary};
-use crate::side_by_side::side_by_side;
+use crate::parallel::side_by_side;
 use crate::{Entry, Error};
 
 /// The first bytes of every segment; the last one is the version.

@@ -10,13 +10,14 @@
 mod build;
 mod clean;
 mod files;
+pub(crate) mod obsolete;
 mod plan;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub(crate) use super::retired::Retired;
+pub(crate) use obsolete::ObsoleteGenerations;
 use parking_lot::Mutex;
 use tricord_model::moment;
 
@@ -60,7 +61,7 @@ impl Store {
     /// until then stays merged, and nothing is lost.
     pub fn merge(&self, now_ms: i64, forced: bool, pace: Pace<'_>) -> Result<MergeReport, Error> {
         let inner = &self.inner;
-        let _one_at_a_time = inner.phases.merge();
+        let _one_at_a_time = inner.locks.merge();
         let (mut report, mut damaged) = (MergeReport::default(), None);
         let plans = inner.merge_plans(now_ms, forced);
         let mut left = plans.len() as u64;
@@ -100,7 +101,7 @@ impl Inner {
     fn merge_one(&self, plan: &Plan, pace: Pace<'_>) -> Result<Option<u64>, Error> {
         // Under a number behind those of its sources; what is written out from now on comes behind it.
         let number = {
-            let _no_flush = self.phases.flush();
+            let _no_flush = self.locks.flush();
             if !self.is_current(plan) || !self.is_first(plan) {
                 return Ok(None);
             }
@@ -110,7 +111,7 @@ impl Inner {
         // Keeps what is read from being removed.
         let _reading = self.retired.guard();
         let built = Builder::new(self, plan, of, pace)?.build()?;
-        let _no_flush = self.phases.flush();
+        let _no_flush = self.locks.flush();
         if !self.is_current(plan) {
             return Ok(None);
         }

@@ -16,7 +16,7 @@ use crate::shard::handle::Shards;
 
 /// What windows are read with.
 #[derive(Clone, Copy)]
-pub(crate) struct OnDisk<'a> {
+pub(crate) struct DiskReadContext<'a> {
     pub(crate) rocks: &'a Rocks,
     /// Where damage is noted that is met.
     pub(crate) damages: &'a Damages,
@@ -24,19 +24,19 @@ pub(crate) struct OnDisk<'a> {
     pub(crate) shards: Option<&'a Shards>,
     pub(crate) window_len_ms: i64,
     /// That of a reader for queries.
-    pub(crate) patience: Option<&'a Patience>,
+    pub(crate) patience: Option<&'a IoPolicy>,
 }
 
 /// Whether a reader may wait for files, and whether it has needed any.
 #[derive(Debug, Default)]
-pub(crate) struct Patience {
+pub(crate) struct IoPolicy {
     /// Where it may not: when it has to be done.
     pub(crate) until: Option<Instant>,
     has_needed_files: AtomicBool,
     steps: AtomicU8,
 }
 
-impl Patience {
+impl IoPolicy {
     /// Whether to look at the clock at this step: that takes as long as a shard in which nothing is found.
     pub(crate) fn should_look(&self) -> bool {
         let steps = self.steps.load(Ordering::Relaxed);
@@ -59,8 +59,8 @@ impl Patience {
 }
 
 /// A tenant's part of a generation.
-pub(crate) struct Disk<'a> {
-    on: OnDisk<'a>,
+pub(crate) struct GenerationReader<'a> {
+    on: DiskReadContext<'a>,
     pub(crate) cache: &'a ReadCache,
     shard: ShardId,
     window_ms: i64,
@@ -73,9 +73,9 @@ pub(crate) struct Disk<'a> {
     pub(crate) bytes: &'a AtomicU64,
 }
 
-impl<'a> Disk<'a> {
+impl<'a> GenerationReader<'a> {
     pub(crate) fn new(
-        on: OnDisk<'a>,
+        on: DiskReadContext<'a>,
         cache: &'a ReadCache,
         (window_ms, listed): (i64, ManifestEntry),
         shard: ShardId,
@@ -138,7 +138,7 @@ impl<'a> Disk<'a> {
 
     /// The files, where the reader may wait for them.
     pub(crate) fn files(&self) -> Result<&'a Rocks, Error> {
-        self.on.patience.map_or(Ok(()), Patience::need_files)?;
+        self.on.patience.map_or(Ok(()), IoPolicy::need_files)?;
         Ok(self.on.rocks)
     }
 

@@ -135,7 +135,7 @@ impl Inner {
         choose: &dyn Fn(&Shard, i64) -> bool,
         may_go_on: &dyn Fn() -> bool,
     ) -> Result<FlushReport, Error> {
-        let _one_at_a_time = self.phases.flush();
+        let _one_at_a_time = self.locks.flush();
         let mut windows: BTreeMap<i64, u64> = BTreeMap::new();
         let handles = self.handles();
         for handle in &handles {

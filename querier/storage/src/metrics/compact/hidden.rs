@@ -7,7 +7,7 @@ use tricord_model::{Labels, Seq};
 
 use crate::Error;
 use crate::metrics::deletes::{Deletes, Ranges};
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 
 /// The place of a series that is left out.
 pub(crate) const GONE: u32 = u32::MAX;
@@ -22,7 +22,11 @@ pub(crate) struct HiddenExemplars {
 }
 
 impl HiddenExemplars {
-    pub(crate) fn read(disk: &Disk<'_>, deletes: &mut Deletes, after: Seq) -> Result<Self, Error> {
+    pub(crate) fn read(
+        disk: &GenerationReader<'_>,
+        deletes: &mut Deletes,
+        after: Seq,
+    ) -> Result<Self, Error> {
         let (mut ids, mut times) = (RoaringBitmap::new(), BTreeMap::new());
         ids.insert_range(0..disk.series_count()?);
         disk.exemplars(&ids, &mut |id, exemplars| {
@@ -58,7 +62,7 @@ impl Hidden {
     /// Also answers what is deleted of each source's exemplars.
     pub(crate) fn read(
         mut deletes: Deletes,
-        sources: &[(Disk<'_>, Seq)],
+        sources: &[(GenerationReader<'_>, Seq)],
     ) -> Result<(Self, Vec<HiddenExemplars>), Error> {
         let (mut left, mut exemplars) = (Vec::new(), Vec::new());
         for (disk, after) in sources {

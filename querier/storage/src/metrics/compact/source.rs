@@ -14,7 +14,7 @@ use crate::metrics::disk::{exemplars_in, series_in};
 use crate::metrics::flush::{SERIES_PER_INDEX_BLOCK, by_name};
 use crate::metrics::merge::Pieces;
 use crate::metrics::pieces::{Blocks, Piece};
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
 
 /// Blocks of timestamps that a source keeps.
@@ -38,7 +38,7 @@ impl PartialOrd for ByName {
 
 /// The series of a source.
 struct Series<'a> {
-    disk: Disk<'a>,
+    disk: GenerationReader<'a>,
     count: u32,
     next: u32,
     index: Option<(u32, Pinned<'a>)>,
@@ -46,7 +46,7 @@ struct Series<'a> {
 }
 
 impl<'a> Series<'a> {
-    fn new(disk: Disk<'a>) -> Result<Self, Error> {
+    fn new(disk: GenerationReader<'a>) -> Result<Self, Error> {
         let count = disk.series_count()?;
         Ok(Self { disk, count, next: 0, index: None, blocks: Blocks::default() })
     }
@@ -121,7 +121,7 @@ pub(crate) struct MergedSeries<'a> {
 
 impl<'a> MergedSeries<'a> {
     /// `disks` in the order of the log, as `hidden` has them.
-    pub(crate) fn new(disks: Vec<Disk<'a>>, hidden: Hidden) -> Result<Self, Error> {
+    pub(crate) fn new(disks: Vec<GenerationReader<'a>>, hidden: Hidden) -> Result<Self, Error> {
         let sources = disks.into_iter().map(Series::new).collect::<Result<Vec<_>, _>>()?;
         let places = sources.iter().map(|_| Vec::new()).collect();
         let heads = BinaryHeap::new();
@@ -191,7 +191,7 @@ pub(crate) struct Exemplars<'a> {
 impl<'a> Exemplars<'a> {
     pub(crate) fn new(
         rocks: &'a Rocks,
-        disk: &Disk<'_>,
+        disk: &GenerationReader<'_>,
         places: Vec<u32>,
         hidden: HiddenExemplars,
     ) -> Result<Self, Error> {

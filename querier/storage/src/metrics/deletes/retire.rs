@@ -31,8 +31,8 @@ impl Inner {
     /// Forgets the deletes that hide nothing any more, and pins of which the time is sampled or past retention. Whoever reads
     /// has taken note of them before.
     pub(crate) fn retire_tombstones(&self, now_ms: i64) -> Result<(), Error> {
-        let _no_flush = self.phases.flush();
-        let _in_order = self.phases.write_rows();
+        let _no_flush = self.locks.flush();
+        let _in_order = self.locks.write_rows();
         let is_kept = |one: &Tombstone| {
             let keep_ms = self.classes.keep_ms(self.classes.of(&one.tenant));
             keep_ms.is_none_or(|keep_ms| one.deletion.end_ms >= now_ms.saturating_sub(keep_ms))

@@ -14,7 +14,7 @@ use crate::recovery::damage::Damages;
 use crate::shard::ManifestEntry;
 use crate::signal::{Records, SIGNALS};
 use crate::window::cache::ReadCache;
-use crate::window::disk::{Disk, OnDisk};
+use crate::window::disk::{DiskReadContext, GenerationReader};
 use crate::window::keys;
 use crate::window::manifest::Manifest;
 
@@ -185,7 +185,7 @@ pub(crate) struct StoredTenant<'a> {
     pub(crate) window_ms: i64,
     pub(crate) listed: ManifestEntry,
     pub(crate) window_len_ms: i64,
-    on: OnDisk<'a>,
+    on: DiskReadContext<'a>,
     shard: ShardId,
     tenant: &'a Tenant,
     cache: &'a ReadCache,
@@ -197,8 +197,15 @@ impl<'a> StoredTenant<'a> {
         self.on.rocks
     }
 
-    pub(crate) fn disk(&self) -> Disk<'a> {
-        Disk::new(self.on, self.cache, (self.window_ms, self.listed), self.shard, self.tenant, self.bytes)
+    pub(crate) fn disk(&self) -> GenerationReader<'a> {
+        GenerationReader::new(
+            self.on,
+            self.cache,
+            (self.window_ms, self.listed),
+            self.shard,
+            self.tenant,
+            self.bytes,
+        )
     }
 
     /// The time that the generation goes over, in milliseconds.
@@ -220,7 +227,7 @@ fn read(
         return Err(Error::corrupt("it does not start where a window does"));
     }
     let damages = Damages::quiet();
-    let on = OnDisk { rocks, damages: &damages, shards: None, window_len_ms, patience: None };
+    let on = DiskReadContext { rocks, damages: &damages, shards: None, window_len_ms, patience: None };
     let mut records = Records::default();
     for tenant in &tenants(rocks, part)? {
         let (cache, bytes) = (&ReadCache::new(0, 0), &AtomicU64::new(0));

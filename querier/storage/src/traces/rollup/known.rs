@@ -11,7 +11,7 @@ use super::FINEST;
 use crate::Error;
 use crate::store::Inner;
 use crate::window::cache::ReadCache;
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::flush::Job;
 
 /// Where traces that go on have more bytes than this on disk, spans are read instead of roll-ups.
@@ -35,7 +35,10 @@ impl Known {
     ///
     /// # Errors
     /// [`Error::Corrupt`] when it is damaged.
-    pub(crate) fn read(disks: &[Disk<'_>], ids: &BTreeSet<TraceId>) -> Result<Option<Self>, Error> {
+    pub(crate) fn read(
+        disks: &[GenerationReader<'_>],
+        ids: &BTreeSet<TraceId>,
+    ) -> Result<Option<Self>, Error> {
         let (mut known, mut bytes) = (Self { has_spans: !disks.is_empty(), ..Self::default() }, 0);
         for disk in disks {
             let is_whole = disk.traces(ids, &mut |spans| {
@@ -66,7 +69,7 @@ impl Known {
         let (cache, bytes) = (ReadCache::new(0, 0), AtomicU64::new(0));
         let mut disks = Vec::new();
         for of in &job.before {
-            let disk = Disk::new(inner.on_disk(), &cache, *of, job.shard, tenant, &bytes);
+            let disk = GenerationReader::new(inner.read_context(), &cache, *of, job.shard, tenant, &bytes);
             let place = of.1.is_merged.then(|| (job.window_ms - of.0) / job.window_len_ms.max(1));
             // What is damaged is told where it is read for its own sake.
             let rollup = disk.rollup(place.map(|place| place as u16), FINEST).ok()??;

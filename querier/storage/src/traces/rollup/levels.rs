@@ -3,7 +3,7 @@
 use super::encoding::{decode, encode, tells};
 use super::{Detail, Rollup};
 use crate::Error;
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
 
 struct Level {
@@ -62,7 +62,7 @@ struct Sources {
 
 impl Sum {
     /// Adds what a generation has, of merged windows that of the one at a place.
-    pub(crate) fn add(&mut self, disk: &Disk<'_>, place: Option<u16>) -> Result<(), Error> {
+    pub(crate) fn add(&mut self, disk: &GenerationReader<'_>, place: Option<u16>) -> Result<(), Error> {
         for (number, level) in self.levels.iter_mut().enumerate() {
             let rollup = disk.rollup(place, number)?;
             level.lacks_some |= rollup.is_none();
@@ -107,7 +107,7 @@ pub(crate) fn key(prefix: &[u8], place: u16, level: usize) -> Vec<u8> {
     keys::block(prefix, Section::Rollups, u32::from(place) + keys::ROLLUPS_PER_LEVEL * level as u32)
 }
 
-impl Disk<'_> {
+impl GenerationReader<'_> {
     /// A level of the roll-up of its spans, of merged windows that of the one at a place; nothing where it has spans and not
     /// that.
     ///
@@ -123,7 +123,7 @@ impl Disk<'_> {
     /// What the shortest roll-up has of what is asked; nothing where none tells it.
     ///
     /// # Errors
-    /// As [`Disk::rollup`].
+    /// As [`GenerationReader::rollup`].
     pub(crate) fn rollup_telling(&self, place: Option<u16>, asked: &Detail) -> Result<Option<Rollup>, Error> {
         let mut is_there = false;
         // The shortest first.

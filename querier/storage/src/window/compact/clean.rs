@@ -15,7 +15,7 @@ use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::store::Inner;
 use crate::window::cache::ReadCache;
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 use crate::window::flush::{MAX_WINDOWS, decode_manifest_entry, encode_manifest_entry};
 use crate::window::keys;
 use crate::{CleanReport, Error, Store};
@@ -29,7 +29,7 @@ impl Store {
     /// written until then stays, and nothing is lost.
     pub fn clean(&self, now_ms: i64, pace: Pace<'_>) -> Result<CleanReport, Error> {
         let inner = &self.inner;
-        let _one_at_a_time = inner.phases.merge();
+        let _one_at_a_time = inner.locks.merge();
         let last =
             |handle: &Arc<ShardHandle>| handle.state.read().tombstones.iter().last().map(|one| one.seq);
         let asked: Vec<(Arc<ShardHandle>, Option<Seq>)> =
@@ -134,7 +134,14 @@ impl Inner {
         let (cache, bytes) = (ReadCache::new(0, 0), AtomicU64::new(0));
         for of in &part.sources {
             for one in self.hiding(&part.deletes, of) {
-                let disk = Disk::new(self.on_disk(), &cache, *of, part.handle.id, &one.tenant, &bytes);
+                let disk = GenerationReader::new(
+                    self.read_context(),
+                    &cache,
+                    *of,
+                    part.handle.id,
+                    &one.tenant,
+                    &bytes,
+                );
                 if one.sampled.is_some() {
                     if one.hides_traces() && disk.has_traces()? {
                         return Ok(true);
@@ -160,7 +167,7 @@ impl Inner {
     /// Notes in the manifest entries that deletes are carried out, where they hide nothing.
     fn carried_out(&self, part: &ShardSources) -> Result<(), Error> {
         // Nothing else changes manifest entries meanwhile.
-        let _no_flush = self.phases.flush();
+        let _no_flush = self.locks.flush();
         let (mut batch, mut changed) = (self.rocks.batch(), Vec::new());
         for (window_ms, old) in &part.sources {
             let is_there = |manifest: &Vec<ManifestEntry>| manifest.contains(old);

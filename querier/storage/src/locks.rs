@@ -8,14 +8,14 @@ use parking_lot::{Mutex, MutexGuard};
 
 /// Work that excludes its like. Whoever needs several begins with the first method.
 #[derive(Default)]
-pub(crate) struct Phases {
+pub(crate) struct MaintenanceLocks {
     merging: Mutex<()>,
     flushing: Mutex<()>,
     writing_rows: Mutex<()>,
     pins: Arc<AtomicUsize>,
 }
 
-impl Phases {
+impl MaintenanceLocks {
     /// One merge or clean-up at a time.
     pub(crate) fn merge(&self) -> MutexGuard<'_, ()> {
         self.merging.lock()
@@ -43,7 +43,7 @@ impl Phases {
     }
 }
 
-/// See [`Phases::pin`].
+/// See [`MaintenanceLocks::pin`].
 pub(crate) struct Pin(Arc<AtomicUsize>);
 
 impl Drop for Pin {

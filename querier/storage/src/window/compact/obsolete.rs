@@ -6,15 +6,15 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tricord_model::ShardId;
 
-use super::keys::{self, Generation};
-use super::manifest::generations_of;
 use crate::Error;
 use crate::shard::handle::ShardHandle;
 use crate::store::Inner;
+use crate::window::keys::{self, Generation};
+use crate::window::manifest::generations_of;
 
 /// What was replaced and waits for its readers.
 #[derive(Default)]
-pub(crate) struct Retired {
+pub(crate) struct ObsoleteGenerations {
     /// What readers hold that begin now.
     current: Mutex<Arc<()>>,
     waiting: Mutex<VecDeque<Batch>>,
@@ -27,7 +27,7 @@ struct Batch {
     parts: Vec<(Generation, Arc<ShardHandle>)>,
 }
 
-impl Retired {
+impl ObsoleteGenerations {
     /// To be held by whoever reads, from before it looks which generations there are.
     pub(crate) fn guard(&self) -> Arc<()> {
         Arc::clone(&self.current.lock())
@@ -51,8 +51,8 @@ impl Inner {
     /// Removes replaced generations that nobody reads.
     pub(crate) fn remove_retired(&self) -> Result<(), Error> {
         // A shard that is being installed has data before it is seen.
-        let _no_install = self.phases.flush();
-        if self.phases.is_pinned() {
+        let _no_install = self.locks.flush();
+        if self.locks.is_pinned() {
             return Ok(());
         }
         while let Some(replaced) = self.retired.pop() {
