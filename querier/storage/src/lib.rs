@@ -25,6 +25,7 @@ mod shard;
 mod signal;
 mod snapshot;
 mod store;
+mod store_core;
 pub mod traces;
 pub mod wal;
 mod window;

@@ -1,34 +1,21 @@
-//! What must not happen at the same time: windows are written, merged and removed, rows are written, and snapshots read
-//! what lies there.
+//! Synchronization that flush, compaction, retention, recovery and snapshots share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// Work that excludes its like. Whoever needs several begins with the first method.
+/// The flush lock and the count of snapshot pins. See [`crate::store_core`] for the lock order.
 #[derive(Default)]
 pub(crate) struct MaintenanceLocks {
-    merging: Mutex<()>,
     flushing: Mutex<()>,
-    writing_rows: Mutex<()>,
     pins: Arc<AtomicUsize>,
 }
 
 impl MaintenanceLocks {
-    /// One merge or clean-up at a time.
-    pub(crate) fn merge(&self) -> MutexGuard<'_, ()> {
-        self.merging.lock()
-    }
-
     /// One flush at a time, and none while shards are put in place, cut or removed.
     pub(crate) fn flush(&self) -> MutexGuard<'_, ()> {
         self.flushing.lock()
-    }
-
-    /// Rows are collected and written by one at a time, so that an older state never overwrites a newer one.
-    pub(crate) fn write_rows(&self) -> MutexGuard<'_, ()> {
-        self.writing_rows.lock()
     }
 
     /// Keeps what a snapshot reads from being removed, as long as the pin lives.

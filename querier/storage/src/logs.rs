@@ -8,7 +8,7 @@ mod disk;
 mod entry;
 mod flush;
 mod minutes;
-mod past;
+pub(crate) mod past;
 mod reader;
 mod repeats;
 mod sift;

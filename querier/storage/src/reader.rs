@@ -15,7 +15,7 @@ use crate::Error;
 use crate::metrics::deletes::Tombstone;
 use crate::shard::handle::ShardHandle;
 use crate::shard::{ManifestEntry, Shard};
-use crate::store::Inner;
+use crate::store_core::StoreCore;
 use crate::window::disk::{DiskReadContext, GenerationReader, IoPolicy};
 use crate::window::flush::MAX_WINDOWS;
 
@@ -25,7 +25,7 @@ pub(crate) const FEW: u64 = 256;
 
 /// A view over some shards of one tenant.
 pub struct Reader {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) core: Arc<StoreCore>,
     pub(crate) handles: Arc<[Arc<ShardHandle>]>,
     pub(crate) tenant: Tenant,
     pub(crate) horizon_ms: i64,
@@ -63,16 +63,16 @@ impl Range {
 
 impl Reader {
     pub(crate) fn new(
-        inner: Arc<Inner>,
+        core: Arc<StoreCore>,
+        read_guard: Arc<()>,
         handles: Arc<[Arc<ShardHandle>]>,
         tenant: Tenant,
         horizon_ms: i64,
     ) -> Self {
-        let _guard = inner.retired.guard();
         let (past_logs, cancel, bytes, skipped, patience) = Default::default();
         let between = || ();
         Self {
-            inner,
+            core,
             handles,
             tenant,
             horizon_ms,
@@ -82,7 +82,7 @@ impl Reader {
             bytes,
             skipped,
             patience,
-            _guard,
+            _guard: read_guard,
         }
     }
 
@@ -170,7 +170,7 @@ impl Reader {
         map: &'a BTreeMap<i64, T>,
         range: Range,
     ) -> impl Iterator<Item = (i64, &'a T)> + use<'a, T> {
-        let first = range.from_ms.saturating_sub(self.inner.config.window_ms - 1);
+        let first = range.from_ms.saturating_sub(self.core.config.window_ms - 1);
         map.range(first..=range.until_ms).map(|(window_ms, of)| (*window_ms, of))
     }
 
@@ -195,7 +195,7 @@ impl Reader {
         has: impl Fn(&ManifestEntry) -> bool,
         generations: &mut Vec<(i64, ManifestEntry)>,
     ) -> Result<(), Error> {
-        self.inner.damages.check(shard.id, range.from_ms, range.until_ms)?;
+        self.core.damages.check(shard.id, range.from_ms, range.until_ms)?;
         let first = range.from_ms.saturating_sub(self.longest_ms());
         for (window_ms, manifest) in shard.manifest.range(first..=range.until_ms) {
             for listed in manifest {
@@ -209,16 +209,16 @@ impl Reader {
 
     /// No generation is for more time, in milliseconds.
     pub(crate) fn longest_ms(&self) -> i64 {
-        self.inner.config.window_ms.saturating_mul(MAX_WINDOWS as i64)
+        self.core.config.window_ms.saturating_mul(MAX_WINDOWS as i64)
     }
 
     /// How much time a generation is for, in milliseconds.
     pub(crate) fn span_ms(&self, listed: &ManifestEntry) -> i64 {
-        self.inner.config.window_ms.saturating_mul(i64::from(listed.windows))
+        self.core.config.window_ms.saturating_mul(i64::from(listed.windows))
     }
 
     pub(crate) fn disk(&self, of: (i64, ManifestEntry), shard: ShardId) -> GenerationReader<'_> {
-        let on = DiskReadContext { patience: Some(&self.patience), ..self.inner.read_context() };
-        GenerationReader::new(on, &self.inner.cache, of, shard, &self.tenant, &self.bytes)
+        let on = DiskReadContext { patience: Some(&self.patience), ..self.core.read_context() };
+        GenerationReader::new(on, &self.core.cache, of, shard, &self.tenant, &self.bytes)
     }
 }

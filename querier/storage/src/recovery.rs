@@ -1,10 +1,109 @@
-//! What must be there is written down a second time; what is lost or damaged is found, fenced, told and repaired.
+//! Detects, fences and repairs lost or corrupt data.
+//!
+//! The ledger (`manifest_copy`, written by `ledger_writer`) records outside RocksDB what must exist. At startup,
+//! `restore` compares it with RocksDB and the WAL and fences what is missing. At run time, `damage` records the
+//! corruption that reads find. [`Recovery`] removes a shard, together with corrupt files that would block a new copy of
+//! it. `check` verifies a whole directory.
 
 pub(crate) mod check;
 pub(crate) mod damage;
-pub(crate) mod drop_corrupt_files;
+mod drop_corrupt_files;
 pub(crate) mod guard;
 pub(crate) mod ledger_writer;
 pub(crate) mod lost_files;
 pub(crate) mod manifest_copy;
-pub(crate) mod repair;
+mod repair;
+pub(crate) mod restore;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tricord_model::ShardId;
+
+use crate::error::Error;
+use crate::store_core::StoreCore;
+use crate::window::keys;
+use drop_corrupt_files::drop_corrupt_files;
+use ledger_writer::LedgerWriter;
+
+/// Removes shards in a crash-safe order and repairs the `state` column family.
+pub(crate) struct Recovery {
+    core: Arc<StoreCore>,
+    ledger: Arc<LedgerWriter>,
+    /// Every round of maintenance retries a failed repair, but only the first failure is logged.
+    is_repair_failure_logged: AtomicBool,
+}
+
+impl Recovery {
+    pub(crate) fn new(core: Arc<StoreCore>, ledger: Arc<LedgerWriter>) -> Self {
+        Self { core, ledger, is_repair_failure_logged: AtomicBool::new(false) }
+    }
+
+    /// Removes a shard with everything of it. It is void before the manifest copy forgets it, so that after a crash in
+    /// between nothing of it comes back; where this fails it can be repeated. While nothing is flushed.
+    pub(crate) fn remove_shard(&self, shard: ShardId) -> Result<(), Error> {
+        let _no_rows = self.core.rows.lock();
+        // What comes in its place must be readable.
+        self.repair_rows()?;
+        self.core.rows.make_void(shard)?;
+        self.core.shards.remove(shard);
+        self.core.damages.forget_shard(shard);
+        self.ledger.write()?;
+        self.erase(shard)
+    }
+
+    /// Removes a shard's rows and windows. The rows go last, so that a crash in between is found and finished.
+    pub(crate) fn erase(&self, shard: ShardId) -> Result<(), Error> {
+        self.core.rows.make_void(shard)?;
+        self.erase_windows(shard)?;
+        let mut rows = self.core.rocks.batch();
+        let prefix = keys::state(shard);
+        rows.delete_range(keys::STATE, &prefix, &keys::after(&prefix));
+        Ok(self.core.rocks.write(rows, true)?)
+    }
+
+    /// Removes a shard's windows from the disk, with what merges have replaced of them.
+    fn erase_windows(&self, shard: ShardId) -> Result<(), Error> {
+        drop_corrupt_files(&self.core, &self.ledger, shard)?;
+        let mut batch = self.core.rocks.batch();
+        for of in self.core.generations.possible(&self.core.classes) {
+            let prefix = keys::shard(of, shard);
+            batch.delete(keys::DATA, &keys::manifest_entry(of, shard));
+            batch.delete_range(keys::DATA, &prefix, &keys::after(&prefix));
+            batch.delete_range(keys::INDEX, &prefix, &keys::after(&prefix));
+        }
+        Ok(self.core.rocks.write(batch, true)?)
+    }
+
+    /// Rewrites the family of rows where something in it could not be read and no shard has lost any by that.
+    pub(crate) fn repair_if_lossless(&self) {
+        let core = &self.core;
+        if !core.rows.health.is_damaged() {
+            return;
+        }
+        let _no_flush = core.locks.flush();
+        let _no_rows = core.rows.lock();
+        // What a fenced shard had stays until the shard is replaced.
+        if core.handles().iter().any(|handle| handle.state.read().damage.is_some()) {
+            return;
+        }
+        if let Err(error) = self.repair_rows()
+            && !self.is_repair_failure_logged.swap(true, Ordering::Relaxed)
+        {
+            tracing::error!(%error, "rows of shards are damaged on disk, and are whole in memory");
+            core.damages.count();
+        }
+    }
+
+    /// Rewrites the `state` column family if it is corrupt. The caller holds the flush and row locks.
+    fn repair_rows(&self) -> Result<(), Error> {
+        if !self.core.rows.health.is_damaged() {
+            return Ok(());
+        }
+        // The ledger keeps shards without rows fenced, records their epochs, and omits void shards.
+        self.ledger.write()?;
+        repair::rewrite_rows(&self.core)?;
+        self.is_repair_failure_logged.store(false, Ordering::Relaxed);
+        Ok(())
+    }
+}

@@ -13,7 +13,7 @@ use crate::parallel::side_by_side;
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::shard::state::Meta;
-use crate::store::Inner;
+use crate::store_core::StoreCore;
 use crate::window::keys;
 use crate::{Entry, Error, Progress, Store};
 
@@ -26,15 +26,15 @@ impl Store {
     /// # Errors
     /// [`Error`] when the disk fails. The shard is fenced then, and the others are read all the same.
     pub fn replay(&self, go_on: &dyn Fn(Progress) -> bool) -> Result<(), Error> {
-        let inner = &*self.inner;
-        let handles = inner.shards.all();
+        let core = &*self.core;
+        let handles = core.shards.all();
         let total_bytes = handles.iter().map(|handle| handle.unread.bytes).sum();
         let is_stopped = AtomicBool::new(false);
         let read = |handle: Arc<ShardHandle>, tell: &Sender<u64>| {
             if is_stopped.load(Ordering::Relaxed) {
                 return Ok(());
             }
-            let read = inner.read_back(&handle).clone();
+            let read = read_back(core, &handle).clone();
             // It is listened to until all are done.
             let _ = tell.send(handle.unread.bytes);
             read
@@ -57,110 +57,108 @@ impl Store {
     /// Whether all shards are back in memory.
     #[must_use]
     pub fn is_replayed(&self) -> bool {
-        self.inner.shards.are_back()
+        self.core.shards.are_back()
     }
 }
 
-impl Inner {
-    /// Has a shard in memory on return; answers how that went. Not while the shard's state is locked.
-    #[inline]
-    pub(crate) fn read_back<'h>(&self, handle: &'h ShardHandle) -> &'h Result<(), Error> {
-        handle.read_back.get_or_init(|| {
-            let read = self.read_rows_back(handle).and_then(|()| self.apply_unread(handle));
-            if let Err(error) = &read {
-                tracing::error!(shard = handle.id.0, %error, "the shard cannot be read: it is fenced");
-                handle.state.write().damage = Some(error.clone());
-            }
-            // Or all samples would be in memory at once. Maintenance tries again, and tells what fails.
-            let _ = self.spill(handle);
-            read
-        })
-    }
-
-    fn read_rows_back(&self, handle: &ShardHandle) -> Result<(), Error> {
-        if !handle.unread.has_rows {
-            return Ok(());
+/// Has a shard in memory on return; answers how that went. Not while the shard's state is locked.
+#[inline]
+pub(crate) fn read_back<'h>(core: &StoreCore, handle: &'h ShardHandle) -> &'h Result<(), Error> {
+    handle.read_back.get_or_init(|| {
+        let read = read_rows_back(core, handle).and_then(|()| apply_unread(core, handle));
+        if let Err(error) = &read {
+            tracing::error!(shard = handle.id.0, %error, "the shard cannot be read: it is fenced");
+            handle.state.write().damage = Some(error.clone());
         }
-        let meta = Meta::of(&handle.state.read());
-        let loaded = self.load(handle.id, meta);
-        let state = &mut *handle.state.write();
-        match loaded {
-            Ok(mut shard) => {
-                shard.succeed(state);
-                *state = shard;
-            }
-            Err(error) if error.is_damage() => self.fence_rows(state, error),
-            Err(error) => return Err(error),
+        // Or all samples would be in memory at once. Maintenance tries again, and tells what fails.
+        let _ = core.spill(handle);
+        read
+    })
+}
+
+fn read_rows_back(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
+    if !handle.unread.has_rows {
+        return Ok(());
+    }
+    let meta = Meta::of(&handle.state.read());
+    let loaded = core.rows.load(handle.id, meta);
+    let state = &mut *handle.state.write();
+    match loaded {
+        Ok(mut shard) => {
+            shard.succeed(state);
+            *state = shard;
         }
-        Ok(())
+        Err(error) if error.is_damage() => fence_rows(core, state, error),
+        Err(error) => return Err(error),
     }
+    Ok(())
+}
 
-    /// Fences a shard whose rows are damaged.
-    pub(crate) fn fence_rows(&self, shard: &mut Shard, error: Error) {
-        tracing::error!(
-            shard = shard.id.0, %error,
-            "the shard's rows are damaged: it is fenced until it is restored or copied again from another replica. Look at \
-             the directory with `tricord check`"
-        );
-        self.damages.count();
-        shard.damage = Some(error);
-    }
+/// Fences a shard whose rows are damaged.
+pub(crate) fn fence_rows(core: &StoreCore, shard: &mut Shard, error: Error) {
+    tracing::error!(
+        shard = shard.id.0, %error,
+        "the shard's rows are damaged: it is fenced until it is restored or copied again from another replica. Look at \
+         the directory with `tricord check`"
+    );
+    core.damages.count();
+    shard.damage = Some(error);
+}
 
-    /// Applies the entries that were in the log at the start. Later ones come from the log's own thread.
-    fn apply_unread(&self, handle: &ShardHandle) -> Result<(), Error> {
-        let (after, through) = (handle.state.read().base.seq, handle.unread.through);
-        // What cannot be applied has fenced the shard.
-        self.visit_entries(handle.id, after, through, |entry| Ok(self.apply_to(handle, entry).is_ok()))
-    }
+/// Applies the entries that were in the log at the start. Later ones come from the log's own thread.
+fn apply_unread(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
+    let (after, through) = (handle.state.read().base.seq, handle.unread.through);
+    // What cannot be applied has fenced the shard.
+    visit_entries(core, handle.id, after, through, |entry| Ok(core.apply_to(handle, entry).is_ok()))
+}
 
-    /// Puts a shard together again from its rows and what is left of its log. Where that fails it is fenced, as it has
-    /// what the log has no more.
-    pub(crate) fn rebuild(&self, handle: &Arc<ShardHandle>) -> Result<(), Error> {
-        {
-            let mut state = handle.state.write();
-            match self.rebuilt(&state) {
-                Ok(shard) => *state = shard,
-                Err(error) => {
-                    state.damage = Some(error.clone());
-                    return Err(error);
-                }
+/// Puts a shard together again from its rows and what is left of its log. Where that fails it is fenced, as it has
+/// what the log has no more.
+pub(crate) fn rebuild(core: &StoreCore, handle: &Arc<ShardHandle>) -> Result<(), Error> {
+    {
+        let mut state = handle.state.write();
+        match rebuilt(core, &state) {
+            Ok(shard) => *state = shard,
+            Err(error) => {
+                state.damage = Some(error.clone());
+                return Err(error);
             }
         }
-        handle.measure();
-        Ok(())
     }
+    handle.measure();
+    Ok(())
+}
 
-    fn rebuilt(&self, state: &Shard) -> Result<Shard, Error> {
-        let meta = self.rocks.get(keys::STATE, &keys::row(state.id, keys::Row::Meta)).map_err(Error::from);
-        let meta = self.rows_health.note(meta)?;
-        let meta = meta.ok_or_else(|| Error::corrupt(format!("shard {} has no row", state.id)))?;
-        let mut shard = self.load(state.id, Meta::decode(&meta)?)?;
-        shard.succeed(state);
-        let (after, last) = (shard.base.seq, self.log()?.position(state.id).seq);
-        self.visit_entries(state.id, after, last, |entry| shard.apply(entry).map(|_| true))?;
-        Ok(shard)
-    }
+fn rebuilt(core: &StoreCore, state: &Shard) -> Result<Shard, Error> {
+    let meta = core.rocks.get(keys::STATE, &keys::row(state.id, keys::Row::Meta)).map_err(Error::from);
+    let meta = core.rows.health.note(meta)?;
+    let meta = meta.ok_or_else(|| Error::corrupt(format!("shard {} has no row", state.id)))?;
+    let mut shard = core.rows.load(state.id, Meta::decode(&meta)?)?;
+    shard.succeed(state);
+    let (after, last) = (shard.base.seq, core.log()?.position(state.id).seq);
+    visit_entries(core, state.id, after, last, |entry| shard.apply(entry).map(|_| true))?;
+    Ok(shard)
+}
 
-    /// Visits a shard's entries behind one and up to another, until the visitor answers `false`.
-    fn visit_entries(
-        &self,
-        shard: ShardId,
-        mut after: Seq,
-        through: Seq,
-        mut visit: impl FnMut(&Entry) -> Result<bool, Error>,
-    ) -> Result<(), Error> {
-        while after < through {
-            let entries = self.log()?.entries(shard, after, AT_ONCE)?.filter(|entries| !entries.is_empty());
-            let gap = || Error::corrupt(format!("the log of shard {shard} has a gap"));
-            for entry in entries.ok_or_else(gap)? {
-                if entry.seq > through || !visit(&entry)? {
-                    return Ok(());
-                }
-                after = entry.seq;
+/// Visits a shard's entries behind one and up to another, until the visitor answers `false`.
+fn visit_entries(
+    core: &StoreCore,
+    shard: ShardId,
+    mut after: Seq,
+    through: Seq,
+    mut visit: impl FnMut(&Entry) -> Result<bool, Error>,
+) -> Result<(), Error> {
+    while after < through {
+        let entries = core.log()?.entries(shard, after, AT_ONCE)?.filter(|entries| !entries.is_empty());
+        let gap = || Error::corrupt(format!("the log of shard {shard} has a gap"));
+        for entry in entries.ok_or_else(gap)? {
+            if entry.seq > through || !visit(&entry)? {
+                return Ok(());
             }
+            after = entry.seq;
         }
-        Ok(())
     }
+    Ok(())
 }
 
 impl Shard {

@@ -1,196 +1,65 @@
-//! The store: one per data node. Calls from outside come in here and go to the log, the head or RocksDB.
+//! The public API of a data node's store. [`Store`] owns the shared core and the components that work on it.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 use tricord_model::{Epoch, Seq, ShardId, Tenant};
 use tricord_rocks::Rocks;
 
-use crate::locks::MaintenanceLocks;
-use crate::recovery::damage::Damages;
-use crate::recovery::ledger_writer::Bookkeeping;
-use crate::recovery::repair::RowsHealth;
+use crate::config::{ClassStats, Entry, FlushReport, Position, StoreStats};
+use crate::error::Error;
+use crate::reader::Reader;
+use crate::recovery::Recovery;
+use crate::recovery::ledger_writer::LedgerWriter;
+use crate::replay::{read_back, rebuild};
 use crate::shard::Shard;
-use crate::shard::handle::{ShardHandle, Shards};
-use crate::signal::{SIGNALS, Signal};
-use crate::wal::{Done, Kind, Log, Sink};
-use crate::window::cache::ReadCache;
-use crate::window::classes::Classes;
-use crate::window::compact::{Merges, ObsoleteGenerations};
-use crate::window::disk::DiskReadContext;
-use crate::window::generations::Generations;
+use crate::shard::handle::ShardHandle;
+use crate::signal::Signal;
+use crate::store_core::StoreCore;
+use crate::wal::{Done, Kind};
+use crate::window::compact::Compactor;
+use crate::window::flush::Flusher;
 use crate::window::keys;
-use crate::{ClassStats, Entry, Error, FlushReport, Position, Reader, StoreConfig, StoreStats};
-
-/// Counts since the start.
-#[derive(Default)]
-pub(crate) struct Counters {
-    records: [AtomicU64; SIGNALS.len()],
-    duplicates: AtomicU64,
-    windows: AtomicU64,
-    kept_bytes: AtomicU64,
-    deleted: AtomicU64,
-}
-
-impl Counters {
-    pub(crate) fn kept(&self, bytes: u64) {
-        self.kept_bytes.store(bytes, Ordering::Relaxed);
-    }
-
-    pub(crate) fn duplicate(&self, count: u64) {
-        self.duplicates.fetch_add(count, Ordering::Relaxed);
-    }
-
-    pub(crate) fn deleted(&self, count: u64) {
-        self.deleted.fetch_add(count, Ordering::Relaxed);
-    }
-
-    pub(crate) fn flushed(&self, duplicates: u64) {
-        self.duplicate(duplicates);
-        self.windows.fetch_add(1, Ordering::Relaxed);
-    }
-}
-
-/// What the store shares with the thread that applies entries.
-///
-/// Each part owns its data and its locks. Those that are held for longer are taken in this order, and never the other way
-/// round: `phases` in the order of its methods, `bookkeeping`, the state of one shard. All others are let go before the call
-/// returns that takes them.
-pub(crate) struct Inner {
-    pub(crate) config: StoreConfig,
-    pub(crate) rocks: Rocks,
-    pub(crate) cache: ReadCache,
-    pub(crate) classes: Classes,
-    pub(crate) shards: Shards,
-    pub(crate) locks: MaintenanceLocks,
-    pub(crate) merges: Merges,
-    /// Generations that merges have replaced.
-    pub(crate) retired: ObsoleteGenerations,
-    pub(crate) generations: Generations,
-    pub(crate) counters: Counters,
-    pub(crate) bookkeeping: Bookkeeping,
-    pub(crate) rows_health: RowsHealth,
-    pub(crate) damages: Damages,
-    /// Whether merges write dense columns.
-    pub(crate) writes_dense: AtomicBool,
-    pub(crate) log: OnceLock<Arc<Log>>,
-}
 
 /// Everything that one data node stores.
 pub struct Store {
-    pub(crate) inner: Arc<Inner>,
-}
-
-impl Inner {
-    /// A shard with all that it has in memory, which may have to be read first after a start. What needs no more than epochs,
-    /// positions and manifests, or counts for people, asks `shards` instead and never waits for that.
-    pub(crate) fn find(&self, shard: ShardId) -> Option<Arc<ShardHandle>> {
-        self.shards.find(shard).inspect(|handle| _ = self.read_back(handle))
-    }
-
-    pub(crate) fn handle(&self, shard: ShardId) -> Result<Arc<ShardHandle>, Error> {
-        self.find(shard).ok_or(Error::UnknownShard(shard))
-    }
-
-    pub(crate) fn handles(&self) -> Vec<Arc<ShardHandle>> {
-        let all = self.shards.all();
-        all.iter().for_each(|handle| _ = self.read_back(handle));
-        all
-    }
-
-    /// Where files are written before they become part of the database; on the same file system.
-    pub(crate) fn staging(&self) -> PathBuf {
-        self.config.dir.join("staging")
-    }
-
-    pub(crate) fn memory(&self) -> u64 {
-        self.shards.memory() + self.log.get().map_or(0, |log| log.queued_bytes())
-    }
-
-    /// What windows are read with.
-    pub(crate) fn read_context(&self) -> DiskReadContext<'_> {
-        let (rocks, damages, window_len_ms) = (&self.rocks, &self.damages, self.config.window_ms);
-        DiskReadContext { rocks, damages, shards: Some(&self.shards), window_len_ms, patience: None }
-    }
-
-    pub(crate) fn log(&self) -> Result<&Arc<Log>, Error> {
-        self.log.get().ok_or_else(|| Error::Closed("it is being opened".to_owned()))
-    }
-
-    pub(crate) fn log_epoch_at(&self, shard: ShardId, seq: Seq) -> Option<Epoch> {
-        self.log.get()?.epoch_at(shard, seq)
-    }
-
-    /// Shards that cannot be used at all, beside those in which windows are damaged.
-    fn fenced_shards(&self) -> u64 {
-        let is_fenced = |handle: &Arc<ShardHandle>| handle.state.read().damage.is_some();
-        let fenced = self.shards.all().into_iter().filter(is_fenced);
-        fenced.filter(|handle| self.damages.of_shard(handle.id).is_none()).count() as u64
-    }
-
-    /// Makes the log durable in any mode; while opening there is nothing to do.
-    pub(crate) fn sync_log(&self) -> Result<(), Error> {
-        self.log.get().map_or(Ok(()), |log| log.sync())
-    }
-
-    /// Applies an entry to its shard's head. Where that fails the shard alone is fenced.
-    pub(crate) fn apply(&self, entry: &Entry) -> Result<(), Error> {
-        // A shard dropped meanwhile needs nothing.
-        self.find(entry.shard).map_or(Ok(()), |handle| self.apply_to(&handle, entry))
-    }
-
-    pub(crate) fn apply_to(&self, handle: &ShardHandle, entry: &Entry) -> Result<(), Error> {
-        let (applied, bytes) = {
-            let mut shard = handle.state.write();
-            shard.check()?;
-            let applied = match shard.apply(entry) {
-                Ok(applied) => applied,
-                Err(error) => {
-                    tracing::error!(%error, "the shard is fenced until it is copied again from another replica");
-                    shard.damage = Some(error.clone());
-                    return Err(error);
-                }
-            };
-            (applied, shard.bytes() as u64)
-        };
-        handle.note_memory(bytes);
-        for (counter, count) in self.counters.records.iter().zip(applied.records.iter()) {
-            counter.fetch_add(count, Ordering::Relaxed);
-        }
-        self.counters.deleted(applied.deleted);
-        Ok(())
-    }
-}
-
-/// The applying end of the log.
-pub(crate) struct Applier(pub(crate) Arc<Inner>);
-
-impl Sink for Applier {
-    fn apply(&mut self, entry: &Entry) -> Result<(), Error> {
-        self.0.apply(entry)
-    }
+    pub(crate) core: Arc<StoreCore>,
+    pub(crate) ledger: Arc<LedgerWriter>,
+    pub(crate) flusher: Flusher,
+    pub(crate) compactor: Compactor,
+    pub(crate) recovery: Recovery,
 }
 
 impl Store {
+    pub(crate) fn new(core: Arc<StoreCore>) -> Self {
+        let ledger = Arc::new(LedgerWriter::new(Arc::clone(&core)));
+        Self {
+            flusher: Flusher::new(Arc::clone(&core), Arc::clone(&ledger)),
+            compactor: Compactor::new(Arc::clone(&core), Arc::clone(&ledger)),
+            recovery: Recovery::new(Arc::clone(&core), Arc::clone(&ledger)),
+            core,
+            ledger,
+        }
+    }
+
     /// The database below, to look at its files.
     #[must_use]
     pub fn database(&self) -> &Rocks {
-        &self.inner.rocks
+        &self.core.rocks
     }
 
     /// Lets merges write dense columns from now on: whoever may get a copy of a shard reads them.
     pub fn allow_dense_columns(&self) {
-        self.inner.writes_dense.store(true, Ordering::Relaxed);
+        self.compactor.allow_dense_columns();
     }
 
     /// Shards with local state, ascending.
     #[must_use]
     pub fn shards(&self) -> Vec<ShardId> {
-        self.inner.shards.ids()
+        self.core.shards.ids()
     }
 
     /// Makes an empty shard; nothing happens where it exists.
@@ -198,23 +67,23 @@ impl Store {
     /// # Errors
     /// [`Error`] when the disk fails.
     pub fn create_shard(&self, shard: ShardId) -> Result<(), Error> {
-        if self.inner.shards.find(shard).is_some() {
+        if self.core.shards.find(shard).is_some() {
             return Ok(());
         }
-        if self.inner.has_rows(shard)? {
+        if self.core.rows.has_rows(shard)? {
             // Its removal was not done, or a snapshot goes in right now.
-            let _no_flush = self.inner.locks.flush();
-            if self.inner.find(shard).is_some() {
+            let _no_flush = self.core.locks.flush();
+            if self.core.find(shard).is_some() {
                 return Ok(());
             }
-            self.inner.remove_shard(shard)?;
+            self.recovery.remove_shard(shard)?;
         }
-        self.inner.log()?.control(Kind::Reset, shard, Position::default())?;
+        self.core.log()?.control(Kind::Reset, shard, Position::default())?;
         let handle =
-            ShardHandle::new(Shard::new(shard, Position::default(), Epoch(0), self.inner.config.window_ms));
-        self.inner.write_meta(&handle)?;
-        self.inner.shards.put_new(handle);
-        self.inner.bookkeeping.fall_behind();
+            ShardHandle::new(Shard::new(shard, Position::default(), Epoch(0), self.core.config.window_ms));
+        self.core.rows.write_meta(&handle)?;
+        self.core.shards.put_new(handle);
+        self.ledger.mark_stale();
         Ok(())
     }
 
@@ -223,29 +92,29 @@ impl Store {
     /// # Errors
     /// [`Error`] when the disk fails. The shard may be gone then, and this may be called again to have it removed.
     pub fn drop_shard(&self, shard: ShardId) -> Result<(), Error> {
-        let _no_flush = self.inner.locks.flush();
-        if self.inner.find(shard).is_none() && !self.inner.has_rows(shard)? {
+        let _no_flush = self.core.locks.flush();
+        if self.core.find(shard).is_none() && !self.core.rows.has_rows(shard)? {
             return Ok(());
         }
-        self.inner.remove_shard(shard)
+        self.recovery.remove_shard(shard)
     }
 
     /// The last durable entry.
     #[must_use]
     pub fn position(&self, shard: ShardId) -> Position {
-        self.inner.log.get().map(|log| log.position(shard)).unwrap_or_default()
+        self.core.log.get().map(|log| log.position(shard)).unwrap_or_default()
     }
 
     /// The last entry known to be committed.
     #[must_use]
     pub fn committed(&self, shard: ShardId) -> Seq {
-        self.inner.shards.find(shard).map_or(Seq(0), |handle| handle.state.read().committed)
+        self.core.shards.find(shard).map_or(Seq(0), |handle| handle.state.read().committed)
     }
 
     /// The highest epoch seen.
     #[must_use]
     pub fn stored_epoch(&self, shard: ShardId) -> Epoch {
-        self.inner.shards.find(shard).map_or(Epoch(0), |handle| handle.state.read().epoch)
+        self.core.shards.find(shard).map_or(Epoch(0), |handle| handle.state.read().epoch)
     }
 
     /// Stores the highest epoch seen, durably; an older one than is stored changes nothing.
@@ -253,7 +122,7 @@ impl Store {
     /// # Errors
     /// [`Error::UnknownShard`], or the disk's failure.
     pub fn store_epoch(&self, shard: ShardId, epoch: Epoch) -> Result<(), Error> {
-        let handle = self.inner.shards.find(shard).ok_or(Error::UnknownShard(shard))?;
+        let handle = self.core.shards.find(shard).ok_or(Error::UnknownShard(shard))?;
         let (before, is_fenced) = {
             let mut state = handle.state.write();
             if state.epoch >= epoch {
@@ -262,10 +131,10 @@ impl Store {
             (std::mem::replace(&mut state.epoch, epoch), state.damage.is_some())
         };
         // Of a shard that is fenced a new row would make it look whole with the next start.
-        let row = if is_fenced { Ok(()) } else { self.inner.write_meta(&handle) };
+        let row = if is_fenced { Ok(()) } else { self.core.rows.write_meta(&handle) };
         // Rows may be lost, and a replica that does not know any more under which epoch it has answered could answer
         // under an older one.
-        let stored = row.and_then(|()| self.inner.tell_manifest_copy());
+        let stored = row.and_then(|()| self.ledger.write_change());
         if stored.is_err() {
             // It is tried again, and must not seem done then.
             handle.state.write().epoch = before;
@@ -277,7 +146,7 @@ impl Store {
     /// must follow one another. Does not block.
     #[must_use]
     pub fn append(&self, entries: Vec<Entry>) -> oneshot::Receiver<Result<(), Error>> {
-        match self.inner.log() {
+        match self.core.log() {
             Ok(log) => log.append(entries),
             Err(error) => {
                 let (done, waiting) = oneshot::channel();
@@ -290,7 +159,7 @@ impl Store {
     /// As [`Store::append`], but the log begins at the next [`Store::wake_log`] at the latest, so that the parts of a
     /// request come together in one sync; `done` is called on a thread of the log and must not wait for it.
     pub fn append_later(&self, entries: Vec<Entry>, done: Done) {
-        match self.inner.log() {
+        match self.core.log() {
             Ok(log) => log.append_later(entries, done),
             Err(error) => done(Err(error)),
         }
@@ -298,14 +167,14 @@ impl Store {
 
     /// Lets the log begin with what was appended.
     pub fn wake_log(&self) {
-        if let Ok(log) = self.inner.log() {
+        if let Ok(log) = self.core.log() {
             log.wake();
         }
     }
 
     /// Entries up to this one are committed: they may be written out.
     pub fn commit(&self, shard: ShardId, seq: Seq) {
-        if let Some(handle) = self.inner.shards.find(shard) {
+        if let Some(handle) = self.core.shards.find(shard) {
             let mut state = handle.state.write();
             state.committed = state.committed.max(seq);
         }
@@ -317,13 +186,13 @@ impl Store {
     /// # Errors
     /// [`Error`] when the log is damaged or the disk fails.
     pub fn entries(&self, shard: ShardId, after: Seq, max_bytes: usize) -> Result<Option<Vec<Entry>>, Error> {
-        self.inner.log()?.entries(shard, after, max_bytes)
+        self.core.log()?.entries(shard, after, max_bytes)
     }
 
     /// The epoch of an entry that is in the log, or that is the last one trimmed.
     #[must_use]
     pub fn epoch_at(&self, shard: ShardId, seq: Seq) -> Option<Epoch> {
-        self.inner.log_epoch_at(shard, seq)
+        self.core.log_epoch_at(shard, seq)
     }
 
     /// Cuts a shard's entries after one, durably, and rebuilds its head from what is left.
@@ -331,8 +200,8 @@ impl Store {
     /// # Errors
     /// [`Error::Invalid`] when committed entries would go; [`Error`] when the disk fails.
     pub fn cut(&self, shard: ShardId, after: Seq) -> Result<(), Error> {
-        let _no_flush = self.inner.locks.flush();
-        let handle = self.inner.handle(shard)?;
+        let _no_flush = self.core.locks.flush();
+        let handle = self.core.handle(shard)?;
         let (committed, epoch) = (handle.state.read().committed, handle.state.read().epoch);
         if after < committed {
             return Err(Error::Invalid(format!(
@@ -342,9 +211,9 @@ impl Store {
         if self.position(shard).seq <= after {
             return Ok(());
         }
-        let log = self.inner.log()?;
+        let log = self.core.log()?;
         log.control(Kind::Cut, shard, Position { seq: after, epoch })?;
-        self.inner.rebuild(&handle)
+        rebuild(&self.core, &handle)
     }
 
     /// Seals and writes out everything committed, and removes what is then no longer needed of the log.
@@ -361,16 +230,16 @@ impl Store {
     /// As [`Store::flush`].
     pub fn flush_within(&self, limit: Duration) -> Result<FlushReport, Error> {
         let began = Instant::now();
-        let report = self.inner.write_out_while(&|_, _| true, &|| began.elapsed() < limit)?;
-        self.inner.log()?.roll()?;
-        self.inner.trim()?;
+        let report = self.flusher.write_out_while(&|_, _| true, &|| began.elapsed() < limit)?;
+        self.core.log()?.roll()?;
+        self.flusher.trim_wal()?;
         Ok(report)
     }
 
     /// Says after which entry a replica that lags wants a shard's log (`None`: none lacks any), so that it can catch up
     /// without a snapshot.
     pub fn hold(&self, shard: ShardId, after: Option<Seq>) {
-        if let Some(handle) = self.inner.shards.find(shard) {
+        if let Some(handle) = self.core.shards.find(shard) {
             handle.hold(after);
         }
     }
@@ -378,18 +247,18 @@ impl Store {
     /// Bytes of data not yet written out.
     #[must_use]
     pub fn memory(&self) -> u64 {
-        self.inner.memory()
+        self.core.memory()
     }
 
     /// Series in memory of one shard.
     #[must_use]
     pub fn series_in(&self, shard: ShardId) -> u64 {
-        self.inner.shards.find(shard).map_or(0, |handle| handle.state.read().registry.len() as u64)
+        self.core.shards.find(shard).map_or(0, |handle| handle.state.read().registry.len() as u64)
     }
 
     /// Adds each tenant's series in use in a shard.
     pub fn add_series_by_tenant(&self, shard: ShardId, to: &mut BTreeMap<Tenant, u64>) {
-        let Some(handle) = self.inner.shards.find(shard) else { return };
+        let Some(handle) = self.core.shards.find(shard) else { return };
         for (tenant, series) in handle.state.read().registry.series_by_tenant() {
             match to.get_mut(tenant) {
                 Some(sum) => *sum += series,
@@ -401,49 +270,53 @@ impl Store {
     /// Counts for metrics.
     #[must_use]
     pub fn stats(&self) -> StoreStats {
-        let Inner { counters, rocks, log, .. } = &*self.inner;
+        let StoreCore { applied_records, deleted_samples, rocks, log, .. } = &*self.core;
         let (log_entries, log_syncs) = log.get().map(|log| log.counts()).unwrap_or_default();
-        let (merged_windows, merged_bytes, merges_waiting) = self.inner.merges.counts();
-        let (damaged, fenced) = (self.inner.damages.counts(), self.inner.fenced_shards());
+        let (damaged, fenced) = (self.core.damages.counts(), self.fenced_shards());
         let files = |family| rocks.property(family, "rocksdb.total-sst-files-size");
-        let handles = self.inner.shards.all();
+        let handles = self.core.shards.all();
         let sum = |of: fn(&Shard) -> u64| handles.iter().map(|handle| of(&handle.state.read())).sum();
-        StoreStats {
+        let mut stats = StoreStats {
             memory_bytes: self.memory(),
             scratch_bytes: sum(Shard::scratch_bytes),
             series: self.shards().into_iter().map(|shard| self.series_in(shard)).sum(),
-            samples: counters.records[Signal::Metrics as usize].load(Ordering::Relaxed),
-            duplicate_samples: counters.duplicates.load(Ordering::Relaxed),
-            spans: counters.records[Signal::Traces as usize].load(Ordering::Relaxed),
-            logs: counters.records[Signal::Logs as usize].load(Ordering::Relaxed),
+            samples: applied_records[Signal::Metrics as usize].load(Ordering::Relaxed),
+            spans: applied_records[Signal::Traces as usize].load(Ordering::Relaxed),
+            logs: applied_records[Signal::Logs as usize].load(Ordering::Relaxed),
             log_entries,
             log_syncs,
             log_bytes: log.get().map_or(0, |log| log.bytes()),
-            log_kept_bytes: counters.kept_bytes.load(Ordering::Relaxed),
             disk_bytes: keys::FAMILIES.iter().map(|family| files(family.name)).sum(),
-            flushed_windows: counters.windows.load(Ordering::Relaxed),
-            merged_windows,
-            merged_bytes,
-            merges_waiting,
             damaged_windows: damaged.windows,
             damaged_shards: damaged.shards + fenced,
             damage_found: damaged.found,
             tombstones: sum(|shard| shard.tombstones.hiding(Seq(u64::MAX))),
-            deleted_samples: counters.deleted.load(Ordering::Relaxed),
-        }
+            deleted_samples: deleted_samples.load(Ordering::Relaxed),
+            ..StoreStats::default()
+        };
+        self.flusher.add_stats(&mut stats);
+        self.compactor.add_stats(&mut stats);
+        stats
+    }
+
+    /// Shards that cannot be used at all, beside those in which windows are damaged.
+    fn fenced_shards(&self) -> u64 {
+        let is_fenced = |handle: &Arc<ShardHandle>| handle.state.read().damage.is_some();
+        let fenced = self.core.shards.all().into_iter().filter(is_fenced);
+        fenced.filter(|handle| self.core.damages.of_shard(handle.id).is_none()).count() as u64
     }
 
     /// What each retention class has on disk, for metrics.
     #[must_use]
     pub fn class_stats(&self) -> Vec<ClassStats> {
-        let inner = &self.inner;
+        let core = &self.core;
         let mut stats: BTreeMap<u8, ClassStats> = BTreeMap::new();
-        for number in inner.classes.numbers() {
-            let name = inner.classes.name(number).unwrap_or_default().to_owned();
-            let dropped = inner.classes.dropped_of(number);
+        for number in core.classes.numbers() {
+            let name = core.classes.name(number).unwrap_or_default().to_owned();
+            let dropped = core.classes.dropped_of(number);
             stats.insert(number, ClassStats { name, dropped, ..ClassStats::default() });
         }
-        for handle in inner.shards.all() {
+        for handle in core.shards.all() {
             for listed in handle.state.read().manifest.values().flatten() {
                 if let Some(of) = stats.get_mut(&listed.class) {
                     of.add(listed.records);
@@ -457,32 +330,32 @@ impl Store {
     /// not here are left out: whether they may be read is the caller's to know.
     #[must_use]
     pub fn reader(self: &Arc<Self>, shards: &[ShardId], tenant: &Tenant, horizon_ms: i64) -> Reader {
-        let (is_replayed, handles) = (self.is_replayed(), self.inner.shards.find_all(shards));
+        let (is_replayed, handles) = (self.is_replayed(), self.core.shards.find_all(shards));
         if !is_replayed {
-            handles.iter().for_each(|handle| _ = self.inner.read_back(handle));
+            handles.iter().for_each(|handle| _ = read_back(&self.core, handle));
         }
-        Reader::new(Arc::clone(&self.inner), handles, tenant.clone(), horizon_ms)
+        Reader::new(Arc::clone(&self.core), self.compactor.read_guard(), handles, tenant.clone(), horizon_ms)
     }
 
     /// What is damaged of a shard; `None` where nothing is known to be.
     #[must_use]
     pub fn damage(&self, shard: ShardId) -> Option<Error> {
-        let of_all = self.inner.shards.find(shard).and_then(|handle| handle.state.read().damage.clone());
-        of_all.or_else(|| self.inner.damages.of_shard(shard))
+        let of_all = self.core.shards.find(shard).and_then(|handle| handle.state.read().damage.clone());
+        of_all.or_else(|| self.core.damages.of_shard(shard))
     }
 
     /// Why the log takes no more entries, if it does not.
     #[must_use]
     pub fn log_failure(&self) -> Option<Error> {
-        self.inner.log.get()?.failure()
+        self.core.log.get()?.failure()
     }
 
     /// Makes everything submitted durable and applied, and says so in the manifest copy; later appends fail.
     pub fn close(&self) {
-        let Some(log) = self.inner.log.get() else { return };
+        let Some(log) = self.core.log.get() else { return };
         // So that what is cut off the log while nobody looks is noticed.
         if log.is_open()
-            && let Err(error) = self.inner.write_manifest_copy()
+            && let Err(error) = self.ledger.write()
         {
             tracing::warn!(%error, "the manifest copy could not be written at the end");
         }

@@ -9,4 +9,6 @@ pub(crate) mod flush;
 pub(crate) mod generations;
 pub(crate) mod keys;
 pub(crate) mod manifest;
+pub(crate) mod retention;
+pub(crate) mod source;
 pub(crate) mod warm;

@@ -19,17 +19,17 @@ impl Builder<'_, '_> {
     /// how many records they have.
     pub(super) fn logs(&mut self, part: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
         let prefix = keys::tenant(self.of, part.handle.id, tenant);
-        let inner = self.inner;
-        let window_ms = inner.config.window_ms;
+        let core = self.core;
+        let window_ms = core.config.window_ms;
         let mut deletes: Vec<Arc<Tombstone>> =
             part.deletes.iter().filter(|one| one.tenant == *tenant).cloned().collect();
-        let past = inner.past_logs(tenant, self.plan.end_ms(window_ms), self.plan.now_ms)?;
+        let past = past::past_logs(core, tenant, self.plan.end_ms(window_ms), self.plan.now_ms)?;
         deletes.extend(past.iter().cloned());
         let (mut used, mut records) = (vec![0u32; usize::from(self.plan.windows)], 0);
         for of in part.sources.iter().filter(|(_, listed)| listed.records[Signal::Logs] > 0) {
             let first = self.plan.place(of.0, window_ms);
             let disk = GenerationReader::new(
-                inner.read_context(),
+                core.read_context(),
                 &self.cache,
                 *of,
                 part.handle.id,

@@ -17,7 +17,7 @@ use super::deletes::concerns;
 use super::table::without;
 use crate::metrics::deletes::Tombstone;
 use crate::signal::Signal;
-use crate::store::Inner;
+use crate::store_core::StoreCore;
 use crate::window::cache::ReadCache;
 use crate::window::compact::ShardSources;
 use crate::window::disk::GenerationReader;
@@ -86,41 +86,44 @@ impl GenerationReader<'_> {
     }
 }
 
-impl Inner {
-    /// Deletes for the rules of a tenant that go for all of its log records before a time.
-    pub(super) fn past_logs(
-        &self,
-        tenant: &Tenant,
-        end_ms: i64,
-        now_ms: i64,
-    ) -> Result<Vec<Arc<Tombstone>>, Error> {
-        // Queries may have begun earlier, or by a clock that is behind this one.
-        let now_ms = now_ms.saturating_sub(self.config.window_ms);
-        let mut past = self.config.retention.past_logs(tenant, now_ms);
-        past.retain(|rule| rule.before_ms >= end_ms);
-        deletes(tenant, &past)
-    }
+/// Deletes for the rules of a tenant that go for all of its log records before a time.
+pub(super) fn past_logs(
+    core: &StoreCore,
+    tenant: &Tenant,
+    end_ms: i64,
+    now_ms: i64,
+) -> Result<Vec<Arc<Tombstone>>, Error> {
+    // Queries may have begun earlier, or by a clock that is behind this one.
+    let now_ms = now_ms.saturating_sub(core.config.window_ms);
+    let mut past = core.config.retention.past_logs(tenant, now_ms);
+    past.retain(|rule| rule.before_ms >= end_ms);
+    deletes(tenant, &past)
+}
 
-    /// Whether a shard's generations, which end before a time, have streams of which something is past.
-    pub(crate) fn has_past_logs(&self, part: &ShardSources, end_ms: i64, now_ms: i64) -> Result<bool, Error> {
-        if self.config.retention.log_rules().is_empty() {
-            return Ok(false);
-        }
-        let (cache, bytes) = (ReadCache::new(0, 0), AtomicU64::new(0));
-        for tenant in part.tenants(&self.rocks)? {
-            let past = self.past_logs(&tenant, end_ms, now_ms)?;
-            for of in part.sources.iter().filter(|(_, listed)| listed.records[Signal::Logs] > 0) {
-                let disk =
-                    GenerationReader::new(self.read_context(), &cache, *of, part.handle.id, &tenant, &bytes);
-                for one in disk.not_carried_out(&past)? {
-                    if disk.has_logs_of(&one.deletion)? {
-                        return Ok(true);
-                    }
+/// Whether a shard's generations, which end before a time, have streams of which something is past.
+pub(crate) fn has_past_logs(
+    core: &StoreCore,
+    part: &ShardSources,
+    end_ms: i64,
+    now_ms: i64,
+) -> Result<bool, Error> {
+    if core.config.retention.log_rules().is_empty() {
+        return Ok(false);
+    }
+    let (cache, bytes) = (ReadCache::new(0, 0), AtomicU64::new(0));
+    for tenant in part.tenants(core.source())? {
+        let past = past_logs(core, &tenant, end_ms, now_ms)?;
+        for of in part.sources.iter().filter(|(_, listed)| listed.records[Signal::Logs] > 0) {
+            let disk =
+                GenerationReader::new(core.read_context(), &cache, *of, part.handle.id, &tenant, &bytes);
+            for one in disk.not_carried_out(&past)? {
+                if disk.has_logs_of(&one.deletion)? {
+                    return Ok(true);
                 }
             }
         }
-        Ok(false)
     }
+    Ok(false)
 }
 
 /// What a generation notes of rules that are carried out in it: their queries.

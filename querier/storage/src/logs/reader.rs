@@ -230,7 +230,7 @@ impl Reader {
                     if query.forward { windows.pop_first() } else { windows.pop_last() }
             {
                 self.check_cancel()?;
-                let window = (window_ms, window_ms.saturating_add(self.inner.config.window_ms));
+                let window = (window_ms, window_ms.saturating_add(self.core.config.window_ms));
                 let last_ns = window.1.saturating_mul(1_000_000).saturating_sub(1);
                 if overlap(visitor.times(), (window.0.saturating_mul(1_000_000), last_ns)) {
                     found.push((window, self.sources(query, window, places)?));
@@ -283,7 +283,7 @@ impl Reader {
         let query =
             &LogsQuery { start_ns: self.first_ns(query.start_ns), needles: Vec::new(), ..query.clone() };
         for (window_ms, places) in self.log_windows(query)? {
-            let window = (window_ms, window_ms.saturating_add(self.inner.config.window_ms));
+            let window = (window_ms, window_ms.saturating_add(self.core.config.window_ms));
             for source in self.sources(query, window, places)? {
                 self.check_cancel()?;
                 match &source.place {
@@ -334,7 +334,7 @@ impl Reader {
         windows: &mut BTreeMap<i64, Vec<Found<'r>>>,
     ) -> Result<(), Error> {
         let shard = self.read(handle)?;
-        let window_ms = self.inner.config.window_ms;
+        let window_ms = self.core.config.window_ms;
         let mut deletes = shard.tombstones.of_logs(
             &self.tenant,
             range.from_ms.saturating_sub(window_ms),

@@ -27,16 +27,16 @@ impl Builder<'_, '_> {
     /// Writes a tenant's series and exemplars; answers how many samples there are.
     pub(crate) fn series(&mut self, part: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
         let prefix = keys::tenant(self.of, part.handle.id, tenant);
-        let inner = self.inner;
+        let core = self.core;
         let (shard, cache, bytes) = (part.handle.id, &self.cache, &self.bytes);
         let disk = |of: &(i64, ManifestEntry)| {
-            GenerationReader::new(inner.read_context(), cache, *of, shard, tenant, bytes)
+            GenerationReader::new(core.read_context(), cache, *of, shard, tenant, bytes)
         };
         let (hidden, hidden_exemplars) = self.hidden(part, tenant)?;
         let mut merged = MergedSeries::new(part.sources.iter().map(disk).collect(), hidden)?;
         let (mut labels, mut places): (Vec<Labels>, Vec<(u32, u32)>) = (Vec::new(), Vec::new());
-        let mut times = LongTimes::new(inner.config.hash_seed);
-        let is_dense = inner.writes_dense.load(Ordering::Relaxed);
+        let mut times = LongTimes::new(core.config.hash_seed);
+        let is_dense = self.writes_dense.load(Ordering::Relaxed);
         let mut block = if is_dense { BlockBuilder::dense() } else { BlockBuilder::sliced() };
         let (mut block_number, mut samples) = (0, 0);
         while let Some((of, points)) = merged.next()? {
@@ -85,7 +85,7 @@ impl Builder<'_, '_> {
         }
         let disk = |of: &(i64, ManifestEntry)| {
             let disk = GenerationReader::new(
-                self.inner.read_context(),
+                self.core.read_context(),
                 &self.cache,
                 *of,
                 part.handle.id,
@@ -105,18 +105,18 @@ impl Builder<'_, '_> {
         places: impl Iterator<Item = (Vec<u32>, HiddenExemplars)>,
     ) -> Result<(), Error> {
         let prefix = keys::tenant(self.of, part.handle.id, tenant);
-        let inner = self.inner;
+        let core = self.core;
         let mut sources = Vec::new();
         for (of, (places, hidden)) in part.sources.iter().zip(places) {
             let disk = GenerationReader::new(
-                inner.read_context(),
+                core.read_context(),
                 &self.cache,
                 *of,
                 part.handle.id,
                 tenant,
                 &self.bytes,
             );
-            sources.push(Exemplars::new(&inner.rocks, &disk, places, hidden)?);
+            sources.push(Exemplars::new(&core.rocks, &disk, places, hidden)?);
         }
         let (mut number, mut body) = (0, Vec::new());
         loop {

@@ -8,7 +8,7 @@
 //! An entry that samples traces is of the same kind: it says which traces are left out of some time.
 
 mod ranges;
-mod retire;
+pub(crate) mod retire;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use roaring::RoaringBitmap;
 use tricord_model::codec::Reader as In;
 use tricord_model::{Exemplar, Labels, MatchOp, Matcher};
-use tricord_rocks::Pinned;
 
 use super::flush::{SERIES_PER_INDEX_BLOCK, VERSION};
 use super::values;
@@ -16,6 +15,7 @@ use crate::shard::payload::decode_exemplars;
 use crate::window::cache::{Kind, Place, Row, Times};
 use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
+use crate::window::source::StoredValue;
 
 /// Visits a label value with its series, encoded; answers whether to go on.
 type VisitValue<'v> = &'v mut dyn FnMut(&str, &[u8]) -> Result<bool, Error>;
@@ -212,18 +212,16 @@ impl<'a> GenerationReader<'a> {
     /// Visits the names of labels, sorted, until the visitor answers `false`. Their values are passed over.
     pub(crate) fn names(&self, visit: &mut dyn FnMut(&str) -> Result<bool, Error>) -> Result<(), Error> {
         let prefix = keys::section(self.prefix(), Section::Postings);
-        let mut cursor = self
-            .told(self.files()?.cursor(keys::INDEX, &prefix, &keys::after(&prefix)).map_err(Error::from))?;
-        while let Some((key, _)) = cursor.item() {
+        // The visitor's errors are not corruption of this generation, so they bypass `told`.
+        let mut visited = Ok(true);
+        let scanned = self.source()?.skip_scan(keys::INDEX, &prefix, &keys::after(&prefix), &mut |key| {
             let pair = keys::parse_label(key.get(prefix.len()..).unwrap_or_default());
-            let pair = pair.ok_or_else(|| Error::corrupt("a key of the index is malformed"));
-            let (name, _) = self.told(pair)?;
-            if !visit(&name)? {
-                return Ok(());
-            }
-            cursor.seek(&keys::after(&keys::label_name(self.prefix(), &name)));
-        }
-        self.told(cursor.status().map_err(Error::from))
+            let (name, _) = pair.ok_or_else(|| Error::corrupt("a key of the index is malformed"))?;
+            visited = visit(&name);
+            Ok(matches!(visited, Ok(true)).then(|| keys::after(&keys::label_name(self.prefix(), &name))))
+        });
+        self.told(scanned)?;
+        visited.map(|_| ())
     }
 
     /// Visits series by ascending place.
@@ -232,7 +230,7 @@ impl<'a> GenerationReader<'a> {
         ids: &RoaringBitmap,
         visit: &mut dyn FnMut(u32, Found<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let mut open: Option<(u32, Pinned<'a>)> = None;
+        let mut open: Option<(u32, StoredValue<'a>)> = None;
         for id in ids {
             let number = id / SERIES_PER_INDEX_BLOCK;
             let block = match open.take() {
@@ -246,7 +244,7 @@ impl<'a> GenerationReader<'a> {
     }
 
     /// A block of series, and the series at one of its places.
-    pub(crate) fn series_block(&self, number: u32) -> Result<Pinned<'a>, Error> {
+    pub(crate) fn series_block(&self, number: u32) -> Result<StoredValue<'a>, Error> {
         self.block(keys::INDEX, Section::Series, number)
     }
 

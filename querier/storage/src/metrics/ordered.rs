@@ -9,12 +9,12 @@ use std::vec;
 
 use roaring::RoaringBitmap;
 use tricord_model::{Labels, METRIC_NAME};
-use tricord_rocks::Pinned;
 
 use super::flush::SERIES_PER_INDEX_BLOCK;
 use crate::Error;
 use crate::block::postings;
 use crate::window::disk::GenerationReader;
+use crate::window::source::StoredValue;
 
 /// Several sorted lists as one.
 pub(super) struct Ordered<'a> {
@@ -71,7 +71,7 @@ pub(super) struct Places<'a> {
     named: roaring::bitmap::IntoIter,
     /// They come last.
     nameless: roaring::bitmap::IntoIter,
-    open: Option<(u32, Pinned<'a>)>,
+    open: Option<(u32, StoredValue<'a>)>,
 }
 
 impl<'a> Places<'a> {

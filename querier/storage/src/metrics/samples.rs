@@ -218,7 +218,7 @@ impl Reader {
         matchers: &[Matcher],
         generations: impl Iterator<Item = (ShardId, &'g (i64, ManifestEntry))>,
     ) -> u128 {
-        let mut key = self.inner.cache.key(kind);
+        let mut key = self.core.cache.key(kind);
         key.bytes(self.tenant.as_str().as_bytes()).number(matchers.len() as u64);
         matchers.iter().for_each(|matcher| _ = key.matcher(matcher));
         generations.for_each(|(shard, of)| _ = key.generation(shard, of));
@@ -232,7 +232,7 @@ impl Reader {
         items: impl IntoIterator<Item = T>,
         mut read: impl FnMut(T) -> Result<bool, Error>,
     ) -> Result<(), Error> {
-        let known = key.and_then(|key| self.inner.cache.known_places(key));
+        let known = key.and_then(|key| self.core.cache.known_places(key));
         let mut having = RoaringBitmap::new();
         for (at, item) in (0..).zip(items) {
             if known.as_ref().is_none_or(|known| known.contains(at)) && read(item)? && known.is_none() {
@@ -240,7 +240,7 @@ impl Reader {
             }
         }
         if let (Some(key), None) = (key, known) {
-            self.inner.cache.places(key, || Ok::<_, Error>(having))?;
+            self.core.cache.places(key, || Ok::<_, Error>(having))?;
         }
         Ok(())
     }

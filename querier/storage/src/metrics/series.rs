@@ -87,7 +87,7 @@ impl Reader {
     /// As [`Reader::series`].
     pub fn estimate(&self, matchers: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Result<Estimate, Error> {
         let Some(range) = self.range(start_ms, end_ms) else { return Ok(Estimate::default()) };
-        let window_ms = self.inner.config.window_ms.max(1);
+        let window_ms = self.core.config.window_ms.max(1);
         let overlap = |start_ms: i64, span_ms: i64| {
             let from = range.from_ms.max(start_ms);
             let until = range.until_ms.saturating_add(1).min(start_ms.saturating_add(span_ms));

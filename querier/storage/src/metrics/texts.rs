@@ -156,12 +156,12 @@ impl Reader {
     /// All values of a label, or all names, in some generations. Those of each one are kept too: when another has come, it
     /// alone is read.
     fn all_texts(&self, only: Option<&str>, all: &[Part]) -> Result<Arc<Vec<String>>, Error> {
-        let mut key = self.inner.cache.key(Kind::Texts);
+        let mut key = self.core.cache.key(Kind::Texts);
         // No label has an empty name.
         key.bytes(only.unwrap_or_default().as_bytes());
         key.bytes(self.tenant.as_str().as_bytes());
         all.iter().for_each(|(shard, of)| _ = key.generation(*shard, of));
-        self.inner.cache.texts(key.finish(), || match all {
+        self.core.cache.texts(key.finish(), || match all {
             [(shard, of)] => stored_texts(only, &self.disk(*of, *shard)),
             _ => self.united_texts(only, all),
         })

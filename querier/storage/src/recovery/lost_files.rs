@@ -16,7 +16,7 @@ use tricord_rocks::Broken;
 use super::check;
 use super::guard::{self, LOST};
 use crate::shard::ManifestEntry;
-use crate::store::Inner;
+use crate::store_core::StoreCore;
 use crate::window::keys::{self, Generation};
 use crate::{Error, StoreConfig, durable};
 
@@ -169,52 +169,48 @@ impl LostFiles {
     }
 }
 
-impl Inner {
-    /// Whether a shard's generation went along with files of the first level. What RocksDB writes out of its memory
-    /// says only what is removed, and reaches far: where such a file is gone, most of what lies between its keys is
-    /// still there. So that is read, as far as there is `room` for its records.
-    pub(crate) fn went_along(
-        &self,
-        lost: &LostFiles,
-        shard: ShardId,
-        (window_ms, listed): (i64, ManifestEntry),
-        room: &mut u64,
-    ) -> bool {
-        let of = listed.generation(window_ms);
-        // A manifest entry that had been removed is seen again, of what may have been lost before.
-        if !lost.touches(shard, of) && !lost.doubts(&keys::manifest_entry(of, shard)) {
-            return false;
-        }
-        let left = room.checked_sub(listed.records.total());
-        let Some(left) = left.filter(|_| !lost.cuts(shard, of)) else { return true };
-        *room = left;
-        !check::is_whole(&self.rocks, self.config.window_ms, shard, (window_ms, listed))
+/// Whether a shard's generation went along with files of the first level. What RocksDB writes out of its memory
+/// says only what is removed, and reaches far: where such a file is gone, most of what lies between its keys is
+/// still there. So that is read, as far as there is `room` for its records.
+pub(crate) fn went_along(
+    core: &StoreCore,
+    lost: &LostFiles,
+    shard: ShardId,
+    (window_ms, listed): (i64, ManifestEntry),
+    room: &mut u64,
+) -> bool {
+    let of = listed.generation(window_ms);
+    // A manifest entry that had been removed is seen again, of what may have been lost before.
+    if !lost.touches(shard, of) && !lost.doubts(&keys::manifest_entry(of, shard)) {
+        return false;
     }
+    let left = room.checked_sub(listed.records.total());
+    let Some(left) = left.filter(|_| !lost.cuts(shard, of)) else { return true };
+    *room = left;
+    !check::is_whole(&core.rocks, core.config.window_ms, shard, (window_ms, listed))
+}
 
-    /// Removes the manifest entries of what is fenced, which the manifest copy has: only what has none is fenced with
-    /// the next start.
-    pub(crate) fn remove_lost_manifest_entries(&self) -> Result<(), Error> {
-        let mut batch = self.rocks.batch();
-        for handle in self.shards.all() {
-            for (window_ms, listed) in self.damages.lost_of(handle.id) {
-                batch.delete(keys::DATA, &keys::manifest_entry(listed.generation(window_ms), handle.id));
-            }
+/// Removes the manifest entries of what is fenced, which the manifest copy has: only what has none is fenced with
+/// the next start.
+pub(crate) fn remove_lost_manifest_entries(core: &StoreCore) -> Result<(), Error> {
+    let mut batch = core.rocks.batch();
+    for handle in core.shards.all() {
+        for (window_ms, listed) in core.damages.lost_of(handle.id) {
+            batch.delete(keys::DATA, &keys::manifest_entry(listed.generation(window_ms), handle.id));
         }
-        if batch.is_empty() { Ok(()) } else { Ok(self.rocks.write(batch, true)?) }
     }
+    if batch.is_empty() { Ok(()) } else { Ok(core.rocks.write(batch, true)?) }
+}
 
-    /// Ends what [`LostFiles::unlist`] has begun, once everything is fenced and the manifest copy has it.
-    pub(crate) fn settle(&self, lost: &LostFiles) -> Result<(), Error> {
-        if !lost.is_empty() {
-            self.remove_lost_manifest_entries()?;
-        }
-        let path = self.config.dir.join(FILE);
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(Error::io("remove", &path, &error))
-            }
-            _ => Ok(()),
-        }
+/// Ends what [`LostFiles::unlist`] has begun, once everything is fenced and the manifest copy has it.
+pub(crate) fn settle(core: &StoreCore, lost: &LostFiles) -> Result<(), Error> {
+    if !lost.is_empty() {
+        remove_lost_manifest_entries(core)?;
+    }
+    let path = core.config.dir.join(FILE);
+    match std::fs::remove_file(&path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(Error::io("remove", &path, &error)),
+        _ => Ok(()),
     }
 }
 

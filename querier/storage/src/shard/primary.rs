@@ -39,19 +39,19 @@ impl Store {
         is_internal: bool,
         now_ms: i64,
     ) -> Result<Validated, Error> {
-        let limit = self.inner.config.memory_limit_bytes;
-        let used = self.inner.memory();
+        let limit = self.core.config.memory_limit_bytes;
+        let used = self.core.memory();
         if used > limit {
             return Err(Error::Overloaded { used, limit });
         }
-        if let Some(error) = self.inner.log()?.failure() {
+        if let Some(error) = self.core.log()?.failure() {
             return Err(error);
         }
-        let StoreConfig { retention, future_ms, count_spans, .. } = &self.inner.config;
+        let StoreConfig { retention, future_ms, count_spans, .. } = &self.core.config;
         let (retention_ms, future_ms) = (retention.of(tenant).keep_ms, *future_ms);
         // Metrics of Tricord's own work would be work to make metrics of.
         let counts_spans = *count_spans && *tenant != Tenant::own();
-        let handle = self.inner.handle(shard)?;
+        let handle = self.core.handle(shard)?;
         let mut state = handle.state.write();
         state.check()?;
         state.validate(
@@ -89,10 +89,10 @@ impl Store {
         payload: Bytes,
         have_room: fn(&Tombstones, usize) -> bool,
     ) -> Result<Validated, Error> {
-        if let Some(error) = self.inner.log()?.failure() {
+        if let Some(error) = self.core.log()?.failure() {
             return Err(error);
         }
-        let handle = self.inner.handle(shard)?;
+        let handle = self.core.handle(shard)?;
         let state = handle.state.read();
         state.check()?;
         if !have_room(&state.tombstones, payload.len()) {
@@ -107,10 +107,10 @@ impl Store {
     /// # Errors
     /// [`Error::Closed`] after an earlier failure; [`Error::UnknownShard`].
     pub fn validate_idle(&self, shard: ShardId, now_ms: i64) -> Result<Validated, Error> {
-        if let Some(error) = self.inner.log()?.failure() {
+        if let Some(error) = self.core.log()?.failure() {
             return Err(error);
         }
-        let handle = self.inner.handle(shard)?;
+        let handle = self.core.handle(shard)?;
         if handle.state.read().evictable.is_empty() {
             return Ok(Validated { is_empty: true, ..Validated::default() });
         }

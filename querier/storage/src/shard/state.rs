@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::{Mutex, MutexGuard};
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::{Epoch, Sample, Seq, ShardId, Tenant, decode_samples, encode_samples};
 use tricord_rocks::Rocks;
@@ -15,9 +17,8 @@ use crate::metrics::delta::DeltaState;
 use crate::metrics::intervals::Intervals;
 use crate::metrics::registry::Flag;
 use crate::metrics::registry::Registry;
-use crate::recovery::repair::RowsHealth;
 use crate::shard::handle::ShardHandle;
-use crate::store::Inner;
+use crate::wal::Log;
 use crate::window::keys::{self, Row};
 use crate::{Error, Position};
 
@@ -151,15 +152,60 @@ fn stored_shard(rocks: &Rocks, id: ShardId, is_known: bool) -> StoredShard {
     }
 }
 
-impl Inner {
+/// Records whether RocksDB has reported corruption in the `state` column family.
+#[derive(Default)]
+pub(crate) struct RowsHealth {
+    is_damaged: AtomicBool,
+}
+
+impl RowsHealth {
+    /// Passes the result of a read through, and records it if it is a corruption error.
+    pub(crate) fn note<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
+        if let Err(Error::Rocks(error)) = &read
+            && error.is_corruption()
+        {
+            self.is_damaged.store(true, Ordering::Release);
+        }
+        read
+    }
+
+    /// Whether a read has found corruption since the last repair.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Acquire)
+    }
+
+    /// Records that the column family was rewritten.
+    pub(crate) fn mark_repaired(&self) {
+        self.is_damaged.store(false, Ordering::Release);
+    }
+}
+
+/// Reads and writes the state rows of all shards.
+pub(crate) struct StateRows {
+    rocks: Arc<Rocks>,
+    window_ms: i64,
+    write_lock: Mutex<()>,
+    pub(crate) health: RowsHealth,
+}
+
+impl StateRows {
+    pub(crate) fn new(rocks: Arc<Rocks>, window_ms: i64) -> Self {
+        Self { rocks, window_ms, write_lock: Mutex::new(()), health: RowsHealth::default() }
+    }
+
+    /// Serializes collecting and writing rows, so that an older state never overwrites a newer one.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, ()> {
+        self.write_lock.lock()
+    }
+
     /// A shard as its rows say, without its windows.
     pub(crate) fn load(&self, id: ShardId, meta: Meta) -> Result<Shard, Error> {
-        self.rows_health.note(self.read_rows(id, meta))
+        self.health.note(self.read_rows(id, meta))
     }
 
     /// A shard as its own row says.
     pub(crate) fn without_rows(&self, id: ShardId, meta: Meta) -> Shard {
-        let mut shard = Shard::new(id, meta.base, meta.epoch, self.config.window_ms);
+        let mut shard = Shard::new(id, meta.base, meta.epoch, self.window_ms);
         shard.registry.raise_next_id(meta.next_id);
         shard.has_client_data = meta.base.seq > Seq(0) && !meta.is_internal_only;
         shard
@@ -227,29 +273,16 @@ impl Inner {
         match cursor.status() {
             // What cannot be read is there.
             Err(error) if error.is_corruption() => {
-                let _ = self.rows_health.note::<()>(Err(error.into()));
+                let _ = self.health.note::<()>(Err(error.into()));
                 Ok(true)
             }
             status => Ok(status.map(|()| cursor.item().is_some())?),
         }
     }
 
-    /// Removes a shard with everything of it. It is void before the manifest copy forgets it, so that after a crash in
-    /// between nothing of it comes back; where this fails it can be repeated. While nothing is flushed.
-    pub(crate) fn remove_shard(&self, shard: ShardId) -> Result<(), Error> {
-        let _no_rows = self.locks.write_rows();
-        // What comes in its place must be readable.
-        self.repair_rows()?;
-        self.make_void(shard)?;
-        self.shards.remove(shard);
-        self.damages.forget_shard(shard);
-        self.write_manifest_copy()?;
-        self.erase(shard)
-    }
-
     /// Writes a shard's own row; durable on return.
     pub(crate) fn write_meta(&self, handle: &ShardHandle) -> Result<(), Error> {
-        let _in_order = self.locks.write_rows();
+        let _in_order = self.lock();
         let meta = Meta::of(&handle.state.read());
         let mut batch = self.rocks.batch();
         batch.put(keys::STATE, &keys::row(handle.id, Row::Meta), &meta.encode());
@@ -258,10 +291,10 @@ impl Inner {
 
     /// Writes the rows of committed entries, and moves the shards' bases to what is no longer needed of their logs.
     /// All of a shard becomes durable together: a series is only removed once no entry that names it is replayed.
-    pub(crate) fn write_rows(&self, handles: &[Arc<ShardHandle>]) -> Result<(), Error> {
-        let _in_order = self.locks.write_rows();
+    pub(crate) fn write_rows(&self, log: &Log, handles: &[Arc<ShardHandle>]) -> Result<(), Error> {
+        let _in_order = self.lock();
         let mut handles = handles.iter();
-        while self.write_batch(&mut handles)? >= BATCH_BYTES {
+        while self.write_batch(log, &mut handles)? >= BATCH_BYTES {
             // A start would read them from RocksDB's log, which takes ten times as long as from a sorted file.
             self.rocks.flush(keys::STATE)?;
         }
@@ -269,13 +302,17 @@ impl Inner {
     }
 
     /// Writes the rows of the next shards; answers their bytes.
-    fn write_batch(&self, handles: &mut std::slice::Iter<'_, Arc<ShardHandle>>) -> Result<usize, Error> {
+    fn write_batch(
+        &self,
+        log: &Log,
+        handles: &mut std::slice::Iter<'_, Arc<ShardHandle>>,
+    ) -> Result<usize, Error> {
         let mut batch = self.rocks.batch();
         let mut written = Vec::new();
         while batch.size_bytes() < BATCH_BYTES
             && let Some(handle) = handles.next()
         {
-            if let Some((through, base)) = self.collect_rows(&handle.state.read(), &mut batch) {
+            if let Some((through, base)) = self.collect_rows(log, &handle.state.read(), &mut batch) {
                 written.push((handle, through, base));
             }
         }
@@ -283,7 +320,7 @@ impl Inner {
             return Ok(0);
         }
         let bytes = batch.size_bytes();
-        self.sync_log()?;
+        log.sync()?;
         self.rocks.write(batch, true)?;
         for (handle, through, base) in written {
             let mut shard = handle.state.write();
@@ -299,7 +336,12 @@ impl Inner {
     }
 
     /// Puts a shard's rows into a batch; answers up to where they go and the new base, or `None` when nothing is due.
-    fn collect_rows(&self, shard: &Shard, batch: &mut tricord_rocks::Batch<'_>) -> Option<(Seq, Position)> {
+    fn collect_rows(
+        &self,
+        log: &Log,
+        shard: &Shard,
+        batch: &mut tricord_rocks::Batch<'_>,
+    ) -> Option<(Seq, Position)> {
         shard.check().ok()?;
         let through = shard.committed.min(shard.applied.seq);
         let before = batch.size_bytes();
@@ -307,7 +349,7 @@ impl Inner {
         let parts = shard.windows.values().flat_map(Window::memtables);
         let floor = parts.map(|part| Seq(part.from.0.saturating_sub(1))).fold(through, Seq::min);
         let floor = shard.to_count.floor().map_or(floor, |needed| floor.min(needed));
-        let base = match self.log_epoch_at(shard.id, floor) {
+        let base = match log.epoch_at(shard.id, floor) {
             Some(epoch) if floor > shard.base.seq => Position { seq: floor, epoch },
             _ => shard.base,
         };
@@ -338,7 +380,7 @@ impl Inner {
     /// What a shard's row of repeats has. Where it cannot be read, that is noted as for all rows, and it begins anew.
     fn repeats_before(&self, shard: ShardId) -> Vec<u8> {
         let read = self.rocks.get(keys::STATE, &keys::row(shard, Row::Repeats)).map_err(Error::from);
-        let row = self.rows_health.note(read).ok().flatten();
+        let row = self.health.note(read).ok().flatten();
         row.and_then(|row| Some(checked(&row).ok()?.rest().to_vec())).unwrap_or_default()
     }
 }

@@ -11,7 +11,7 @@ use tricord_model::{Epoch, Seq, ShardId};
 use super::send::Item;
 use crate::shard::handle::ShardHandle;
 use crate::shard::state::{Meta, meta_row};
-use crate::store::Inner;
+use crate::store_core::StoreCore;
 use crate::traces::restored_payload;
 use crate::wal::Kind;
 use crate::window::keys::{self, Generation, Row};
@@ -57,7 +57,7 @@ impl Store {
     /// damaged shard counts as having client data.
     #[must_use]
     pub fn has_client_data(&self, shard: ShardId) -> bool {
-        self.inner.find(shard).is_some_and(|handle| {
+        self.core.find(shard).is_some_and(|handle| {
             let state = handle.state.read();
             state.has_client_data || state.damage.is_some()
         })
@@ -70,19 +70,19 @@ impl Store {
         chunks: &mut dyn Iterator<Item = Result<Vec<u8>, Error>>,
         origin: Origin,
     ) -> Result<(), Error> {
-        let inner = &self.inner;
-        let _no_flush = inner.locks.flush();
-        let epoch = inner.find(shard).map(|handle| handle.state.read().epoch);
-        inner.remove_shard(shard)?;
-        let mut installing = Installing::begin(inner, shard, origin)?;
+        let core = &self.core;
+        let _no_flush = core.locks.flush();
+        let epoch = core.find(shard).map(|handle| handle.state.read().epoch);
+        self.recovery.remove_shard(shard)?;
+        let mut installing = Installing::begin(core, shard, origin)?;
         let result = installing.run(chunks).and_then(|()| installing.finish(position, epoch));
         if result.is_err() {
             drop(installing);
-            inner.remove_shard(shard)?;
+            self.recovery.remove_shard(shard)?;
             return result;
         }
         // It may be counted on as soon as this is told, and rows may be lost.
-        inner.tell_manifest_copy()
+        self.ledger.write_change()
     }
 }
 
@@ -107,7 +107,7 @@ impl Origin {
 
 /// A snapshot that is being put in place.
 struct Installing<'a> {
-    inner: &'a Arc<Inner>,
+    core: &'a StoreCore,
     shard: ShardId,
     origin: Origin,
     meta: Option<Meta>,
@@ -126,10 +126,10 @@ struct Installing<'a> {
 
 impl<'a> Installing<'a> {
     /// Marks the shard as void until the end.
-    fn begin(inner: &'a Arc<Inner>, shard: ShardId, origin: Origin) -> Result<Self, Error> {
-        inner.make_void(shard)?;
+    fn begin(core: &'a StoreCore, shard: ShardId, origin: Origin) -> Result<Self, Error> {
+        core.rows.make_void(shard)?;
         Ok(Self {
-            inner,
+            core,
             shard,
             origin,
             meta: None,
@@ -215,13 +215,13 @@ impl<'a> Installing<'a> {
         if of.number > MAX_GENERATION {
             return Err(Error::corrupt("a snapshot has an impossible generation"));
         }
-        self.inner.generations.note(of.window_ms, of.number);
+        self.core.generations.note(of.window_ms, of.number);
         Ok(Some(of))
     }
 
     fn take_class(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         let name = String::from_utf8_lossy(value);
-        let ([number], Some(here)) = (key, self.inner.classes.number(&name)) else {
+        let ([number], Some(here)) = (key, self.core.classes.number(&name)) else {
             return Err(Error::Invalid(format!(
                 "shard {} has data of retention class {name:?}, which retention_classes lacks on this node: give all \
                  data nodes the same",
@@ -246,7 +246,7 @@ impl<'a> Installing<'a> {
 
     /// Moves the pairs gathered so far into the database.
     fn ingest(&mut self) -> Result<(), Error> {
-        let dir = self.inner.staging();
+        let dir = self.core.staging();
         std::fs::create_dir_all(&dir).map_err(|error| Error::io("make directory", &dir, &error))?;
         for (family, pairs) in [(keys::INDEX, &mut self.index), (keys::DATA, &mut self.data)] {
             if pairs.is_empty() {
@@ -254,14 +254,14 @@ impl<'a> Installing<'a> {
             }
             self.files += 1;
             let path: PathBuf = dir.join(format!("install-{}-{}.sst", self.shard, self.files));
-            let mut file = self.inner.rocks.sorted_file(family, &path)?;
+            let mut file = self.core.rocks.sorted_file(family, &path)?;
             pairs.drain(..).for_each(|(key, value)| file.put(key, value));
             file.finish()?;
-            self.inner.rocks.ingest(family, &[path])?;
+            self.core.rocks.ingest(family, &[path])?;
         }
-        let mut batch = self.inner.rocks.batch();
+        let mut batch = self.core.rocks.batch();
         self.rows.drain(..).for_each(|(key, value)| batch.put(keys::STATE, &key, &value));
-        self.inner.rocks.write(batch, true)?;
+        self.core.rocks.write(batch, true)?;
         self.bytes = 0;
         Ok(())
     }
@@ -273,8 +273,8 @@ impl<'a> Installing<'a> {
         }
         self.ingest()?;
         let meta = self.meta.ok_or_else(|| Error::corrupt("a snapshot lacks the shard's own row"))?;
-        let mut shard = self.inner.load(self.shard, meta)?;
-        let mut manifest = self.inner.read_manifest(&self.generations)?;
+        let mut shard = self.core.rows.load(self.shard, meta)?;
+        let mut manifest = self.core.read_manifest(&self.generations)?;
         if !self
             .generations
             .iter()
@@ -284,9 +284,9 @@ impl<'a> Installing<'a> {
             return Err(Error::corrupt("windows of a snapshot cannot be read back"));
         }
         shard.manifest = manifest.live.remove(&self.shard).unwrap_or_default();
-        self.inner.log()?.control(Kind::Reset, self.shard, meta.base)?;
+        self.core.log()?.control(Kind::Reset, self.shard, meta.base)?;
         let handle = ShardHandle::new(shard);
-        self.inner.shards.put(Arc::clone(&handle));
+        self.core.shards.put(Arc::clone(&handle));
         self.handle = Some(Arc::clone(&handle));
         Ok(handle)
     }
@@ -295,13 +295,13 @@ impl<'a> Installing<'a> {
         self.start()?;
         self.bytes = 0;
         let entries = std::mem::take(&mut self.entries);
-        if entries.is_empty() { Ok(()) } else { self.inner.log()?.append_and_wait(entries) }
+        if entries.is_empty() { Ok(()) } else { self.core.log()?.append_and_wait(entries) }
     }
 
     fn finish(&mut self, position: Position, epoch: Option<Epoch>) -> Result<(), Error> {
         self.append()?;
         let handle = self.start()?;
-        let reached = self.inner.log()?.position(self.shard);
+        let reached = self.core.log()?.position(self.shard);
         if reached != position {
             return Err(Error::corrupt(format!(
                 "a snapshot reaches entry {} of epoch {}, not {} of {}",
@@ -314,11 +314,11 @@ impl<'a> Installing<'a> {
             state.committed = state.committed.max(position.seq);
             Meta::of(&state)
         };
-        let mut batch = self.inner.rocks.batch();
+        let mut batch = self.core.rocks.batch();
         let (key, value) = meta_row(self.shard, meta);
         batch.put(keys::STATE, &key, &value);
         batch.delete(keys::STATE, &keys::row(self.shard, Row::Installing));
-        Ok(self.inner.rocks.write(batch, true)?)
+        Ok(self.core.rocks.write(batch, true)?)
     }
 }
 

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use tricord_model::codec::Writer as Out;
 use tricord_model::{Seq, ShardId};
@@ -16,7 +15,7 @@ use crate::locks::Pin;
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
-use crate::store::Inner;
+use crate::store_core::StoreCore;
 use crate::window::flush::{decode_manifest_entry, encode_manifest_entry};
 use crate::window::keys;
 use crate::{Error, Position, Store};
@@ -60,7 +59,7 @@ fn named_classes(shard: &Shard) -> BTreeSet<u8> {
 
 /// What is still to be sent.
 struct Sending {
-    inner: Arc<Inner>,
+    core: Arc<StoreCore>,
     _pin: Pin,
     /// What the shard was as the snapshot began. Who removes it unmaps it first, so that what was read while it is still
     /// mapped was there.
@@ -79,22 +78,22 @@ impl Store {
     /// [`Error::UnknownShard`], or the disk's failure; chunks may be errors too, [`Error::Removed`] where the shard is
     /// dropped or replaced before the last one was read.
     pub fn snapshot(&self, shard: ShardId) -> Result<(Position, SnapshotChunks), Error> {
-        let inner = &self.inner;
-        let _no_flush = inner.locks.flush();
-        let _no_rows = inner.locks.write_rows();
+        let core = &self.core;
+        let _no_flush = core.locks.flush();
+        let _no_rows = core.rows.lock();
         // Under the lock of whoever removes shards, so that it is the one of which the rows are read.
-        let handle = inner.handle(shard)?;
-        let pin = inner.locks.pin();
+        let handle = core.handle(shard)?;
+        let pin = core.locks.pin();
         let mut ranges = VecDeque::new();
         let mut buffer = Vec::new();
         let (position, base) = {
             let state = handle.state.read();
             state.check()?;
             // Another replica must not come to lack what this one has lost, nor begin with what cannot be read.
-            inner.damages.of_shard(shard).map_or(Ok(()), Err)?;
+            core.damages.of_shard(shard).map_or(Ok(()), Err)?;
             let seq = state.committed.min(state.applied.seq).max(state.base.seq);
             for class in named_classes(&state) {
-                let name = inner.classes.name(class).unwrap_or_default();
+                let name = core.classes.name(class).unwrap_or_default();
                 put(&mut buffer, Item::Class, &[class], name.as_bytes());
             }
             for (window_ms, manifest) in &state.manifest {
@@ -107,18 +106,18 @@ impl Store {
                     ranges.push_back((Item::Data, key.clone(), keys::after(&key)));
                 }
             }
-            let epoch = inner.log_epoch_at(shard, seq).unwrap_or(state.base.epoch);
+            let epoch = core.log_epoch_at(shard, seq).unwrap_or(state.base.epoch);
             (Position { seq, epoch }, state.base)
         };
         let prefix = keys::state(shard);
         let rows =
-            inner.rocks.scan::<Error>(keys::STATE, &prefix, &keys::after(&prefix), &mut |key, value| {
+            core.rocks.scan::<Error>(keys::STATE, &prefix, &keys::after(&prefix), &mut |key, value| {
                 put(&mut buffer, Item::State, key, value);
                 Ok(true)
             });
-        inner.rows_health.note(rows)?;
+        core.rows.health.note(rows)?;
         let sending = Sending {
-            inner: Arc::clone(inner),
+            core: Arc::clone(core),
             _pin: pin,
             handle,
             buffer,
@@ -140,12 +139,12 @@ impl Store {
         after: Seq,
         through: Seq,
     ) -> Result<Option<(Position, SnapshotChunks)>, Error> {
-        let (inner, handle) = (Arc::clone(&self.inner), self.inner.handle(shard)?);
-        let _pin = inner.locks.pin();
+        let (core, handle) = (Arc::clone(&self.core), self.core.handle(shard)?);
+        let _pin = core.locks.pin();
         let is_readable = through <= self.committed(shard) && self.entries(shard, after, 1)?.is_some();
-        let Some(epoch) = inner.log_epoch_at(shard, through).filter(|_| is_readable) else { return Ok(None) };
+        let Some(epoch) = core.log_epoch_at(shard, through).filter(|_| is_readable) else { return Ok(None) };
         let (buffer, ranges) = Default::default();
-        let sending = Sending { inner, _pin, handle, buffer, ranges, after, last: through };
+        let sending = Sending { core, _pin, handle, buffer, ranges, after, last: through };
         Ok(Some((Position { seq: through, epoch }, Box::new(sending))))
     }
 
@@ -154,7 +153,7 @@ impl Store {
     /// # Errors
     /// [`Error::UnknownShard`].
     pub fn format_of(&self, shard: ShardId) -> Result<u32, Error> {
-        let (handle, is_dense) = (self.inner.handle(shard)?, self.inner.writes_dense.load(Ordering::Relaxed));
+        let (handle, is_dense) = (self.core.handle(shard)?, self.compactor.writes_dense_columns());
         let state = handle.state.read();
         let needs = state.manifest.values().flatten().flat_map(|listed| {
             [
@@ -171,22 +170,22 @@ impl Store {
     /// # Errors
     /// [`Error::UnknownShard`].
     pub fn classes_of(&self, shard: ShardId) -> Result<Vec<String>, Error> {
-        let handle = self.inner.handle(shard)?;
+        let handle = self.core.handle(shard)?;
         let classes = named_classes(&handle.state.read()).into_iter();
-        Ok(classes.map(|class| self.inner.classes.name(class).unwrap_or_default().to_owned()).collect())
+        Ok(classes.map(|class| self.core.classes.name(class).unwrap_or_default().to_owned()).collect())
     }
 
     /// What a snapshot from here is made of, which whoever takes it must know: the version of keys and values, and the
     /// length of windows in milliseconds.
     #[must_use]
     pub fn layout(&self) -> (u32, i64) {
-        (FORMAT, self.inner.config.window_ms)
+        (FORMAT, self.core.config.window_ms)
     }
 
     /// The retention classes of the settings, but the default one.
     #[must_use]
     pub fn classes(&self) -> Vec<String> {
-        self.inner.config.retention.classes().iter().skip(1).map(|class| class.name.clone()).collect()
+        self.core.config.retention.classes().iter().skip(1).map(|class| class.name.clone()).collect()
     }
 }
 
@@ -206,24 +205,24 @@ fn as_of(last: Seq, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, Error> 
 impl Sending {
     /// Whether all that was read so far was there, and whole.
     fn is_there(&self) -> Result<(), Error> {
-        let (inner, shard) = (&self.inner, self.handle.id);
-        if !inner.find(shard).is_some_and(|now| Arc::ptr_eq(&now, &self.handle)) {
+        let (core, shard) = (&self.core, self.handle.id);
+        if !core.find(shard).is_some_and(|now| Arc::ptr_eq(&now, &self.handle)) {
             let (from, until) = ("its begin".to_owned(), "its end".to_owned());
             return Err(Error::Removed { shard, from, until });
         }
         // What is found to be lost while it is sent, is not there to be found.
-        inner.damages.of_shard(shard).map_or(Ok(()), Err)
+        core.damages.of_shard(shard).map_or(Ok(()), Err)
     }
 
     /// Puts the next items into the buffer; answers whether there were any.
     fn fill(&mut self) -> Result<bool, Error> {
-        let inner = &self.inner;
+        let core = &self.core;
         if let Some((item, from, to)) = self.ranges.pop_front() {
             let family = if item == Item::Index { keys::INDEX } else { keys::DATA };
             let buffer = &mut self.buffer;
             let mut next = None;
             let last = self.last;
-            let read = inner.rocks.scan::<Error>(family, &from, &to, &mut |key, value| {
+            let read = core.rocks.scan::<Error>(family, &from, &to, &mut |key, value| {
                 if buffer.len() >= CHUNK_BYTES {
                     next = Some(key.to_vec());
                     return Ok(false);
@@ -245,7 +244,7 @@ impl Sending {
             self.is_there()?;
             return Ok(false);
         }
-        let read = inner.log()?.entries(self.handle.id, self.after, CHUNK_BYTES);
+        let read = core.log()?.entries(self.handle.id, self.after, CHUNK_BYTES);
         self.is_there()?;
         let entries = read?.ok_or_else(|| Error::corrupt("the log was trimmed under a snapshot"))?;
         for entry in entries.iter().take_while(|entry| entry.seq <= self.last) {

@@ -55,14 +55,14 @@ fn a_crash_between_index_and_data_repeats_the_flush() {
     let mut node = Node::new();
     node.write(0, batch((0..20).map(|n| series("a", n, &[(T0, 1.0)])).collect()));
     // Only the index of the generation that the flush will write went in.
-    let inner = &node.store().inner;
-    let path = inner.config.dir.join("half.sst");
+    let core = &node.store().core;
+    let path = core.config.dir.join("half.sst");
     let of = keys::Generation { class: 0, window_ms: T0, number: 1 };
     let prefix = keys::tenant(of, ShardId(0), &Tenant::default());
-    let mut file = inner.rocks.sorted_file(keys::INDEX, &path).unwrap();
+    let mut file = core.rocks.sorted_file(keys::INDEX, &path).unwrap();
     file.put(keys::label_value(&prefix, "job", "left over"), vec![1]);
     file.finish().unwrap();
-    inner.rocks.ingest(keys::INDEX, &[path]).unwrap();
+    core.rocks.ingest(keys::INDEX, &[path]).unwrap();
     node.reopen();
     let expected = node.all();
     assert_eq!(expected.len(), 20);
@@ -79,7 +79,7 @@ fn a_crash_after_the_files_went_in_repeats_nothing() {
     }
     let log = tempfile::tempdir().unwrap();
     // The flush would close the segment, too.
-    node.store().inner.log().unwrap().roll().unwrap();
+    node.store().core.log().unwrap().roll().unwrap();
     copy(&node.config.dir.join("log"), log.path());
     node.store().flush().unwrap();
     let expected = node.all();

@@ -338,7 +338,7 @@ fn a_sorted_file_that_is_gone_fences_its_window() {
         node.write(0, batch(vec![series("a", 1, &[(OLD + n * WINDOW, 1.0)])]));
         node.store().flush().unwrap();
     }
-    let newest = node.store().inner.rocks.paths(keys::DATA).unwrap().remove(0).0;
+    let newest = node.store().core.rocks.paths(keys::DATA).unwrap().remove(0).0;
     node.store = None;
     std::fs::remove_file(newest).unwrap();
     node.open().unwrap();
@@ -364,7 +364,7 @@ fn cleaning_neither_hides_a_loss_nor_forgets_what_is_deleted_in_it() {
     let selectors = vec![vec![Matcher::equal("__name__", "a")]];
     node.delete(0, &Deletion { selectors, start_ms: OLD, end_ms: OLD + 1, ..Deletion::default() });
     node.store().flush().unwrap();
-    let first = node.store().inner.rocks.paths(keys::DATA).unwrap().remove(1).0;
+    let first = node.store().core.rocks.paths(keys::DATA).unwrap().remove(1).0;
     let kept = std::fs::read(&first).unwrap();
     node.store = None;
     std::fs::remove_file(&first).unwrap();
@@ -461,7 +461,7 @@ fn an_epoch_does_not_lift_the_fence_of_a_shard_without_rows() {
     node.write(0, batch(vec![series("a", 1, &[(OLD, 1.0)])]));
     node.write(1, batch(vec![series("b", 1, &[(OLD, 1.0)])]));
     node.store().flush().unwrap();
-    let rocks = &node.store().inner.rocks;
+    let rocks = &node.store().core.rocks;
     let mut lost = rocks.batch();
     lost.delete(keys::STATE, &keys::row(ShardId(0), keys::Row::Meta));
     rocks.write(lost, true).unwrap();

@@ -27,7 +27,7 @@ pub(super) fn merged() -> Node {
     node.write(0, batch((0..2000).map(|n| series("wide", n, &samples(n))).collect()));
     node.store().flush().unwrap();
     renew_rows(&node);
-    node.store().inner.rocks.flush(keys::STATE).unwrap();
+    node.store().core.rocks.flush(keys::STATE).unwrap();
     node.write(1, batch((0..200).map(|n| series("late", n, &samples(n))).collect()));
     node.store().flush().unwrap();
     for n in 0..60 {
@@ -56,7 +56,7 @@ pub(super) fn layered() -> Node {
         }
     };
     fill_both(0..4);
-    let rocks = &node.store().inner.rocks;
+    let rocks = &node.store().core.rocks;
     let write_out = || keys::FAMILIES.iter().for_each(|family| rocks.flush(family.name).unwrap());
     // Again a shard with the numbers of windows that it had.
     let (position, chunks) = node.store().snapshot(ShardId(2)).unwrap();
@@ -94,15 +94,15 @@ fn fill_late(node: &Node, round: i64) {
 
 /// Rewrites the rows, as is done where some of them cannot be read.
 fn renew_rows(node: &Node) {
-    let inner = &node.store().inner;
+    let core = &node.store().core;
     let mut rows = Vec::new();
     let gather = &mut |key: &[u8], value: &[u8]| {
         rows.push((key.to_vec(), value.to_vec()));
         Ok(true)
     };
-    inner.rocks.scan::<Error>(keys::STATE, &[], &[0xff; 8], gather).unwrap();
+    core.rocks.scan::<Error>(keys::STATE, &[], &[0xff; 8], gather).unwrap();
     let fill = &mut |fresh: &mut tricord_rocks::Fresh<'_>| {
         rows.iter().try_for_each(|(key, value)| fresh.put(key, value))
     };
-    inner.rocks.renew::<tricord_rocks::Error>(keys::STATE, fill).unwrap();
+    core.rocks.renew::<tricord_rocks::Error>(keys::STATE, fill).unwrap();
 }

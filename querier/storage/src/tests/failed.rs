@@ -89,12 +89,12 @@ fn a_span_counts_once_where_a_roll_up_is_missing() {
     let detail = Detail { unit_ns: 60_000_000_000, names: false, service: None };
     assert_eq!(super::sampling::counted(&node, Some(&detail)), (640, 0, 0));
     // As an older build has written the second one.
-    let inner = &node.store().inner;
+    let core = &node.store().core;
     let of = Generation { class: 0, window_ms: DAY, number: 2 };
     let prefix = keys::tenant(of, SHARD, &Tenant::default());
-    let mut batch = inner.rocks.batch();
+    let mut batch = core.rocks.batch();
     (0..3).for_each(|level| batch.delete(keys::DATA, &rollup::key(&prefix, 0, level)));
-    inner.rocks.write(batch, true).unwrap();
+    core.rocks.write(batch, true).unwrap();
     assert_eq!(super::sampling::counted(&node, Some(&detail)).0, 0);
     sample(&node, (DAY, DAY + WINDOW - 1));
     node.store().flush().unwrap();

@@ -19,12 +19,12 @@ fn what_is_removed_under_a_reader_is_no_damage() {
         node.write(shard, batch(vec![series("a", 1, &[(T0, 1.0)])]));
     }
     node.store().flush().unwrap();
-    let inner = &node.store().inner;
+    let core = &node.store().core;
     let (cache, bytes, tenant) = (ReadCache::new(0, 0), AtomicU64::new(0), Tenant::default());
     let disk = |shard: u32| {
-        let handle = inner.find(ShardId(shard)).unwrap();
+        let handle = core.find(ShardId(shard)).unwrap();
         let listed = handle.state.read().manifest[&T0][0];
-        GenerationReader::new(inner.read_context(), &cache, (T0, listed), ShardId(shard), &tenant, &bytes)
+        GenerationReader::new(core.read_context(), &cache, (T0, listed), ShardId(shard), &tenant, &bytes)
     };
     let (dropped, past) = (disk(0), disk(1));
     assert!(dropped.value_block(0).is_ok() && past.value_block(0).is_ok());
@@ -43,12 +43,12 @@ fn a_block_that_is_missing_of_what_counts_is_damage() {
     let node = Node::new();
     node.write(0, batch(vec![series("a", 1, &[(T0, 1.0)])]));
     node.store().flush().unwrap();
-    let inner = &node.store().inner;
+    let core = &node.store().core;
     let (cache, bytes, tenant) = (ReadCache::new(0, 0), AtomicU64::new(0), Tenant::default());
-    let listed = inner.find(ShardId(0)).unwrap().state.read().manifest[&T0][0];
+    let listed = core.find(ShardId(0)).unwrap().state.read().manifest[&T0][0];
     // Deletes that were noted as carried out since it began to read do not make it another one.
     let older = crate::shard::ManifestEntry { deleted: Seq(0), ..listed };
-    let disk = GenerationReader::new(inner.read_context(), &cache, (T0, older), ShardId(0), &tenant, &bytes);
+    let disk = GenerationReader::new(core.read_context(), &cache, (T0, older), ShardId(0), &tenant, &bytes);
     assert!(disk.value_block(7).err().is_some_and(|error| error.is_damage()));
     assert!(node.store().damage(ShardId(0)).is_some());
 }
@@ -65,7 +65,7 @@ fn a_shared_file_that_is_given_up_fences_its_other_shards() {
         node.store().flush().unwrap();
     }
     let first = |(_, key): &(_, Vec<u8>)| keys::parse_generation(key).unwrap().window_ms == OLD;
-    let file = node.store().inner.rocks.first_keys(keys::INDEX).unwrap().into_iter().find(first).unwrap().0;
+    let file = node.store().core.rocks.first_keys(keys::INDEX).unwrap().into_iter().find(first).unwrap().0;
     node.store = None;
     std::fs::remove_file(file).unwrap();
     node.open().unwrap();
@@ -95,7 +95,7 @@ fn a_window_without_its_index_is_fenced() {
     node.write(0, batch(vec![series("a", 1, &[(OLD, 1.0), (OLD + WINDOW, 2.0)])]));
     node.store().flush().unwrap();
     let prefix = keys::window(0, OLD);
-    node.store().inner.rocks.delete_range(keys::INDEX, &prefix, &keys::window(0, OLD + 1)).unwrap();
+    node.store().core.rocks.delete_range(keys::INDEX, &prefix, &keys::window(0, OLD + 1)).unwrap();
     for _ in 0..2 {
         node.reopen();
         let reader = node.reader();
@@ -107,7 +107,7 @@ fn a_window_without_its_index_is_fenced() {
 /// Writes out of RocksDB's memory what builds until December 2026 left there of windows that were merged, and removes the
 /// files.
 fn lose_removals(node: &mut Node, windows: impl Iterator<Item = i64>) {
-    let rocks = &node.store().inner.rocks;
+    let rocks = &node.store().core.rocks;
     let names = || rocks.file_names().unwrap();
     let (before, mut removals) = (names(), rocks.batch());
     for window in windows {

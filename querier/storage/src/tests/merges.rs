@@ -49,7 +49,7 @@ fn answers(node: &Node) -> impl PartialEq + std::fmt::Debug + use<> {
 }
 
 fn generations(node: &Node) -> Vec<(i64, u16, u32)> {
-    let handles = node.store().inner.handles();
+    let handles = node.store().core.handles();
     let manifest = handles.iter().flat_map(|handle| handle.state.read().manifest.clone()).collect::<Vec<_>>();
     let of = |(start, manifest): (i64, Vec<crate::shard::ManifestEntry>)| {
         manifest
@@ -64,7 +64,7 @@ fn generations(node: &Node) -> Vec<(i64, u16, u32)> {
 }
 
 fn files(node: &Node) -> usize {
-    let rocks = &node.store().inner.rocks;
+    let rocks = &node.store().core.rocks;
     rocks.files(keys::INDEX).unwrap().len() + rocks.files(keys::DATA).unwrap().len()
 }
 
@@ -205,14 +205,14 @@ fn a_crash_between_the_index_and_the_data_of_a_merge_leaves_what_there_was() {
     let node = Node::new();
     fill(&node, 0..12);
     let expected = answers(&node);
-    let inner = &node.store().inner;
-    let path = inner.config.dir.join("half.sst");
+    let core = &node.store().core;
+    let path = core.config.dir.join("half.sst");
     let of = keys::Generation { class: 0, window_ms: DAY, number: 2 };
     let prefix = keys::tenant(of, ShardId(0), &Tenant::default());
-    let mut file = inner.rocks.sorted_file(keys::INDEX, &path).unwrap();
+    let mut file = core.rocks.sorted_file(keys::INDEX, &path).unwrap();
     file.put(keys::label_value(&prefix, "instance", "left over"), vec![1]);
     file.finish().unwrap();
-    inner.rocks.ingest(keys::INDEX, &[path]).unwrap();
+    core.rocks.ingest(keys::INDEX, &[path]).unwrap();
     let copy = crashed(&node);
     assert_eq!(answers(&copy), expected);
     merge(&copy, LATER);
@@ -282,7 +282,7 @@ fn what_a_replay_must_know_by_window_is_not_merged() {
     for window in 0..12 {
         node.write(0, batch(vec![series("a", 1, &[(DAY + window * WINDOW, 1.0)])]));
     }
-    node.store().inner.write_out(&|_, window_ms| window_ms < DAY + 12 * WINDOW).unwrap();
+    node.store().flusher.write_out(&|_, window_ms| window_ms < DAY + 12 * WINDOW).unwrap();
     assert_eq!(node.store().merge(LATER, true, &go_on).unwrap(), MergeReport::default());
     assert_eq!(crashed(&node).all(), node.all());
     node.store().flush().unwrap();

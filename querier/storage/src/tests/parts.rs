@@ -157,7 +157,7 @@ fn spans_of_a_fenced_shard_are_not_counted() {
         (node.store().has_spans_to_count(shard), node.store().spans_to_count(shard, Seq(0), 1).unwrap().len())
     };
     assert_eq!(waiting(), (true, 1));
-    node.store().inner.find(shard).unwrap().state.write().damage = Some(Error::corrupt("a bit has flipped"));
+    node.store().core.find(shard).unwrap().state.write().damage = Some(Error::corrupt("a bit has flipped"));
     assert_eq!(waiting(), (false, 0));
 }
 

@@ -37,7 +37,7 @@ fn a_shard_that_was_being_dropped_does_not_come_back() {
         assert!(matches!(node.store().drop_shard(ShardId(0)), Err(Error::Io(_))));
     }
     // What the manifest copy says from now on does not name the shard.
-    node.store().inner.write_manifest_copy().unwrap();
+    node.store().ledger.write().unwrap();
     for _ in 0..2 {
         node.reopen();
         assert_eq!(node.store().shards(), [ShardId(1), ShardId(2)]);
@@ -53,10 +53,10 @@ fn dropping_again_removes_what_is_left() {
         (0..2).for_each(|_| assert!(node.store().drop_shard(ShardId(0)).is_err()));
     }
     node.store().drop_shard(ShardId(0)).unwrap();
-    let inner = &node.store().inner;
-    assert!(!inner.has_rows(ShardId(0)).unwrap());
-    assert!(!inner.read_manifest(&Default::default()).unwrap().live.contains_key(&ShardId(0)));
-    assert!(inner.has_rows(ShardId(1)).unwrap());
+    let core = &node.store().core;
+    assert!(!core.rows.has_rows(ShardId(0)).unwrap());
+    assert!(!core.read_manifest(&Default::default()).unwrap().live.contains_key(&ShardId(0)));
+    assert!(core.rows.has_rows(ShardId(1)).unwrap());
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_shard_made_after_a_removal_that_failed_is_empty() {
 #[test]
 fn a_void_shard_is_void_until_the_manifest_copy_says_so() {
     let mut node = node();
-    node.store().inner.make_void(ShardId(0)).unwrap();
+    node.store().core.rows.make_void(ShardId(0)).unwrap();
     node.store = None;
     {
         let _broken = NoLedger::of(&node);

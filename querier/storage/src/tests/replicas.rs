@@ -131,7 +131,7 @@ fn a_crash_while_a_snapshot_goes_in_leaves_no_shard() {
     let (position, mut chunks) = source.store().snapshot(ShardId(1)).unwrap();
     joiner.store().install(ShardId(1), position, &mut chunks).unwrap();
     // As if the last step were missing.
-    let rocks = &joiner.store().inner.rocks;
+    let rocks = &joiner.store().core.rocks;
     let mut listed = rocks.batch();
     listed.put(keys::STATE, &keys::row(ShardId(1), keys::Row::Installing), &[1]);
     rocks.write(listed, true).unwrap();

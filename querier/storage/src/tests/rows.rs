@@ -16,13 +16,13 @@ fn node() -> Node {
     }
     node.store().flush().unwrap();
     node.write(1, batch(vec![series("late", 1, &[(T0 + WINDOW, 1.0)])]));
-    node.store().inner.rocks.flush(keys::STATE).unwrap();
+    node.store().core.rocks.flush(keys::STATE).unwrap();
     node
 }
 
 /// The files of the rows.
 fn files(node: &Node) -> Vec<PathBuf> {
-    let files = node.store().inner.rocks.paths(keys::STATE).unwrap();
+    let files = node.store().core.rocks.paths(keys::STATE).unwrap();
     assert!(!files.is_empty());
     files.into_iter().map(|(path, _)| path).collect()
 }
@@ -128,7 +128,7 @@ fn an_epoch_outlives_the_rows() {
     node.store().maintain(NOW).unwrap();
     for epoch in 7..9 {
         node.store().store_epoch(ShardId(1), Epoch(epoch)).unwrap();
-        node.store().inner.rocks.flush(keys::STATE).unwrap();
+        node.store().core.rocks.flush(keys::STATE).unwrap();
         // As a crash right behind it leaves the directory.
         let dir = tempfile::tempdir().unwrap();
         let config = StoreConfig { dir: dir.path().join("store"), ..node.config.clone() };
@@ -178,7 +178,7 @@ fn without_rows_and_a_manifest_copy_nothing_is_opened() {
 fn with_rows(node: &Node) -> Vec<u32> {
     let (from, mut ids) = (keys::row(ShardId(0), keys::Row::Series), Vec::new());
     let note = &mut |key: &[u8], _: &[u8]| shard::state::id_of(key).map(|id| ids.push(id)).map(|()| true);
-    node.store().inner.rocks.scan::<Error>(keys::STATE, &from, &keys::after(&from), note).unwrap();
+    node.store().core.rocks.scan::<Error>(keys::STATE, &from, &keys::after(&from), note).unwrap();
     ids
 }
 
@@ -219,8 +219,8 @@ fn a_series_that_leaves_memory_before_its_row_is_written_gets_one() {
     primary.delete(0, &Deletion { selectors, start_ms: T0, end_ms: later, ..Deletion::default() });
     follow();
     assert_eq!((follower.store().series_in(shard), with_rows(&follower).len()), (2, 0));
-    follower.store().inner.write_out(&|_, window_ms| window_ms == T0).unwrap();
-    assert_eq!(follower.store().inner.find(shard).unwrap().state.read().base.seq, Seq(1));
+    follower.store().flusher.write_out(&|_, window_ms| window_ms == T0).unwrap();
+    assert_eq!(follower.store().core.find(shard).unwrap().state.read().base.seq, Seq(1));
     follower.reopen();
     assert_eq!(follower.all(), primary.all());
 }

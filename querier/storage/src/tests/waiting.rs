@@ -53,7 +53,7 @@ fn memory_and_caches_answer_and_files_do_not() {
 fn it_gives_up_when_its_time_is_over_or_a_shard_stays_locked() {
     let node = written();
     assert!(are_all_given_up(&node.reader().without_waiting(Instant::now())));
-    let handle = node.store().inner.find(ShardId(2)).unwrap();
+    let handle = node.store().core.find(ShardId(2)).unwrap();
     let _locked = handle.state.write();
     let reader = node.reader().without_waiting(Instant::now() + Duration::from_millis(50));
     assert!(are_all_given_up(&reader));

@@ -21,15 +21,15 @@ impl Builder<'_, '_> {
     /// mostly wants a short time. Only what sampling leaves out goes, but for its counts.
     pub(crate) fn spans(&mut self, part: &ShardSources, tenant: &Tenant) -> Result<(), Error> {
         let prefix = keys::tenant(self.of, part.handle.id, tenant);
-        let (inner, rocks) = (self.inner, &self.inner.rocks);
+        let (core, rocks) = (self.core, &self.core.rocks);
         let mut used = vec![0u32; usize::from(self.plan.windows)];
         let mut rollups = vec![rollup::Sum::default(); usize::from(self.plan.windows)];
         let sampled_until_ms = part.handle.state.read().tombstones.sampled_until(tenant);
         let (mut sources, mut long_spans) = (Vec::new(), BTreeSet::new());
         for of in &part.sources {
-            let first = self.plan.place(of.0, inner.config.window_ms);
+            let first = self.plan.place(of.0, core.config.window_ms);
             let disk = GenerationReader::new(
-                inner.read_context(),
+                core.read_context(),
                 &self.cache,
                 *of,
                 part.handle.id,
@@ -52,8 +52,8 @@ impl Builder<'_, '_> {
                 let number = window as u32 * BLOCKS_PER_WINDOW + *used;
                 let own = of.1.is_merged.then_some(place);
                 let (from, to) = disk.block_range(Section::Spans, own);
-                let start_ms = of.0.saturating_add(inner.config.window_ms.saturating_mul(i64::from(place)));
-                let until_ms = start_ms.saturating_add(inner.config.window_ms - 1);
+                let start_ms = of.0.saturating_add(core.config.window_ms.saturating_mul(i64::from(place)));
+                let until_ms = start_ms.saturating_add(core.config.window_ms - 1);
                 let sampling = Sampling::new(part.deletes.iter(), tenant, of.1.deleted, start_ms, until_ms);
                 rollups.add(&disk, own)?;
                 let mut put = |number, encoded: block::Encoded| {
@@ -94,7 +94,7 @@ impl Builder<'_, '_> {
         for (window, mut sum) in rollups.into_iter().enumerate() {
             if sum.lacks_some() {
                 // Spans tell as much, and which are there twice, unless sampling has left some out: these are nowhere else.
-                let start_ms = self.plan.start_ms.saturating_add(inner.config.window_ms * window as i64);
+                let start_ms = self.plan.start_ms.saturating_add(core.config.window_ms * window as i64);
                 if sampled_until_ms.is_none_or(|until_ms| until_ms < start_ms) {
                     continue;
                 }

@@ -139,7 +139,7 @@ impl Reader {
                 let until_ms = window_ms.saturating_add(self.span_ms(entry) - 1);
                 if entry.records[Signal::Traces] > 0
                     && until_ms >= self.horizon_ms
-                    && self.inner.damages.check(shard.id, *window_ms, until_ms).is_ok()
+                    && self.core.damages.check(shard.id, *window_ms, until_ms).is_ok()
                 {
                     generations.push((*window_ms, *entry));
                 }
@@ -154,12 +154,12 @@ impl Reader {
         shard: ShardId,
         generations: Vec<(i64, ManifestEntry)>,
     ) -> Result<Vec<(i64, ManifestEntry)>, Error> {
-        let mut key = self.inner.cache.key(Kind::LongSpans);
+        let mut key = self.core.cache.key(Kind::LongSpans);
         key.bytes(self.tenant.as_str().as_bytes());
         for generation in &generations {
             key.generation(shard, generation);
         }
-        let positions = self.inner.cache.places(key.finish(), || {
+        let positions = self.core.cache.places(key.finish(), || {
             let mut positions = RoaringBitmap::new();
             for (position, generation) in (0u32..).zip(&generations) {
                 self.disk(*generation, shard).scan_long_spans(0, &mut |_| {

@@ -72,7 +72,7 @@ impl Reader {
             self.span_sources(handle, range, around, wanted.rollups(), &mut windows)?;
         }
         let (first_ms, last_ms) = milliseconds(start_ns, end_ns);
-        let window_len_ms = self.inner.config.window_ms;
+        let window_len_ms = self.core.config.window_ms;
         for (window_ms, sources) in windows.iter().rev() {
             if *window_ms > last_ms || window_ms.saturating_add(window_len_ms) <= first_ms {
                 continue;
@@ -179,7 +179,7 @@ impl<'a> Beside<'a> {
     /// The part's window, in nanoseconds: nothing that starts outside is in it, or later in parts that follow.
     #[must_use]
     pub fn window_ns(&self) -> Range<u64> {
-        let end_ms = self.window_ms.saturating_add(self.reader.inner.config.window_ms);
+        let end_ms = self.window_ms.saturating_add(self.reader.core.config.window_ms);
         let nanos = |ms: i64| u64::try_from(ms).unwrap_or(0).saturating_mul(1_000_000);
         nanos(self.window_ms)..nanos(end_ms)
     }

@@ -110,7 +110,7 @@ impl Reader {
 
     /// The same of a memtable.
     fn head_sampling(&self, shard: &Shard, window_ms: i64, memtable: &MemTable) -> Sampling {
-        let until_ms = window_ms.saturating_add(self.inner.config.window_ms - 1);
+        let until_ms = window_ms.saturating_add(self.core.config.window_ms - 1);
         shard.tombstones.of_traces(&self.tenant, memtable.sampled_after(), window_ms, until_ms)
     }
 
@@ -211,7 +211,7 @@ impl Reader {
                 continue;
             }
             // Merged windows keep their spans apart.
-            let window_ms = self.inner.config.window_ms;
+            let window_ms = self.core.config.window_ms;
             for place in 0..of.1.windows {
                 let start_ms = of.0.saturating_add(window_ms.saturating_mul(i64::from(place)));
                 if start_ms <= range.until_ms && start_ms.saturating_add(window_ms) > range.from_ms {

@@ -106,14 +106,14 @@ impl Builder<'_, '_> {
         tenant: &'d Tenant,
         window: usize,
     ) -> impl Iterator<Item = (GenerationReader<'d>, Option<u16>, Sampling)> + 'd {
-        let window_len_ms = self.inner.config.window_ms;
+        let window_len_ms = self.core.config.window_ms;
         let start_ms = self.plan.start_ms.saturating_add(window_len_ms.saturating_mul(window as i64));
         let until_ms = start_ms.saturating_add(window_len_ms - 1);
         part.sources.iter().filter_map(move |of| {
             let first = self.plan.place(of.0, window_len_ms);
             let place = window.checked_sub(first).filter(|at| *at < usize::from(of.1.windows))?;
             let disk = GenerationReader::new(
-                self.inner.read_context(),
+                self.core.read_context(),
                 &self.cache,
                 *of,
                 part.handle.id,

@@ -130,7 +130,7 @@ impl Store {
     /// none: it may not know what of them has arrived.
     #[must_use]
     pub fn has_spans_to_count(&self, shard: ShardId) -> bool {
-        self.inner.find(shard).is_some_and(|handle| {
+        self.core.find(shard).is_some_and(|handle| {
             let state = handle.state.read();
             state.damage.is_none() && !state.to_count.entries.is_empty()
         })
@@ -139,13 +139,13 @@ impl Store {
     /// The end of a period up to which everything that was counted of a shard's spans has arrived.
     #[must_use]
     pub fn spans_sent(&self, shard: ShardId) -> Seq {
-        self.inner.find(shard).map_or(Seq(0), |handle| handle.state.read().to_count.sent)
+        self.core.find(shard).map_or(Seq(0), |handle| handle.state.read().to_count.sent)
     }
 
     /// Returns the last applied entry that ended a period of the shard, or 0. Does not wait for the WAL replay.
     #[must_use]
     pub fn last_span_period_end(&self, shard: ShardId) -> Seq {
-        self.inner.shards.find(shard).map_or(Seq(0), |handle| handle.state.read().to_count.last_end)
+        self.core.shards.find(shard).map_or(Seq(0), |handle| handle.state.read().to_count.last_end)
     }
 
     /// Committed entries after one that matter for counting spans, up to about `max_bytes` but at least one.
@@ -158,7 +158,7 @@ impl Store {
         after: Seq,
         max_bytes: u64,
     ) -> Result<Vec<(Seq, SpanEntry)>, Error> {
-        let Some(handle) = self.inner.find(shard) else { return Ok(Vec::new()) };
+        let Some(handle) = self.core.find(shard) else { return Ok(Vec::new()) };
         let (wanted, mut fresh) = {
             let mut state = handle.state.write();
             if state.damage.is_some() {

@@ -45,12 +45,12 @@ impl Store {
         is_wanted: &dyn Fn(&Tenant) -> bool,
         looked: &mut NothingDue,
     ) -> Result<BTreeMap<Tenant, SampledTime>, Error> {
-        let inner = &self.inner;
-        let windows = inner.config.merge_windows.iter().max().copied().unwrap_or(1).max(1);
-        let span_ms = inner.config.window_ms.saturating_mul(i64::from(windows)).max(1);
-        let handle = inner.handle(shard)?;
+        let core = &self.core;
+        let windows = core.config.merge_windows.iter().max().copied().unwrap_or(1).max(1);
+        let span_ms = core.config.window_ms.saturating_mul(i64::from(windows)).max(1);
+        let handle = core.handle(shard)?;
         // Keeps what is looked at from being removed.
-        let _reading = inner.retired.guard();
+        let _reading = self.compactor.read_guard();
         let mut spans: BTreeMap<i64, Vec<_>> = BTreeMap::new();
         {
             let state = handle.state.read();
@@ -72,11 +72,11 @@ impl Store {
                 continue;
             }
             let last_ms = start_ms.saturating_add(span_ms - 1);
-            if inner.damages.touches(shard, start_ms, last_ms.saturating_add(1)) {
+            if core.damages.touches(shard, start_ms, last_ms.saturating_add(1)) {
                 continue;
             }
             let part = ShardSources { handle: Arc::clone(&handle), sources, deletes: Vec::new() };
-            let mut tenants = part.tenants(&inner.rocks)?;
+            let mut tenants = part.tenants(core.source())?;
             let state = handle.state.read();
             let until_ms = |tenant: &Tenant| state.tombstones.sampled_until(tenant);
             tenants.retain(|tenant| {
@@ -101,7 +101,7 @@ impl Store {
     #[must_use]
     pub fn has_room_to_sample(&self) -> bool {
         let bytes = |handle: &Arc<ShardHandle>| handle.state.read().tombstones.sampled_bytes();
-        self.inner.shards.all().iter().map(bytes).sum::<usize>() < MAX_SAMPLED_BYTES
+        self.core.shards.all().iter().map(bytes).sum::<usize>() < MAX_SAMPLED_BYTES
     }
 
     /// The pins that a tenant's traces with spans in some time may have, which may lie around that: each from one millisecond to
@@ -115,7 +115,7 @@ impl Store {
         tenant: &Tenant,
         (first_ms, last_ms): SampledTime,
     ) -> Result<Vec<(SampledTime, String)>, Error> {
-        let handle = self.inner.handle(shard)?;
+        let handle = self.core.handle(shard)?;
         let state = handle.state.read();
         let own = state.pins_around((first_ms, last_ms)).filter(|one| one.tenant == *tenant);
         let pin = |of: &Deletion| Some(((of.start_ms, of.end_ms), of.pins.clone()?));
@@ -127,7 +127,7 @@ impl Store {
     /// # Errors
     /// [`Error::UnknownShard`].
     pub fn written_through(&self, shard: ShardId, time: SampledTime) -> Result<Seq, Error> {
-        Ok(self.inner.handle(shard)?.state.read().written_through(time))
+        Ok(self.core.handle(shard)?.state.read().written_through(time))
     }
 
     /// Waits until an entry of a shard is applied; answers whether that was in time.
@@ -135,7 +135,7 @@ impl Store {
     pub fn wait_applied(&self, shard: ShardId, seq: Seq, limit: Duration) -> bool {
         self.wake_log();
         let end = Instant::now() + limit;
-        let is_applied = || self.inner.find(shard).is_some_and(|of| of.state.read().applied.seq >= seq);
+        let is_applied = || self.core.find(shard).is_some_and(|of| of.state.read().applied.seq >= seq);
         while !is_applied() {
             if Instant::now() > end {
                 return false;
@@ -160,7 +160,7 @@ impl Store {
         mut sampled: Sampled,
     ) -> Result<Validated, Error> {
         {
-            let handle = self.inner.handle(shard)?;
+            let handle = self.core.handle(shard)?;
             let state = handle.state.read();
             let late = state.late_traces(tenant, time);
             if state.written_through(time) != judged || late.len() > MAX_LATE {
@@ -180,13 +180,13 @@ impl Store {
         let has_any = |handle: &Arc<ShardHandle>| {
             handle.state.read().tombstones.iter().any(|tombstone| tombstone.hides_traces())
         };
-        self.inner.handles().iter().any(has_any)
+        self.core.handles().iter().any(has_any)
     }
 
     /// The start of a window in the middle of some time; nothing where that is a single window.
     #[must_use]
     pub fn middle(&self, first_ms: i64, last_ms: i64) -> Option<i64> {
-        let window_ms = self.inner.config.window_ms.max(1);
+        let window_ms = self.core.config.window_ms.max(1);
         let windows = last_ms.saturating_sub(first_ms) / window_ms + 1;
         (windows > 1).then(|| first_ms + windows / 2 * window_ms)
     }

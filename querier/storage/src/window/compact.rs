@@ -8,110 +8,167 @@
 //! What is written of each signal is in `compact` of its own folder.
 
 mod build;
-mod clean;
 mod files;
 pub(crate) mod obsolete;
 mod plan;
+mod purge;
 
-use std::collections::HashSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-pub(crate) use obsolete::ObsoleteGenerations;
 use parking_lot::Mutex;
-use tricord_model::moment;
+use tricord_model::{Seq, ShardId, moment};
 
 use super::keys::{self, Generation};
+use crate::config::{CleanReport, MergeReport, StoreStats};
+use crate::error::Error;
+use crate::metrics::deletes::retire::retire_tombstones;
+use crate::recovery::ledger_writer::LedgerWriter;
 use crate::shard::ManifestEntry;
 use crate::shard::handle::ShardHandle;
-use crate::store::Inner;
-use crate::{Error, MergeReport, Store};
+use crate::store_core::StoreCore;
 pub(crate) use build::Builder;
 use build::Built;
-use plan::Plan;
+use obsolete::ObsoleteGenerations;
 pub(crate) use plan::ShardSources;
+use plan::{CorruptRanges, Plan};
 
 /// Told of bytes that a merge has written, it waits as it likes, and answers whether the merge goes on.
 pub(crate) type Pace<'p> = &'p dyn Fn(u64) -> bool;
 
-/// Counts of merges since the start.
-#[derive(Default)]
-pub(crate) struct Merges {
+/// Compacts windows, purges deleted data, and removes the generations that this replaces.
+pub(crate) struct Compactor {
+    core: Arc<StoreCore>,
+    ledger: Arc<LedgerWriter>,
+    /// Serializes compactions and purges.
+    lock: Mutex<()>,
+    obsolete: ObsoleteGenerations,
+    corrupt_ranges: CorruptRanges,
+    writes_dense: AtomicBool,
+    /// Compactions since startup.
     merged: AtomicU64,
+    /// Bytes that they wrote.
     bytes: AtomicU64,
+    /// Compactions that the current run has not finished.
     waiting: AtomicU64,
-    /// Start and number of windows of merges that met damage: they are not tried again before a restart.
-    pub(crate) spoiled: Mutex<HashSet<(u8, i64, u16)>>,
+    duplicate_samples: AtomicU64,
+    deleted_samples: AtomicU64,
 }
 
-impl Merges {
-    /// Merged windows, bytes written for them, and merges that were due when they were last looked for.
-    pub(crate) fn counts(&self) -> (u64, u64, u64) {
-        let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        (read(&self.merged), read(&self.bytes), read(&self.waiting))
+impl Compactor {
+    pub(crate) fn new(core: Arc<StoreCore>, ledger: Arc<LedgerWriter>) -> Self {
+        Self {
+            core,
+            ledger,
+            lock: Mutex::new(()),
+            obsolete: ObsoleteGenerations::default(),
+            corrupt_ranges: CorruptRanges::default(),
+            writes_dense: AtomicBool::new(false),
+            merged: AtomicU64::new(0),
+            bytes: AtomicU64::new(0),
+            waiting: AtomicU64::new(0),
+            duplicate_samples: AtomicU64::new(0),
+            deleted_samples: AtomicU64::new(0),
+        }
     }
-}
 
-impl Store {
-    /// Merges what is due, oldest first; forced, everything that can be, and RocksDB's own log goes. One caller at a time,
-    /// others wait.
-    ///
-    /// # Errors
-    /// [`Error::Cancelled`] when `pace` says so; [`Error`] when stored data is damaged or the disk fails. What was merged
-    /// until then stays merged, and nothing is lost.
-    pub fn merge(&self, now_ms: i64, forced: bool, pace: Pace<'_>) -> Result<MergeReport, Error> {
-        let inner = &self.inner;
-        let _one_at_a_time = inner.locks.merge();
+    /// Adds the compaction counters to `stats`.
+    pub(crate) fn add_stats(&self, stats: &mut StoreStats) {
+        stats.merged_windows += self.merged.load(Ordering::Relaxed);
+        stats.merged_bytes += self.bytes.load(Ordering::Relaxed);
+        stats.merges_waiting += self.waiting.load(Ordering::Relaxed);
+        stats.duplicate_samples += self.duplicate_samples.load(Ordering::Relaxed);
+        stats.deleted_samples += self.deleted_samples.load(Ordering::Relaxed);
+    }
+
+    /// Makes compactions write dense columns from now on.
+    pub(crate) fn allow_dense_columns(&self) {
+        self.writes_dense.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn writes_dense_columns(&self) -> bool {
+        self.writes_dense.load(Ordering::Relaxed)
+    }
+
+    /// Returns a guard that delays the removal of generations that are replaced from now on. Acquire it before reading
+    /// a shard's manifest.
+    pub(crate) fn read_guard(&self) -> Arc<()> {
+        self.obsolete.guard()
+    }
+
+    /// Runs the compactions that are due. See `Store::merge`.
+    pub(crate) fn compact(&self, now_ms: i64, forced: bool, pace: Pace<'_>) -> Result<MergeReport, Error> {
+        let _one_at_a_time = self.lock.lock();
         let (mut report, mut damaged) = (MergeReport::default(), None);
-        let plans = inner.merge_plans(now_ms, forced);
+        let plans = plan::merge_plans(&self.core, &self.corrupt_ranges, now_ms, forced);
         let mut left = plans.len() as u64;
         for plan in plans {
-            inner.merges.waiting.store(left, Ordering::Relaxed);
+            self.waiting.store(left, Ordering::Relaxed);
             left -= 1;
-            match inner.merge_one(&plan, pace) {
+            match self.merge_one(&plan, pace) {
                 Ok(Some(bytes)) => {
                     report.windows += 1;
                     report.bytes += bytes;
-                    inner.merges.merged.fetch_add(1, Ordering::Relaxed);
-                    inner.merges.bytes.fetch_add(bytes, Ordering::Relaxed);
+                    self.merged.fetch_add(1, Ordering::Relaxed);
+                    self.bytes.fetch_add(bytes, Ordering::Relaxed);
                 }
                 Ok(None) => {}
                 // What is damaged stays as it is, and the rest is merged.
                 Err(error) if error.is_damage() => {
                     tracing::error!(%error, from = moment(plan.start_ms), "windows are damaged and not merged");
-                    inner.merges.spoiled.lock().insert((plan.class, plan.start_ms, plan.windows));
+                    self.corrupt_ranges.lock().insert((plan.class, plan.start_ms, plan.windows));
                     damaged.get_or_insert(error);
                 }
                 Err(error) => return Err(error),
             }
-            inner.remove_retired()?;
+            self.remove_obsolete()?;
         }
-        inner.merges.waiting.store(0, Ordering::Relaxed);
-        inner.retire_tombstones(now_ms)?;
+        self.waiting.store(0, Ordering::Relaxed);
+        retire_tombstones(&self.core, now_ms)?;
         if forced {
             // RocksDB's log goes once every family's part of it is in sorted files.
-            keys::FAMILIES.iter().try_for_each(|family| inner.rocks.flush(family.name))?;
+            keys::FAMILIES.iter().try_for_each(|family| self.core.rocks.flush(family.name))?;
         }
         damaged.map_or(Ok(report), Err)
     }
-}
 
-impl Inner {
+    /// Rewrites generations without their deleted data. See `Store::clean`.
+    pub(crate) fn purge(&self, now_ms: i64, pace: Pace<'_>) -> Result<CleanReport, Error> {
+        let _one_at_a_time = self.lock.lock();
+        let last =
+            |handle: &Arc<ShardHandle>| handle.state.read().tombstones.iter().last().map(|one| one.seq);
+        let asked: Vec<(Arc<ShardHandle>, Option<Seq>)> =
+            self.core.handles().into_iter().map(|handle| (Arc::clone(&handle), last(&handle))).collect();
+        let mut report = CleanReport::default();
+        for plan in purge::clean_plans(&self.core, now_ms)? {
+            if let Some(bytes) = self.merge_one(&plan, pace)? {
+                report.windows += 1;
+                report.bytes += bytes;
+            }
+            self.remove_obsolete()?;
+        }
+        retire_tombstones(&self.core, now_ms)?;
+        let left = |handle: &ShardHandle, last: Seq| handle.state.read().tombstones.hiding(last);
+        report.left = asked.iter().filter_map(|(handle, last)| Some(left(handle, (*last)?))).sum();
+        Ok(report)
+    }
+
     /// Answers the bytes written, or `None` where the shards have changed meanwhile.
     fn merge_one(&self, plan: &Plan, pace: Pace<'_>) -> Result<Option<u64>, Error> {
         // Under a number behind those of its sources; what is written out from now on comes behind it.
         let number = {
-            let _no_flush = self.locks.flush();
+            let _no_flush = self.core.locks.flush();
             if !self.is_current(plan) || !self.is_first(plan) {
                 return Ok(None);
             }
-            self.next_generation(plan.start_ms)
+            self.core.next_generation(plan.start_ms)
         };
         let of = Generation { class: plan.class, window_ms: plan.start_ms, number };
         // Keeps what is read from being removed.
-        let _reading = self.retired.guard();
-        let built = Builder::new(self, plan, of, pace)?.build()?;
-        let _no_flush = self.locks.flush();
+        let _reading = self.obsolete.guard();
+        let built = Builder::new(&self.core, &self.writes_dense, plan, of, pace)?.build()?;
+        let _no_flush = self.core.locks.flush();
         if !self.is_current(plan) {
             return Ok(None);
         }
@@ -121,7 +178,8 @@ impl Inner {
     /// Whether the shards still have all of what a plan reads.
     fn is_current(&self, plan: &Plan) -> bool {
         plan.parts.iter().all(|part| {
-            let same = self.find(part.handle.id).is_some_and(|handle| Arc::ptr_eq(&handle, &part.handle));
+            let same =
+                self.core.find(part.handle.id).is_some_and(|handle| Arc::ptr_eq(&handle, &part.handle));
             let state = part.handle.state.read();
             let has = |(window_ms, listed)| {
                 state.manifest.get(window_ms).is_some_and(|manifest| manifest.contains(listed))
@@ -161,10 +219,30 @@ impl Inner {
             manifest.push(listed);
             manifest.sort_unstable_by_key(|listed| listed.number);
         }
-        self.counters.duplicate(duplicates);
-        self.counters.deleted(deleted);
-        self.retired.push(replaced);
-        self.write_manifest_copy()?;
+        self.duplicate_samples.fetch_add(duplicates, Ordering::Relaxed);
+        self.deleted_samples.fetch_add(deleted, Ordering::Relaxed);
+        self.obsolete.push(replaced);
+        self.ledger.write()?;
         Ok(bytes)
+    }
+
+    /// Removes replaced generations that nobody reads.
+    pub(crate) fn remove_obsolete(&self) -> Result<(), Error> {
+        // A shard that is being installed has data before it is seen.
+        let _no_install = self.core.locks.flush();
+        if self.core.locks.is_pinned() {
+            return Ok(());
+        }
+        while let Some(replaced) = self.obsolete.pop() {
+            let mut parts: BTreeMap<Generation, Vec<ShardId>> = BTreeMap::new();
+            for (of, handle) in replaced {
+                // A shard that was dropped since is erased, and may have come back with data of its own.
+                if self.core.find(handle.id).is_some_and(|found| Arc::ptr_eq(&found, &handle)) {
+                    parts.entry(of).or_default().push(handle.id);
+                }
+            }
+            obsolete::remove_parts(&self.core, &parts, &obsolete::used_generations(&self.core))?;
+        }
+        Ok(())
     }
 }

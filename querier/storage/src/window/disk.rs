@@ -1,14 +1,15 @@
-//! Reading one tenant's data of one shard in one generation of a window.
+//! Reads one tenant's data in one generation of a shard, and attributes corruption to that generation.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Instant;
 
 use tricord_model::{ShardId, Tenant, moment};
-use tricord_rocks::{Pinned, Rocks, Visit};
+use tricord_rocks::Visit;
 
 use super::cache::{Key, Kind, ReadCache};
 use super::keys::{self, Section};
+use super::source::{GenerationSource, StoredValue};
 use crate::Error;
 use crate::recovery::damage::Damages;
 use crate::shard::ManifestEntry;
@@ -17,7 +18,7 @@ use crate::shard::handle::Shards;
 /// What windows are read with.
 #[derive(Clone, Copy)]
 pub(crate) struct DiskReadContext<'a> {
-    pub(crate) rocks: &'a Rocks,
+    pub(crate) source: &'a dyn GenerationSource,
     /// Where damage is noted that is met.
     pub(crate) damages: &'a Damages,
     /// Who says what still counts; `None` where all does that is read.
@@ -122,7 +123,7 @@ impl<'a> GenerationReader<'a> {
         to: &[u8],
         visit: Visit<'_, Error>,
     ) -> Result<(), Error> {
-        self.told(self.files()?.scan::<Error>(family, from, to, visit))
+        self.told(self.source()?.scan(family, from, to, visit))
     }
 
     pub(crate) fn key(&self, kind: Kind) -> Key {
@@ -136,10 +137,10 @@ impl<'a> GenerationReader<'a> {
         self.listed.is_merged
     }
 
-    /// The files, where the reader may wait for them.
-    pub(crate) fn files(&self) -> Result<&'a Rocks, Error> {
+    /// Returns the generation's source, or [`Error::Cancelled`] if the reader must not block on I/O.
+    pub(crate) fn source(&self) -> Result<&'a dyn GenerationSource, Error> {
         self.on.patience.map_or(Ok(()), IoPolicy::need_files)?;
-        Ok(self.on.rocks)
+        Ok(self.on.source)
     }
 
     /// Where everything of the tenant in this generation lies.
@@ -158,13 +159,18 @@ impl<'a> GenerationReader<'a> {
         (first(u32::from(place)), first(u32::from(place) + 1))
     }
 
-    pub(crate) fn get(&self, family: &str, key: &[u8]) -> Result<Option<Pinned<'a>>, Error> {
-        let value = self.told(self.files()?.get(family, key).map_err(Error::from))?;
+    pub(crate) fn get(&self, family: &str, key: &[u8]) -> Result<Option<StoredValue<'a>>, Error> {
+        let value = self.told(self.source()?.get(family, key))?;
         self.bytes.fetch_add(value.as_ref().map_or(0, |value| value.len() as u64), Ordering::Relaxed);
         Ok(value)
     }
 
-    pub(crate) fn block(&self, family: &str, section: Section, number: u32) -> Result<Pinned<'a>, Error> {
+    pub(crate) fn block(
+        &self,
+        family: &str,
+        section: Section,
+        number: u32,
+    ) -> Result<StoredValue<'a>, Error> {
         let key = keys::block(self.prefix(), section, number);
         self.get(family, &key)?
             .ok_or_else(|| self.damaged(format!("block {number} of {section:?} is missing")))

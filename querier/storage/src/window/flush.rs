@@ -4,23 +4,26 @@
 //! the generation count. A crash in between leaves indexes without manifest entries, which opening removes, and the log
 //! has the entries still.
 
+pub(crate) mod policy;
 mod writer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use tricord_model::{Seq, ShardId, Tenant};
 
 use super::keys::{self, Generation, Section};
+use crate::config::{FlushReport, StoreStats};
+use crate::error::Error;
 use crate::metrics::label_sets::Excerpt;
 use crate::metrics::registry::Registry;
-use crate::shard::handle::ShardHandle;
+use crate::recovery::ledger_writer::LedgerWriter;
 use crate::shard::memtable::MemTable;
 use crate::shard::{ManifestEntry, Shard};
 use crate::signal::{Records, SIGNALS, Signal};
-use crate::store::Inner;
+use crate::store_core::StoreCore;
 use crate::traces::rollup::Known;
-use crate::{Error, FlushReport};
 pub(crate) use writer::Writer;
 
 /// What one shard gives to a window's files.
@@ -123,7 +126,35 @@ impl Shard {
     }
 }
 
-impl Inner {
+/// Flushes memtables to RocksDB and trims the WAL behind them.
+pub(crate) struct Flusher {
+    core: Arc<StoreCore>,
+    ledger: Arc<LedgerWriter>,
+    flushed_windows: AtomicU64,
+    duplicate_samples: AtomicU64,
+    /// WAL bytes that the last trim kept only for lagging replicas.
+    wal_kept_bytes: AtomicU64,
+}
+
+impl Flusher {
+    pub(crate) fn new(core: Arc<StoreCore>, ledger: Arc<LedgerWriter>) -> Self {
+        let (flushed_windows, duplicate_samples, wal_kept_bytes) = Default::default();
+        Self { core, ledger, flushed_windows, duplicate_samples, wal_kept_bytes }
+    }
+
+    /// Adds the flush counters to `stats`.
+    pub(crate) fn add_stats(&self, stats: &mut StoreStats) {
+        stats.flushed_windows += self.flushed_windows.load(Ordering::Relaxed);
+        stats.duplicate_samples += self.duplicate_samples.load(Ordering::Relaxed);
+        stats.log_kept_bytes += self.wal_kept_bytes.load(Ordering::Relaxed);
+    }
+
+    /// Flushes the windows that [`policy`] chooses.
+    pub(crate) fn flush_due(&self, now_ms: i64) -> Result<FlushReport, Error> {
+        let chosen = policy::windows_to_seal(&self.core, now_ms);
+        self.write_out(&|shard, window_ms| chosen.contains(&(shard.id, window_ms)))
+    }
+
     /// Seals the chosen windows and writes out every sealed memtable that is committed.
     pub(crate) fn write_out(&self, choose: &dyn Fn(&Shard, i64) -> bool) -> Result<FlushReport, Error> {
         self.write_out_while(choose, &|| true)
@@ -135,9 +166,9 @@ impl Inner {
         choose: &dyn Fn(&Shard, i64) -> bool,
         may_go_on: &dyn Fn() -> bool,
     ) -> Result<FlushReport, Error> {
-        let _one_at_a_time = self.locks.flush();
+        let _one_at_a_time = self.core.locks.flush();
         let mut windows: BTreeMap<i64, u64> = BTreeMap::new();
-        let handles = self.handles();
+        let handles = self.core.handles();
         for handle in &handles {
             let mut shard = handle.state.write();
             if shard.damage.is_some() {
@@ -161,54 +192,55 @@ impl Inner {
             while self.write_window(window_ms, &mut report)? {}
         }
         // Before the shards' bases say that the log is not needed for what was written out.
-        self.settle_manifest_copy()?;
-        self.write_rows(&handles)?;
+        self.ledger.write_if_stale()?;
+        self.core.rows.write_rows(self.core.log()?, &handles)?;
         Ok(report)
     }
 
     /// Answers whether there is more of the window to write out.
     fn write_window(&self, window_ms: i64, report: &mut FlushReport) -> Result<bool, Error> {
-        let handles = self.handles();
+        let handles = self.core.handles();
         let mut jobs: Vec<Job> =
             handles.iter().filter_map(|handle| handle.state.read().job(window_ms)).collect();
         if jobs.is_empty() {
             return Ok(false);
         }
         jobs.iter_mut().try_for_each(|job| self.choose_classes(job))?;
-        jobs.iter_mut().for_each(|job| job.known_spans = Known::of_job(self, job));
+        jobs.iter_mut().for_each(|job| job.known_spans = Known::of_job(&self.core, job));
         // What the files say must not be ahead of the log after a power cut.
-        self.sync_log()?;
-        let number = self.next_generation(window_ms);
+        self.core.sync_log()?;
+        let number = self.core.next_generation(window_ms);
         let (mut files, mut manifest) = (Vec::new(), Vec::with_capacity(jobs.len()));
-        for class in self.classes.numbers() {
+        for class in self.core.classes.numbers() {
             let of_class: Vec<&Job> = jobs.iter().filter(|job| job.is_for(class)).collect();
             if of_class.is_empty() {
                 continue;
             }
             let of = Generation { class, window_ms, number };
-            let mut writer = Writer::begin(&self.rocks, &self.staging(), of)?;
+            let mut writer = Writer::begin(&self.core.rocks, &self.core.staging(), of)?;
             for job in of_class {
                 manifest.push((job.shard, writer.write(job)?));
             }
             files.push(writer.close()?);
         }
-        self.bookkeeping.fall_behind();
+        self.ledger.mark_stale();
         // All classes at once: a manifest entry says that its window has everything up to an entry, whatever its class.
-        report.bytes += writer::ingest(&self.rocks, files)?;
+        report.bytes += writer::ingest(&self.core.rocks, files)?;
         let held: u64 =
             jobs.iter().flat_map(|job| &job.memtables).map(|memtable| memtable.tables.metrics.samples).sum();
         let written: u64 = manifest.iter().map(|(_, listed)| listed.records[Signal::Metrics]).sum();
         for (shard, listed) in manifest {
             report.add(listed.records);
-            if let Some(handle) = self.find(shard) {
+            if let Some(handle) = self.core.find(shard) {
                 handle.state.write().written(window_ms, listed);
                 handle.measure();
             }
         }
         // Again: it may have been written between, without these.
-        self.bookkeeping.fall_behind();
+        self.ledger.mark_stale();
         report.windows += 1;
-        self.counters.flushed(held - written);
+        self.duplicate_samples.fetch_add(held - written, Ordering::Relaxed);
+        self.flushed_windows.fetch_add(1, Ordering::Relaxed);
         Ok(jobs.iter().any(|job| job.has_more))
     }
 
@@ -216,11 +248,13 @@ impl Inner {
     /// its class to where the rest of the window is, unless that goes sooner.
     fn choose_classes(&self, job: &mut Job) -> Result<(), Error> {
         for tenant in job.names.tenants.values() {
-            let own = self.classes.of(tenant);
+            let own = self.core.classes.of(tenant);
             let mut class = own;
             if job.before.iter().any(|(_, listed)| listed.class != class) {
                 let mut nearest = self.nearest(job, tenant, class)?;
-                for other in self.classes.numbers().filter(|other| self.classes.keeps_as_long(*other, own)) {
+                for other in
+                    self.core.classes.numbers().filter(|other| self.core.classes.keeps_as_long(*other, own))
+                {
                     let span = self.nearest(job, tenant, other)?;
                     if span < nearest {
                         (class, nearest) = (other, span);
@@ -239,21 +273,31 @@ impl Inner {
         for (start_ms, listed) in job.before.iter().filter(|(_, listed)| listed.class == class) {
             let prefix = keys::tenant(listed.generation(*start_ms), job.shard, tenant);
             let header = keys::section(&prefix, Section::Header);
-            if listed.windows < nearest && self.rocks.get(keys::INDEX, &header)?.is_some() {
+            if listed.windows < nearest && self.core.source().get(keys::INDEX, &header)?.is_some() {
                 nearest = listed.windows;
             }
         }
         Ok(nearest)
     }
 
-    /// A number for a new generation of a window. While nothing else is flushed or merged.
-    pub(crate) fn next_generation(&self, window_ms: i64) -> u32 {
-        let last = |handle: &Arc<ShardHandle>| {
-            let state = handle.state.read();
-            state.manifest.get(&window_ms).and_then(|manifest| Some(manifest.last()?.number))
-        };
-        let known = self.handles().iter().filter_map(last).max();
-        self.generations.next(window_ms, known.unwrap_or(0))
+    /// Removes what neither this node nor a replica that lags needs of the log.
+    pub(crate) fn trim_wal(&self) -> Result<(), Error> {
+        if self.core.locks.is_pinned() {
+            return Ok(());
+        }
+        let (log, keep) = (self.core.log()?, self.core.config.keep_segments);
+        let wanted = |shard| self.core.find(shard).and_then(|handle| handle.held());
+        let mut trimmed = log.would_trim(keep, &|shard| self.core.base_seq(shard), &wanted);
+        if trimmed.removed > 0 {
+            // What the log says no more, the manifest copy must.
+            self.ledger.write()?;
+            trimmed = log.trim(keep, &|shard| self.ledger.copied_base(shard), &wanted)?;
+        }
+        self.wal_kept_bytes.store(trimmed.kept_bytes, Ordering::Relaxed);
+        if trimmed.removed > 0 {
+            tracing::debug!(removed = trimmed.removed, "log segments are written out and removed");
+        }
+        Ok(())
     }
 }
 

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use parking_lot::Mutex;
 
+use super::classes::Classes;
 use super::keys::Generation;
-use crate::store::Inner;
 
 /// The highest number that was given in each window. None is given twice.
 #[derive(Default)]
@@ -27,15 +27,13 @@ impl Generations {
         *highest = known.max(*highest) + 1;
         *highest
     }
-}
 
-impl Inner {
     /// Every generation that there may be anything of.
-    pub(crate) fn possible_generations(&self) -> Vec<Generation> {
+    pub(crate) fn possible(&self, classes: &Classes) -> Vec<Generation> {
         let mut all = Vec::new();
-        for (window_ms, highest) in self.generations.0.lock().iter() {
+        for (window_ms, highest) in self.0.lock().iter() {
             for number in 1..=*highest {
-                all.extend(self.classes.numbers().map(|class| Generation {
+                all.extend(classes.numbers().map(|class| Generation {
                     class,
                     window_ms: *window_ms,
                     number,

@@ -9,7 +9,6 @@ use super::flush::decode_manifest_entry;
 use super::keys::{self, Generation};
 use crate::Error;
 use crate::shard::ManifestEntry;
-use crate::store::Inner;
 
 /// The manifest entries of a database.
 #[derive(Default)]
@@ -23,7 +22,7 @@ pub(crate) struct Manifest {
     /// What merged generations say that they replace: for each shard, class and window, the highest of the generations.
     merged: HashMap<(ShardId, u8, i64), u32>,
     /// The highest number met in each window: none is ever given again.
-    highest: HashMap<i64, u32>,
+    pub(crate) highest: HashMap<i64, u32>,
 }
 
 /// How a walk over generations goes on.
@@ -36,7 +35,7 @@ pub(crate) enum Next {
 type Visit<'v> = &'v mut dyn FnMut(Generation, &[u8], &[u8]) -> Result<Next, Error>;
 
 /// Whether a shard's manifest entry, with the start of its window, is in doubt.
-type Doubt<'d> = &'d dyn Fn(ShardId, i64, &ManifestEntry) -> bool;
+pub(crate) type Doubt<'d> = &'d dyn Fn(ShardId, i64, &ManifestEntry) -> bool;
 
 /// Visits pairs of a family, generation by generation. Where something cannot be read, the walk goes on with the next
 /// generation of which the prefix is among the known ones.
@@ -187,22 +186,4 @@ pub(crate) fn generations_of(
     manifest
         .iter()
         .flat_map(|(window_ms, manifest)| manifest.iter().map(|listed| listed.generation(*window_ms)))
-}
-
-impl Inner {
-    /// The manifest entries of all windows. Their numbers are not given again.
-    pub(crate) fn read_manifest(&self, known: &BTreeSet<Vec<u8>>) -> Result<Manifest, Error> {
-        self.read_manifest_with_doubts(known, &|_, _, _| false)
-    }
-
-    /// As [`Inner::read_manifest`], but for manifest entries that are in doubt.
-    pub(crate) fn read_manifest_with_doubts(
-        &self,
-        known: &BTreeSet<Vec<u8>>,
-        is_doubtful: Doubt<'_>,
-    ) -> Result<Manifest, Error> {
-        let manifest = Manifest::read_with_doubts(&self.rocks, self.config.window_ms, known, is_doubtful)?;
-        manifest.highest.iter().for_each(|(window_ms, number)| self.generations.note(*window_ms, *number));
-        Ok(manifest)
-    }
 }

@@ -23,12 +23,12 @@ impl Store {
     /// # Errors
     /// [`Error::Corrupt`] where a block is damaged, or the disk's error. Queries then find the same.
     pub fn warm(&self, go_on: &dyn Fn() -> bool) -> Result<usize, Error> {
-        let most = WARM_BYTES.min(self.inner.config.block_cache_bytes / WARM_PART);
+        let most = WARM_BYTES.min(self.core.config.block_cache_bytes / WARM_PART);
         let mut read = 0;
         for of in self.generations() {
             let (from, to) = (keys::generation(of), keys::after(&keys::generation(of)));
             let mut pairs = 0;
-            self.inner.rocks.scan::<Error>(keys::INDEX, &from, &to, &mut |key, value| {
+            self.core.rocks.scan::<Error>(keys::INDEX, &from, &to, &mut |key, value| {
                 read += key.len() + value.len();
                 pairs += 1;
                 Ok(read < most && (pairs % PAIRS != 0 || go_on()))
@@ -44,7 +44,7 @@ impl Store {
     fn generations(&self) -> Vec<Generation> {
         let of =
             |handle: &Arc<ShardHandle>| generations_of(&handle.state.read().manifest).collect::<Vec<_>>();
-        let all: BTreeSet<Generation> = self.inner.shards.all().iter().flat_map(of).collect();
+        let all: BTreeSet<Generation> = self.core.shards.all().iter().flat_map(of).collect();
         let mut all: Vec<Generation> = all.into_iter().collect();
         all.sort_by_key(|of| Reverse(of.window_ms));
         all

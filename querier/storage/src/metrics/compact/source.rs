@@ -5,7 +5,7 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use smallvec::SmallVec;
 use tricord_model::{Exemplar, Labels, Points};
-use tricord_rocks::{Cursor, Pinned, Rocks};
+use tricord_rocks::{Cursor, Rocks};
 
 use super::hidden::{GONE, Hidden, HiddenExemplars};
 use crate::Error;
@@ -16,6 +16,7 @@ use crate::metrics::merge::Pieces;
 use crate::metrics::pieces::{Blocks, Piece};
 use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
+use crate::window::source::StoredValue;
 
 /// Blocks of timestamps that a source keeps.
 const MAX_TIMES: usize = 64;
@@ -41,7 +42,7 @@ struct Series<'a> {
     disk: GenerationReader<'a>,
     count: u32,
     next: u32,
-    index: Option<(u32, Pinned<'a>)>,
+    index: Option<(u32, StoredValue<'a>)>,
     blocks: Blocks,
 }
 
@@ -61,7 +62,7 @@ impl<'a> Series<'a> {
     }
 
     /// The block of the index with the next series.
-    fn open(&mut self) -> Result<(&Pinned<'a>, usize), Error> {
+    fn open(&mut self) -> Result<(&StoredValue<'a>, usize), Error> {
         let number = self.next / SERIES_PER_INDEX_BLOCK;
         let block = match self.index.take() {
             Some((open, block)) if open == number => block,

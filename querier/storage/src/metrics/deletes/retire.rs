@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Tombstone;
 use crate::Error;
 use crate::shard::{ManifestEntry, Shard, put_tombstone};
-use crate::store::Inner;
+use crate::store_core::StoreCore;
 use crate::window::keys;
 
 impl Shard {
@@ -27,49 +27,46 @@ impl Shard {
     }
 }
 
-impl Inner {
-    /// Forgets the deletes that hide nothing any more, and pins of which the time is sampled or past retention. Whoever reads
-    /// has taken note of them before.
-    pub(crate) fn retire_tombstones(&self, now_ms: i64) -> Result<(), Error> {
-        let _no_flush = self.locks.flush();
-        let _in_order = self.locks.write_rows();
-        let is_kept = |one: &Tombstone| {
-            let keep_ms = self.classes.keep_ms(self.classes.of(&one.tenant));
-            keep_ms.is_none_or(|keep_ms| one.deletion.end_ms >= now_ms.saturating_sub(keep_ms))
-        };
-        for handle in self.handles() {
-            let (mut retired, mut emptied) = (Vec::new(), Vec::new());
-            {
-                let lost = self.damages.lost_of(handle.id);
-                let shard = handle.state.read();
-                let needed = |one: &&Arc<Tombstone>| {
-                    shard.needs(one, self.config.window_ms, &lost)
-                        || shard.pins_something(one) && is_kept(one)
-                };
-                let first_ms = shard.first_window();
-                for one in shard.tombstones.iter().filter(|one| !needed(one)) {
-                    // The last one says from when on traces are still to be sampled, as long as there may be older ones.
-                    let has_older = first_ms.is_some_and(|first_ms| first_ms <= one.deletion.end_ms);
-                    match has_older && shard.tombstones.is_last_sample(one) {
-                        false => retired.push(one.seq),
-                        true if one.hides_traces() => emptied.push(one.of_nothing()),
-                        true => {}
-                    }
+/// Forgets the deletes that hide nothing any more, and pins of which the time is sampled or past retention. Whoever reads
+/// has taken note of them before.
+pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Error> {
+    let _no_flush = core.locks.flush();
+    let _in_order = core.rows.lock();
+    let is_kept = |one: &Tombstone| {
+        let keep_ms = core.classes.keep_ms(core.classes.of(&one.tenant));
+        keep_ms.is_none_or(|keep_ms| one.deletion.end_ms >= now_ms.saturating_sub(keep_ms))
+    };
+    for handle in core.handles() {
+        let (mut retired, mut emptied) = (Vec::new(), Vec::new());
+        {
+            let lost = core.damages.lost_of(handle.id);
+            let shard = handle.state.read();
+            let needed = |one: &&Arc<Tombstone>| {
+                shard.needs(one, core.config.window_ms, &lost) || shard.pins_something(one) && is_kept(one)
+            };
+            let first_ms = shard.first_window();
+            for one in shard.tombstones.iter().filter(|one| !needed(one)) {
+                // The last one says from when on traces are still to be sampled, as long as there may be older ones.
+                let has_older = first_ms.is_some_and(|first_ms| first_ms <= one.deletion.end_ms);
+                match has_older && shard.tombstones.is_last_sample(one) {
+                    false => retired.push(one.seq),
+                    true if one.hides_traces() => emptied.push(one.of_nothing()),
+                    true => {}
                 }
             }
-            if retired.is_empty() && emptied.is_empty() {
-                continue;
-            }
-            let mut batch = self.rocks.batch();
-            for seq in &retired {
-                batch.delete(keys::STATE, &keys::tombstone_row(handle.id, *seq));
-            }
-            emptied.iter().for_each(|one| put_tombstone(&mut batch, handle.id, one));
-            self.rocks.write(batch, true)?;
-            let mut shard = handle.state.write();
-            retired.into_iter().for_each(|seq| shard.tombstones.remove(seq));
-            emptied.into_iter().for_each(|one| shard.tombstones.insert(Arc::new(one)));
         }
-        Ok(())
+        if retired.is_empty() && emptied.is_empty() {
+            continue;
+        }
+        let mut batch = core.rocks.batch();
+        for seq in &retired {
+            batch.delete(keys::STATE, &keys::tombstone_row(handle.id, *seq));
+        }
+        emptied.iter().for_each(|one| put_tombstone(&mut batch, handle.id, one));
+        core.rocks.write(batch, true)?;
+        let mut shard = handle.state.write();
+        retired.into_iter().for_each(|seq| shard.tombstones.remove(seq));
+        emptied.into_iter().for_each(|one| shard.tombstones.insert(Arc::new(one)));
     }
+    Ok(())
 }

@@ -8,8 +8,8 @@ use tricord_rocks::Rocks;
 use super::{Check, Finding, REPLACE, RESTORE};
 use crate::Error;
 use crate::metrics::deletes;
-use crate::recovery::repair::RowsHealth;
 use crate::shard::payload::decode_metadata;
+use crate::shard::state::RowsHealth;
 use crate::shard::state::{StoredShard, checked, id_of, read_delta, stored_shards};
 use crate::window::keys::{self, Row};
 

@@ -185,6 +185,7 @@ pub(crate) struct StoredTenant<'a> {
     pub(crate) window_ms: i64,
     pub(crate) listed: ManifestEntry,
     pub(crate) window_len_ms: i64,
+    rocks: &'a Rocks,
     on: DiskReadContext<'a>,
     shard: ShardId,
     tenant: &'a Tenant,
@@ -194,7 +195,7 @@ pub(crate) struct StoredTenant<'a> {
 
 impl<'a> StoredTenant<'a> {
     pub(crate) fn rocks(&self) -> &'a Rocks {
-        self.on.rocks
+        self.rocks
     }
 
     pub(crate) fn disk(&self) -> GenerationReader<'a> {
@@ -227,11 +228,12 @@ fn read(
         return Err(Error::corrupt("it does not start where a window does"));
     }
     let damages = Damages::quiet();
-    let on = DiskReadContext { rocks, damages: &damages, shards: None, window_len_ms, patience: None };
+    let on =
+        DiskReadContext { source: rocks, damages: &damages, shards: None, window_len_ms, patience: None };
     let mut records = Records::default();
     for tenant in &tenants(rocks, part)? {
         let (cache, bytes) = (&ReadCache::new(0, 0), &AtomicU64::new(0));
-        let of = StoredTenant { window_ms, listed, window_len_ms, on, shard, tenant, cache, bytes };
+        let of = StoredTenant { window_ms, listed, window_len_ms, rocks, on, shard, tenant, cache, bytes };
         for (signal, stored) in SIGNALS {
             records[signal] += stored.check(&of, looked)?;
         }

@@ -9,7 +9,7 @@ use tricord_model::{SpanRecord, Tenant, TraceId};
 use super::super::spans::size;
 use super::FINEST;
 use crate::Error;
-use crate::store::Inner;
+use crate::store_core::StoreCore;
 use crate::window::cache::ReadCache;
 use crate::window::disk::GenerationReader;
 use crate::window::flush::Job;
@@ -56,20 +56,20 @@ impl Known {
     }
 
     /// What earlier generations have of the traces of each tenant with spans, as far as it can have a roll-up.
-    pub(crate) fn of_job(inner: &Inner, job: &Job) -> BTreeMap<Tenant, Self> {
+    pub(crate) fn of_job(core: &StoreCore, job: &Job) -> BTreeMap<Tenant, Self> {
         let numbers: BTreeSet<&u32> =
             job.memtables.iter().flat_map(|memtable| memtable.tables.traces.spans.keys()).collect();
         let tenants = numbers.into_iter().filter_map(|number| job.names.tenants.get(number));
-        tenants.filter_map(|tenant| Some((tenant.clone(), Self::before(inner, job, tenant)?))).collect()
+        tenants.filter_map(|tenant| Some((tenant.clone(), Self::before(core, job, tenant)?))).collect()
     }
 
     /// What earlier generations of its window have of a job's traces; nothing where one of them has no roll-up, so that
     /// another one would be of no use.
-    fn before(inner: &Inner, job: &Job, tenant: &Tenant) -> Option<Self> {
+    fn before(core: &StoreCore, job: &Job, tenant: &Tenant) -> Option<Self> {
         let (cache, bytes) = (ReadCache::new(0, 0), AtomicU64::new(0));
         let mut disks = Vec::new();
         for of in &job.before {
-            let disk = GenerationReader::new(inner.read_context(), &cache, *of, job.shard, tenant, &bytes);
+            let disk = GenerationReader::new(core.read_context(), &cache, *of, job.shard, tenant, &bytes);
             let place = of.1.is_merged.then(|| (job.window_ms - of.0) / job.window_len_ms.max(1));
             // What is damaged is told where it is read for its own sake.
             let rollup = disk.rollup(place.map(|place| place as u16), FINEST).ok()??;

@@ -1,6 +1,6 @@
 //! Writing the files of a merge, shard by shard and tenant by tenant.
 
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use super::Pace;
 use super::files::Files;
@@ -8,7 +8,7 @@ use super::plan::{Plan, ShardSources, through};
 use crate::Error;
 use crate::shard::ManifestEntry;
 use crate::signal::{Records, SIGNALS, Signal};
-use crate::store::Inner;
+use crate::store_core::StoreCore;
 use crate::window::cache::ReadCache;
 use crate::window::flush::encode_manifest_entry;
 use crate::window::keys::{self, Generation};
@@ -25,7 +25,9 @@ pub(super) struct Built<'a> {
 
 /// Puts the files of a merge together.
 pub(crate) struct Builder<'a, 'p> {
-    pub(crate) inner: &'a Inner,
+    pub(crate) core: &'a StoreCore,
+    /// Whether dense columns may be written.
+    pub(crate) writes_dense: &'a AtomicBool,
     pub(crate) plan: &'a Plan,
     /// The generation that is written.
     pub(crate) of: Generation,
@@ -46,20 +48,22 @@ pub(crate) struct Builder<'a, 'p> {
 
 impl<'a, 'p> Builder<'a, 'p> {
     pub(super) fn new(
-        inner: &'a Inner,
+        core: &'a StoreCore,
+        writes_dense: &'a AtomicBool,
         plan: &'a Plan,
         of: Generation,
         pace: Pace<'p>,
     ) -> Result<Self, Error> {
-        let dir = inner.staging();
+        let dir = core.staging();
         std::fs::create_dir_all(&dir).map_err(|error| Error::io("make directory", &dir, &error))?;
         let stem = dir.join(format!("merge-{}-{}", of.window_ms, of.number));
         Ok(Self {
-            inner,
+            core,
+            writes_dense,
             plan,
             of,
-            index: Files::new(&inner.rocks, keys::INDEX, stem.clone()),
-            data: Files::new(&inner.rocks, keys::DATA, stem),
+            index: Files::new(&core.rocks, keys::INDEX, stem.clone()),
+            data: Files::new(&core.rocks, keys::DATA, stem),
             cache: ReadCache::new(0, 0),
             bytes: AtomicU64::new(0),
             pace,
@@ -83,7 +87,7 @@ impl<'a, 'p> Builder<'a, 'p> {
                 is_merged: true,
             };
             let before: Records = part.sources.iter().map(|(_, listed)| listed.records).sum();
-            for tenant in part.tenants(&self.inner.rocks)? {
+            for tenant in part.tenants(self.core.source())? {
                 self.index.split()?;
                 self.data.split()?;
                 for (signal, stored) in SIGNALS {
@@ -111,8 +115,7 @@ impl<'a, 'p> Builder<'a, 'p> {
     fn replaced(&self, part: &ShardSources) -> Vec<u32> {
         let mut replaced = vec![0; usize::from(self.plan.windows)];
         for (window_ms, listed) in &part.sources {
-            if let Some(highest) = replaced.get_mut(self.plan.place(*window_ms, self.inner.config.window_ms))
-            {
+            if let Some(highest) = replaced.get_mut(self.plan.place(*window_ms, self.core.config.window_ms)) {
                 *highest = listed.number.max(*highest);
             }
         }

@@ -1,0 +1,79 @@
+//! Chooses the windows to flush: by age, by size, under memory pressure, and to let the WAL be trimmed.
+
+use std::collections::{BTreeMap, HashSet};
+
+use tricord_model::ShardId;
+
+use crate::store_core::StoreCore;
+
+/// A memtable stays open at least so long, so that late data comes together in few files.
+const MIN_OPEN_MS: i64 = 5 * 60_000;
+/// From this share of the memory limit on, the oldest windows are written early …
+pub(crate) const HIGH_PERCENT: u64 = 60;
+/// … until this share is left.
+const LOW_PERCENT: u64 = 40;
+/// Log records of a window are written out when they take so many bytes inflated, as they are when they are written.
+const MAX_INFLATED_LOGS: u64 = 128 << 20;
+
+/// Returns the shard and start time of each window that is due.
+pub(super) fn windows_to_seal(core: &StoreCore, now_ms: i64) -> HashSet<(ShardId, i64)> {
+    let mut chosen = HashSet::new();
+    let mut open: BTreeMap<i64, Vec<(ShardId, usize)>> = BTreeMap::new();
+    for handle in core.handles() {
+        let mut shard = handle.state.write();
+        for (window_ms, window) in &mut shard.windows {
+            let Some(memtable) = &mut window.open else { continue };
+            let seen_ms = *memtable.seen_ms.get_or_insert(now_ms);
+            let is_over = window_ms.saturating_add(2 * core.config.window_ms) <= now_ms;
+            let is_large = memtable.tables.logs.inflated >= MAX_INFLATED_LOGS;
+            if is_large || is_over && now_ms.saturating_sub(seen_ms) >= MIN_OPEN_MS {
+                chosen.insert((handle.id, *window_ms));
+            } else {
+                open.entry(*window_ms).or_default().push((handle.id, memtable.tables.bytes()));
+            }
+        }
+    }
+    make_room(core, &open, &mut chosen);
+    unpin(core, &mut chosen);
+    chosen
+}
+
+/// Chooses the oldest windows while memory is short.
+fn make_room(
+    core: &StoreCore,
+    open: &BTreeMap<i64, Vec<(ShardId, usize)>>,
+    chosen: &mut HashSet<(ShardId, i64)>,
+) {
+    let limit = core.config.memory_limit_bytes;
+    let mut used = core.memory();
+    if used < limit / 100 * HIGH_PERCENT {
+        return;
+    }
+    for (window_ms, of_shards) in open {
+        for (shard, bytes) in of_shards {
+            chosen.insert((*shard, *window_ms));
+            used = used.saturating_sub(*bytes as u64);
+        }
+        if used < limit / 100 * LOW_PERCENT {
+            return;
+        }
+    }
+}
+
+/// Chooses the windows of shards that hold on to the oldest segment of a log that has grown long.
+fn unpin(core: &StoreCore, chosen: &mut HashSet<(ShardId, i64)>) {
+    let Some(log) = core.log.get() else { return };
+    let most = (core.config.memory_limit_bytes / 2).max(4 * core.config.segment_bytes);
+    if log.bytes() <= most {
+        return;
+    }
+    for shard in log.pinning(&|shard| core.base_seq(shard)) {
+        let Some(handle) = core.find(shard) else { continue };
+        let state = handle.state.read();
+        let first = state
+            .windows
+            .iter()
+            .min_by_key(|(_, window)| window.memtables().map(|memtable| memtable.from).min());
+        chosen.extend(first.map(|(window_ms, _)| (shard, *window_ms)));
+    }
+}

@@ -1,0 +1,65 @@
+//! Drops generations that are past the retention period of their class.
+
+use super::keys;
+use crate::error::Error;
+use crate::recovery::ledger_writer::LedgerWriter;
+use crate::shard::ManifestEntry;
+use crate::store_core::StoreCore;
+
+/// Drops whole windows that are past retention, class by class.
+pub(crate) fn apply_retention(core: &StoreCore, ledger: &LedgerWriter, now_ms: i64) -> Result<(), Error> {
+    if core.locks.is_pinned() {
+        return Ok(());
+    }
+    let _no_flush = core.locks.flush();
+    for class in core.classes.numbers() {
+        if let Some(keep_ms) = core.classes.keep_ms(class) {
+            drop_before(core, ledger, class, now_ms.saturating_sub(keep_ms))?;
+        }
+    }
+    Ok(())
+}
+
+/// Drops the windows of a class that end before a time. While nothing is flushed or installed.
+fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, kept_from_ms: i64) -> Result<(), Error> {
+    let window_ms = core.config.window_ms;
+    let handles = core.handles();
+    // A merged window that is partly inside stays, and so does all that begins with it or later.
+    let mut end_ms = kept_from_ms.saturating_sub(window_ms).saturating_add(1);
+    for handle in &handles {
+        for (start_ms, manifest) in handle.state.read().manifest.range(..end_ms) {
+            let span_ms = |listed: &ManifestEntry| window_ms.saturating_mul(i64::from(listed.windows));
+            let is_inside = |listed: &ManifestEntry| start_ms.saturating_add(span_ms(listed)) > kept_from_ms;
+            if manifest.iter().any(|listed| listed.class == class && is_inside(listed)) {
+                end_ms = *start_ms;
+                break;
+            }
+        }
+    }
+    let mut dropped = 0;
+    for handle in &handles {
+        let mut shard = handle.state.write();
+        let old = shard.manifest.range_mut(..end_ms);
+        let of_shard: usize =
+            old.map(|(_, manifest)| manifest.extract_if(.., |listed| listed.class == class).count()).sum();
+        if of_shard > 0 {
+            shard.manifest.retain(|_, manifest| !manifest.is_empty());
+            dropped += of_shard as u64;
+        }
+    }
+    if core.damages.forget_before(class, kept_from_ms) || dropped > 0 {
+        // A disk that is full must not keep what makes room from going. Should the manifest copy then name what is
+        // gone, that is past retention when it is looked at.
+        if let Err(error) = ledger.write() {
+            tracing::warn!(%error, "the manifest copy cannot be written before windows are dropped");
+        }
+    }
+    if dropped > 0 {
+        core.classes.dropped(class, dropped);
+        let (from, to) = (keys::window(class, i64::MIN), keys::window(class, end_ms));
+        // The manifest entries go first: an index without manifest entries is removed when the store is opened.
+        core.rocks.delete_range(keys::DATA, &from, &to)?;
+        core.rocks.delete_range(keys::INDEX, &from, &to)?;
+    }
+    Ok(())
+}
