@@ -1,30 +1,26 @@
-//! Work at a start, on all processors: nothing else runs yet.
+//! Parallel work at startup.
 
-use parking_lot::Mutex;
+use rayon::ThreadPoolBuilder;
+use rayon::prelude::*;
 
-/// What `work` makes of each item, in their order, on at most so many threads. Each thread has a room of its own for it.
-pub(crate) fn side_by_side<T, Room: Default, R: Send>(
-    items: impl Iterator<Item = T> + Send,
-    most_threads: usize,
-    work: impl Fn(T, &mut Room) -> R + Sync,
-) -> Vec<R> {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(most_threads);
-    let threads = threads.min(items.size_hint().1.unwrap_or(usize::MAX));
-    let (items, done) = (Mutex::new(items.enumerate()), Mutex::new(Vec::new()));
-    let work_off = || {
-        let mut room = Room::default();
-        for (at, item) in std::iter::from_fn(|| items.lock().next()) {
-            let result = work(item, &mut room);
-            done.lock().push((at, result));
-        }
-    };
-    std::thread::scope(|scope| {
-        for _ in 1..threads {
-            scope.spawn(work_off);
-        }
-        work_off();
-    });
-    let mut done = done.into_inner();
-    done.sort_unstable_by_key(|(at, _)| *at);
-    done.into_iter().map(|(_, result)| result).collect()
+use crate::error::Error;
+
+/// Maps `items` on at most `max_threads` threads and returns the results in order. Each thread works on one item at a
+/// time. The threads have exited on return: rayon's global pool would idle for the rest of the process.
+pub(crate) fn parallel_map<T: Sync, R: Send>(
+    items: &[T],
+    max_threads: usize,
+    work: impl Fn(&T) -> R + Sync,
+) -> Result<Vec<R>, Error> {
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = cpus.min(max_threads).min(items.len());
+    if threads <= 1 {
+        return Ok(items.iter().map(work).collect());
+    }
+    // Items differ widely in cost, so each is a job that an idle thread can steal.
+    let map = || items.par_iter().with_max_len(1).map(&work).collect::<Vec<R>>();
+    ThreadPoolBuilder::new()
+        .num_threads(threads)
+        .build_scoped(|thread| thread.run(), |pool| pool.install(map))
+        .map_err(|error| Error::Io(format!("cannot start threads: {error}")))
 }

@@ -9,7 +9,7 @@ use std::sync::mpsc::{Sender, channel};
 
 use tricord_model::{Seq, ShardId};
 
-use crate::parallel::side_by_side;
+use crate::parallel::parallel_map;
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::shard::state::Meta;
@@ -21,7 +21,7 @@ use crate::{Entry, Error, Progress, Store};
 const AT_ONCE: usize = 256 << 10;
 
 impl Store {
-    /// Reads all shards back into memory, side by side, as long as `go_on` says so. It is asked after each shard.
+    /// Reads all shards back into memory, in parallel, as long as `go_on` says so. It is asked after each shard.
     ///
     /// # Errors
     /// [`Error`] when the disk fails. The shard is fenced then, and the others are read all the same.
@@ -30,20 +30,18 @@ impl Store {
         let handles = core.shards.all();
         let total_bytes = handles.iter().map(|handle| handle.unread.bytes).sum();
         let is_stopped = AtomicBool::new(false);
-        let read = |handle: Arc<ShardHandle>, tell: &Sender<u64>| {
+        let read = |handle: &ShardHandle, tell: &Sender<u64>| {
             if is_stopped.load(Ordering::Relaxed) {
                 return Ok(());
             }
-            let read = read_back(core, &handle).clone();
+            let read = read_back(core, handle).clone();
             // It is listened to until all are done.
             let _ = tell.send(handle.unread.bytes);
             read
         };
         let (tell, told) = channel();
         let replayed = std::thread::scope(|scope| {
-            let handles = handles.into_iter();
-            let all =
-                scope.spawn(move || side_by_side(handles, usize::MAX, |handle, ()| read(handle, &tell)));
+            let all = scope.spawn(move || parallel_map(&handles, usize::MAX, |handle| read(handle, &tell)));
             let mut done_bytes = 0;
             for bytes in told {
                 done_bytes += bytes;
@@ -51,7 +49,7 @@ impl Store {
             }
             all.join().map_err(|_| Error::Io("a thread that replays the log panicked".to_owned()))
         });
-        replayed?.into_iter().collect()
+        replayed??.into_iter().collect()
     }
 
     /// Whether all shards are back in memory.

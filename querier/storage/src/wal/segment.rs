@@ -10,7 +10,7 @@ use super::files::Files;
 use super::index::Place;
 use super::record::{self, Kind, Record};
 use super::{Checked, summary};
-use crate::parallel::side_by_side;
+use crate::parallel::parallel_map;
 use crate::{Entry, Error};
 
 /// The first bytes of every segment; the last one is the version.
@@ -185,7 +185,7 @@ fn scan_sound(mut input: impl Read, bytes: &mut Vec<u8>) -> io::Result<Option<Sc
 }
 
 /// At most so many segments are read at once: one that is not sound is in memory as a whole.
-const SCANNED_AT_ONCE: usize = 8;
+const MAX_PARALLEL_SCANS: usize = 8;
 
 /// Scans segments, several at once. Of several that are damaged the first one is told.
 pub(crate) fn scan_all(
@@ -193,17 +193,20 @@ pub(crate) fn scan_all(
     segments: &[Segment],
     checked: Checked,
 ) -> Result<Vec<Scanned>, Error> {
-    let scanned = side_by_side(segments.iter().enumerate(), SCANNED_AT_ONCE, |(at, segment), bytes| {
-        let (path, is_last) = (&segment.path, at + 1 == segments.len());
-        if let Some(known) =
-            (!is_last && checked == Checked::WhenRead).then(|| summary::read(files, segment)).flatten()
-        {
-            return Ok(known);
-        }
-        // After a crash the last one mostly ends in zeros.
-        let sound = if is_last { None } else { scan_sound(files.stream(path)?, bytes).ok().flatten() };
-        sound.map_or_else(|| scan(&files.read(path)?, path, is_last), Ok)
-    });
+    let last = segments.last().map(|segment| segment.number);
+    let scanned =
+        parallel_map(segments, MAX_PARALLEL_SCANS, |segment: &Segment| -> Result<Scanned, Error> {
+            let (path, is_last) = (&segment.path, Some(segment.number) == last);
+            if let Some(known) =
+                (!is_last && checked == Checked::WhenRead).then(|| summary::read(files, segment)).flatten()
+            {
+                return Ok(known);
+            }
+            // After a crash the last one mostly ends in zeros.
+            let sound =
+                if is_last { None } else { scan_sound(files.stream(path)?, &mut Vec::new()).ok().flatten() };
+            sound.map_or_else(|| scan(&files.read(path)?, path, is_last), Ok)
+        })?;
     scanned.into_iter().collect()
 }
 
