@@ -52,10 +52,10 @@ impl Store {
         replayed??.into_iter().collect()
     }
 
-    /// Whether all shards are back in memory.
+    /// Whether all shards are back in memory. One atomic load, so callers need not cache the result.
     #[must_use]
     pub fn is_replayed(&self) -> bool {
-        self.core.shards.are_back()
+        self.core.shards.are_replayed()
     }
 }
 
@@ -70,6 +70,7 @@ pub(crate) fn read_back<'h>(core: &StoreCore, handle: &'h ShardHandle) -> &'h Re
         }
         // Or all samples would be in memory at once. Maintenance tries again, and tells what fails.
         let _ = core.spill(handle);
+        core.shards.finish_replay();
         read
     })
 }

@@ -167,21 +167,6 @@ impl Opened {
         self.index.forget(shard);
     }
 
-    /// Hands the entries that still count to `visit` in the order of the log, a segment at a time with its bytes.
-    pub fn replay(&self, visit: &mut dyn FnMut(Vec<Entry>, u64) -> Result<(), Error>) -> Result<(), Error> {
-        for segment in &self.segments {
-            let mut all = Vec::new();
-            for shard in self.shards() {
-                let places = self.index.places_in(shard, segment.number);
-                let entries = segment::entries(&*self.files, &self.config.dir, shard, &places)?;
-                all.extend(places.iter().map(|place| place.offset).zip(entries));
-            }
-            all.sort_unstable_by_key(|(offset, _)| *offset);
-            visit(all.into_iter().map(|(_, entry)| entry).collect(), segment.len)?;
-        }
-        Ok(())
-    }
-
     /// The last of a shard's entries after one, or that one where there are none, and their bytes.
     pub(crate) fn unread(&self, shard: ShardId, after: Seq) -> (Seq, u64) {
         let places = self.index.places_after(shard, after).into_iter().flatten();

@@ -94,7 +94,7 @@ pub(crate) fn restore(
         }
     }
     void.extend(manifest.into_keys());
-    core.shards.replace(handles);
+    core.shards.restore(handles);
     Ok(void.into_iter().collect())
 }
 

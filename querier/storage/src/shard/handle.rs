@@ -1,7 +1,7 @@
 //! A shard with its lock, and what is known of it without taking that.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
@@ -14,8 +14,9 @@ use crate::Error;
 #[derive(Default)]
 pub(crate) struct Shards {
     all: RwLock<All>,
-    /// Whether all were seen back in memory. Those that come later are whole.
-    are_back: AtomicBool,
+    /// Number of shards whose WAL replay has not finished. Shards added after startup need none, and a shard is replayed
+    /// before it is removed.
+    pending_replays: AtomicUsize,
 }
 
 /// Shards by ascending number. They seldom change, and most queries ask for all.
@@ -64,13 +65,14 @@ impl Shards {
         self.all.read().handles.to_vec()
     }
 
-    /// Whether all of them are back in memory.
-    pub(crate) fn are_back(&self) -> bool {
-        let is_back = |handle: &Arc<ShardHandle>| handle.read_back.get().is_some();
-        if !self.are_back.load(Ordering::Acquire) && self.all.read().handles.iter().all(is_back) {
-            self.are_back.store(true, Ordering::Release);
-        }
-        self.are_back.load(Ordering::Acquire)
+    /// Whether every shard is replayed. Takes no lock.
+    pub(crate) fn are_replayed(&self) -> bool {
+        self.pending_replays.load(Ordering::Acquire) == 0
+    }
+
+    /// Records that the replay of one shard has finished, successfully or not.
+    pub(crate) fn finish_replay(&self) {
+        self.pending_replays.fetch_sub(1, Ordering::Release);
     }
 
     /// The numbers of all of them, ascending.
@@ -98,10 +100,10 @@ impl Shards {
         self.change(|shards| _ = shards.remove(&shard));
     }
 
-    /// Puts these in the place of all others.
-    pub(crate) fn replace(&self, shards: BTreeMap<ShardId, Arc<ShardHandle>>) {
+    /// Sets the shards found at startup, none of which is replayed yet.
+    pub(crate) fn restore(&self, shards: BTreeMap<ShardId, Arc<ShardHandle>>) {
+        self.pending_replays.store(shards.len(), Ordering::Release);
         *self.all.write() = All::of(shards);
-        self.are_back.store(false, Ordering::Relaxed);
     }
 }
 

@@ -235,11 +235,18 @@ impl Shard {
     /// Notes that the next entry has a known series; answers its id, and its labels where the entry must carry them.
     #[inline]
     fn use_known(&mut self, slot: u32, now_ms: i64) -> Option<(u32, Option<Labels>)> {
+        let (id, introduce) = self.mark_used(slot, now_ms)?;
+        Some((id, if introduce { self.registry.labels_in(slot) } else { None }))
+    }
+
+    /// Marks a known series as used by the next entry. Returns its ID and whether the entry must carry its labels.
+    #[inline]
+    fn mark_used(&mut self, slot: u32, now_ms: i64) -> Option<(u32, bool)> {
         let series = self.registry.in_slot(slot)?;
         series.use_at(now_ms);
         let introduce = is_to_introduce(series.announced, self.epoch);
         series.announced = self.epoch;
-        Some((series.id, if introduce { self.registry.labels_in(slot) } else { None }))
+        Some((series.id, introduce))
     }
 
     fn validate_series(
@@ -313,8 +320,8 @@ impl Shard {
     ) -> (u32, bool) {
         let epoch = self.epoch;
         let found = self.registry.find(tenant, fingerprint, u32::MAX);
-        if let Some((id, labels)) = found.and_then(|slot| self.use_known(slot, now_ms)) {
-            return (id, labels.is_some());
+        if let Some(known) = found.and_then(|slot| self.mark_used(slot, now_ms)) {
+            return known;
         }
         let id = self.registry.next_id();
         let slot = self.registry.insert(id, tenant, labels, fingerprint, epoch);

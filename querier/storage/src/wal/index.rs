@@ -156,6 +156,7 @@ impl Index {
     }
 
     /// The places of a shard's entries in a segment.
+    #[cfg(test)]
     pub(crate) fn places_in(&self, shard: ShardId, segment: u64) -> Vec<Place> {
         let Some(ShardIndex { places, .. }) = self.shards.get(&shard) else { return Vec::new() };
         let from = places.partition_point(|place| place.segment < segment);

@@ -175,13 +175,23 @@ fn config(fsync: FsyncMode, segment_bytes: u64) -> LogConfig {
     LogConfig { dir: PathBuf::from("log"), fsync, segment_bytes }
 }
 
+/// Returns the entries that are not cut or trimmed, in WAL order.
+fn live_entries(opened: &Opened) -> Result<Vec<Entry>, Error> {
+    let mut all = Vec::new();
+    for number in opened.segments.iter().map(|segment| segment.number) {
+        for shard in opened.shards() {
+            let places = opened.index.places_in(shard, number);
+            let entries = segment::entries(&*opened.files, &opened.config.dir, shard, &places)?;
+            all.extend(places.iter().map(|place| (number, place.offset)).zip(entries));
+        }
+    }
+    all.sort_unstable_by_key(|(location, _)| *location);
+    Ok(all.into_iter().map(|(_, entry)| entry).collect())
+}
+
 fn open(files: &LossyFiles, segment_bytes: u64) -> Result<(Log, Vec<Entry>), Error> {
     let opened = Opened::open(config(FsyncMode::Always, segment_bytes), Arc::new(files.clone()))?;
-    let mut replayed = Vec::new();
-    opened.replay(&mut |entries, _| {
-        replayed.extend(entries);
-        Ok(())
-    })?;
+    let replayed = live_entries(&opened)?;
     Ok((opened.start(Box::new(Seen::default()))?, replayed))
 }
 
@@ -462,13 +472,7 @@ fn real_files_do_as_well() {
         let config =
             LogConfig { dir: dir.path().join("log"), fsync: FsyncMode::Interval(1), segment_bytes: 500 };
         let opened = Opened::open(config, Arc::new(RealFiles)).unwrap();
-        let mut count = 0;
-        opened
-            .replay(&mut |entries, _| {
-                count += entries.len() as u64;
-                Ok(())
-            })
-            .unwrap();
+        let count = live_entries(&opened).unwrap().len() as u64;
         assert_eq!(count, round * 20);
         let log = opened.start(Box::new(Seen::default())).unwrap();
         (1..=20).for_each(|n| log.append_and_wait(vec![entry(0, round * 20 + n)]).unwrap());
