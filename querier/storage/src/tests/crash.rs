@@ -1,7 +1,7 @@
 //! Crashes at every step of a flush, power cuts, damage, and directories of other builds.
 
 use super::*;
-use crate::wal::tests::LossyFiles;
+use crate::wal::tests::lossy_files::LossyFiles;
 
 /// A node whose log loses what is not synced.
 fn lossy() -> (Node, LossyFiles) {

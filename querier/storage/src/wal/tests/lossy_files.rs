@@ -1,0 +1,162 @@
+//! An in-memory file system that simulates power loss, a full disk and fsync failures.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::error::Error;
+use crate::wal::files::{Files, LogFile};
+
+/// Files in memory; a power cut takes away bytes that were not synced and names whose directory was not synced.
+#[derive(Clone, Default)]
+pub(crate) struct LossyFiles {
+    pub(super) disk: Arc<Mutex<Disk>>,
+}
+
+#[derive(Default)]
+pub(super) struct Disk {
+    pub(super) files: BTreeMap<PathBuf, Contents>,
+    /// Names that are durable.
+    named: BTreeSet<PathBuf>,
+    off: bool,
+    /// How long a file can get.
+    pub(super) room: Option<usize>,
+    /// Every fsync fails as on Linux: the dirty bytes stay readable, but are never written.
+    pub(super) fails_sync: bool,
+    pub(super) fails_truncate: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Contents {
+    pub(super) bytes: Vec<u8>,
+    pub(super) synced: usize,
+    /// Offsets that a failed fsync left in the page cache only. They read as zeros after a power loss.
+    unwritten: BTreeSet<usize>,
+}
+
+impl Contents {
+    pub(super) fn durable(bytes: Vec<u8>) -> Self {
+        Self { synced: bytes.len(), bytes, unwritten: BTreeSet::new() }
+    }
+}
+
+impl LossyFiles {
+    /// What is left after the power went: of each file's unsynced bytes the first `keep`.
+    pub(crate) fn power_cut(&self, keep: usize) -> Self {
+        let mut disk = self.disk.lock();
+        disk.off = true;
+        let named = disk.named.clone();
+        let left = |(path, contents): (&PathBuf, &Contents)| {
+            let len = (contents.synced + keep).min(contents.bytes.len());
+            let mut bytes = contents.bytes[..len].to_vec();
+            contents.unwritten.range(..len).for_each(|at| bytes[*at] = 0);
+            (path.clone(), Contents::durable(bytes))
+        };
+        let files = disk.files.iter().filter(|(path, _)| named.contains(*path)).map(left).collect();
+        Self { disk: Arc::new(Mutex::new(Disk { files, named, ..Disk::default() })) }
+    }
+
+    /// Changes a byte of the only file, or of the first one.
+    pub(crate) fn flip(&self, at: usize) {
+        let mut disk = self.disk.lock();
+        let contents = disk.files.values_mut().next().unwrap();
+        contents.bytes[at] ^= 1;
+    }
+}
+
+fn gone(path: &Path) -> Error {
+    Error::Io(format!("no file {}", path.display()))
+}
+
+/// A file and the offset of the next append.
+struct LossyFile(LossyFiles, PathBuf, usize);
+
+impl LogFile for LossyFile {
+    fn append(&mut self, bytes: &[u8]) -> Result<(), Error> {
+        let mut disk = self.0.disk.lock();
+        if disk.off {
+            return Err(gone(&self.1));
+        }
+        let room = disk.room.unwrap_or(usize::MAX);
+        let file = disk.files.get_mut(&self.1).ok_or_else(|| gone(&self.1))?;
+        let (fitting, rest) = bytes.split_at(bytes.len().min(room - self.2));
+        let written = self.2..self.2 + fitting.len();
+        file.bytes.resize(file.bytes.len().max(written.end), 0);
+        file.bytes[written.clone()].copy_from_slice(fitting);
+        file.unwritten.retain(|at| !written.contains(at));
+        self.2 = written.end;
+        if rest.is_empty() { Ok(()) } else { Err(Error::Io("the disk is full".to_owned())) }
+    }
+
+    fn sync(&mut self) -> Result<(), Error> {
+        let mut disk = self.0.disk.lock();
+        if disk.off {
+            return Err(gone(&self.1));
+        }
+        let fails = disk.fails_sync;
+        let contents = disk.files.get_mut(&self.1).ok_or_else(|| gone(&self.1))?;
+        let dirty = std::mem::replace(&mut contents.synced, contents.bytes.len())..contents.bytes.len();
+        if fails {
+            contents.unwritten.extend(dirty);
+            return Err(Error::Io("fsync failed".to_owned()));
+        }
+        Ok(())
+    }
+
+    fn truncate(&mut self, len: u64) -> Result<(), Error> {
+        let mut disk = self.0.disk.lock();
+        if disk.off || disk.fails_truncate {
+            return Err(gone(&self.1));
+        }
+        let contents = disk.files.get_mut(&self.1).ok_or_else(|| gone(&self.1))?;
+        self.2 = len as usize;
+        contents.bytes.truncate(self.2);
+        contents.synced = contents.synced.min(self.2);
+        contents.unwritten.retain(|at| *at < self.2);
+        Ok(())
+    }
+}
+
+impl Files for LossyFiles {
+    fn create_dir(&self, _: &Path) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn list(&self, _: &Path) -> Result<Vec<PathBuf>, Error> {
+        Ok(self.disk.lock().files.keys().cloned().collect())
+    }
+
+    fn create(&self, path: &Path) -> Result<Box<dyn LogFile>, Error> {
+        self.disk.lock().files.insert(path.to_owned(), Contents::default());
+        Ok(Box::new(LossyFile(self.clone(), path.to_owned(), 0)))
+    }
+
+    fn open_at(&self, path: &Path, len: u64) -> Result<Box<dyn LogFile>, Error> {
+        Ok(Box::new(LossyFile(self.clone(), path.to_owned(), len as usize)))
+    }
+
+    fn read(&self, path: &Path) -> Result<Vec<u8>, Error> {
+        Ok(self.disk.lock().files.get(path).ok_or_else(|| gone(path))?.bytes.clone())
+    }
+
+    fn read_at(&self, path: &Path, offset: u64, len: usize) -> Result<Vec<u8>, Error> {
+        let bytes = self.read(path)?;
+        bytes.get(offset as usize..offset as usize + len).map(<[u8]>::to_vec).ok_or_else(|| gone(path))
+    }
+
+    fn remove(&self, path: &Path) -> Result<(), Error> {
+        let mut disk = self.disk.lock();
+        disk.files.remove(path);
+        disk.named.remove(path);
+        Ok(())
+    }
+
+    fn sync_dir(&self, _: &Path) -> Result<(), Error> {
+        let mut disk = self.disk.lock();
+        let names = disk.files.keys().cloned().collect();
+        disk.named = names;
+        Ok(())
+    }
+}
