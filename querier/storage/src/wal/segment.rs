@@ -151,9 +151,9 @@ fn scan(bytes: &[u8], path: &Path, is_last: bool) -> Result<Scanned, Error> {
 const PIECE_BYTES: usize = if cfg!(test) { 100 } else { 256 << 10 };
 
 /// Reads a segment piece by piece; `None` unless it consists of whole records and nothing else.
-fn scan_sound(mut input: impl Read, bytes: &mut Vec<u8>) -> io::Result<Option<Scanned>> {
-    bytes.clear();
-    input.by_ref().take(MAGIC.len() as u64).read_to_end(bytes)?;
+fn scan_sound(mut input: impl Read) -> io::Result<Option<Scanned>> {
+    let mut bytes = Vec::new();
+    input.by_ref().take(MAGIC.len() as u64).read_to_end(&mut bytes)?;
     if bytes != MAGIC {
         return Ok(None);
     }
@@ -203,8 +203,7 @@ pub(crate) fn scan_all(
                 return Ok(known);
             }
             // After a crash the last one mostly ends in zeros.
-            let sound =
-                if is_last { None } else { scan_sound(files.stream(path)?, &mut Vec::new()).ok().flatten() };
+            let sound = if is_last { None } else { scan_sound(files.stream(path)?).ok().flatten() };
             sound.map_or_else(|| scan(&files.read(path)?, path, is_last), Ok)
         })?;
     scanned.into_iter().collect()
@@ -234,17 +233,16 @@ mod tests {
                 Entry { shard: ShardId(3), seq: Seq(seq), epoch: Epoch(1), payload: vec![9; len].into() };
             record::write(&mut bytes, Kind::Entry, true, &entry);
         }
-        let room = &mut Vec::new();
-        let (sound, whole) = (scan_sound(&bytes[..], room).unwrap(), scan(&bytes, Path::new("a"), false));
+        let (sound, whole) = (scan_sound(&bytes[..]).unwrap(), scan(&bytes, Path::new("a"), false));
         let (sound, whole) = (sound.unwrap(), whole.unwrap());
         assert_eq!((sound.records.len(), sound.len), (5, bytes.len() as u64));
         assert_eq!(sound.records, whole.records);
         for at in 0..bytes.len() {
             let mut changed = bytes.clone();
             changed[at] ^= 1;
-            assert!(scan_sound(&changed[..], room).unwrap().is_none(), "byte {at}");
+            assert!(scan_sound(&changed[..]).unwrap().is_none(), "byte {at}");
             let is_between = whole.records.iter().any(|record| record.offset == at as u64);
-            assert_eq!(scan_sound(&bytes[..at], room).unwrap().is_some(), is_between, "{at} bytes");
+            assert_eq!(scan_sound(&bytes[..at]).unwrap().is_some(), is_between, "{at} bytes");
         }
     }
 }
