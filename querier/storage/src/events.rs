@@ -6,7 +6,7 @@
 //! - the [`Filter`]: whether a text may be in the block at all;
 //! - [`Minutes`]: counts by minute and level, where these are few;
 //! - [`Heads`] and [`Lengths`]: the time of each row, and how long its line is;
-//! - texts: [`Lines`] and [`Metadata`](crate::columns::metadata::Metadata), which are opened apart from each other, as far as their values are asked for.
+//! - texts: [`Lines`] and [`Metadata`](crate::columns::metadata::Metadata), which are decoded separately and on demand.
 //!
 //! The values are encoded by [`crate::columns`]. Nothing here depends on keys, windows or RocksDB.
 

@@ -38,22 +38,21 @@ impl Store {
         spilled.map(|()| report)
     }
 
-    /// Merges what is due, oldest first; forced, everything that can be, and RocksDB's own log goes. One caller at a time,
-    /// others wait.
+    /// Runs the compactions that are due, oldest first. If `forced`, compacts everything possible and flushes
+    /// RocksDB's memtables. Concurrent callers wait.
     ///
     /// # Errors
-    /// [`Error::Cancelled`] when `pace` says so; [`Error`] when stored data is damaged or the disk fails. What was merged
-    /// until then stays merged, and nothing is lost.
+    /// [`Error::Cancelled`] if `pace` returns `false`; [`Error`] on corruption or I/O failure. Finished
+    /// compactions are kept and no data is lost.
     pub fn merge(&self, now_ms: i64, forced: bool, pace: Pace<'_>) -> Result<MergeReport, Error> {
         self.compactor.compact(now_ms, forced, pace)
     }
 
-    /// Carries out on disk what deletes hide there, and rules for log records where all of a generation is past by them.
-    /// What is in memory should be written out before: a delete stays as long as anything from before it is not.
+    /// Rewrites generations without deleted data, and without log records whose retention rule has expired
+    /// for the whole generation. Flush first: a tombstone stays while any older data is in memory.
     ///
     /// # Errors
-    /// [`Error::Cancelled`] when `pace` says so; [`Error`] when stored data is damaged or the disk fails. What was
-    /// written until then stays, and nothing is lost.
+    /// Same as [`Store::merge`].
     pub fn clean(&self, now_ms: i64, pace: Pace<'_>) -> Result<CleanReport, Error> {
         self.compactor.purge(now_ms, pace)
     }

@@ -39,11 +39,11 @@ impl Recovery {
         Self { core, ledger, is_repair_failure_logged: AtomicBool::new(false) }
     }
 
-    /// Removes a shard with everything of it. It is void before the manifest copy forgets it, so that after a crash in
-    /// between nothing of it comes back; where this fails it can be repeated. While nothing is flushed.
+    /// Removes a shard and all its data. The shard is marked void before it leaves the ledger, so a crash in
+    /// between cannot bring it back. Safe to retry. The caller holds the flush lock.
     pub(crate) fn remove_shard(&self, shard: ShardId) -> Result<(), Error> {
         let _no_rows = self.core.rows.lock();
-        // What comes in its place must be readable.
+        // The rows of a new copy of the shard must be readable.
         self.repair_rows()?;
         self.core.rows.make_void(shard)?;
         self.core.shards.remove(shard);
@@ -52,7 +52,7 @@ impl Recovery {
         self.erase(shard)
     }
 
-    /// Removes a shard's rows and windows. The rows go last, so that a crash in between is found and finished.
+    /// Deletes a shard's generations, then its rows, so that startup can finish an interrupted removal.
     pub(crate) fn erase(&self, shard: ShardId) -> Result<(), Error> {
         self.core.rows.make_void(shard)?;
         self.erase_windows(shard)?;
@@ -62,7 +62,7 @@ impl Recovery {
         Ok(self.core.rocks.write(rows, true)?)
     }
 
-    /// Removes a shard's windows from the disk, with what merges have replaced of them.
+    /// Deletes a shard's generations, including obsolete ones.
     fn erase_windows(&self, shard: ShardId) -> Result<(), Error> {
         drop_corrupt_files(&self.core, &self.ledger, shard)?;
         let mut batch = self.core.rocks.batch();
@@ -75,7 +75,7 @@ impl Recovery {
         Ok(self.core.rocks.write(batch, true)?)
     }
 
-    /// Rewrites the family of rows where something in it could not be read and no shard has lost any by that.
+    /// Rewrites the `state` column family if it is corrupt and no shard is fenced.
     pub(crate) fn repair_if_lossless(&self) {
         let core = &self.core;
         if !core.rows.health.is_damaged() {
@@ -83,7 +83,7 @@ impl Recovery {
         }
         let _no_flush = core.locks.flush();
         let _no_rows = core.rows.lock();
-        // What a fenced shard had stays until the shard is replaced.
+        // Keep the rows of a fenced shard until the shard is replaced.
         if core.handles().iter().any(|handle| handle.state.read().damage.is_some()) {
             return;
         }

@@ -76,8 +76,8 @@ impl StoreCore {
         }
     }
 
-    /// A shard with all that it has in memory, which may have to be read first after a start. What needs no more than epochs,
-    /// positions and manifests, or counts for people, asks `shards` instead and never waits for that.
+    /// Returns a shard after replaying it if necessary. Callers that need only epochs, positions, manifests
+    /// or statistics use `shards` directly, which never waits for the replay.
     pub(crate) fn find(&self, shard: ShardId) -> Option<Arc<ShardHandle>> {
         self.shards.find(shard).inspect(|handle| _ = read_back(self, handle))
     }
@@ -92,7 +92,7 @@ impl StoreCore {
         all
     }
 
-    /// Where files are written before they become part of the database; on the same file system.
+    /// The directory for SST files before ingestion. It is on the same file system as the database.
     pub(crate) fn staging(&self) -> PathBuf {
         self.config.dir.join("staging")
     }
@@ -120,14 +120,14 @@ impl StoreCore {
         self.log.get()?.epoch_at(shard, seq)
     }
 
-    /// Makes the log durable in any mode; while opening there is nothing to do.
+    /// Syncs the WAL regardless of the fsync mode. Does nothing during startup.
     pub(crate) fn sync_log(&self) -> Result<(), Error> {
         self.log.get().map_or(Ok(()), |log| log.sync())
     }
 
-    /// Applies an entry to its shard's head. Where that fails the shard alone is fenced.
+    /// Applies an entry to its shard's head. A failure fences only that shard.
     pub(crate) fn apply(&self, entry: &Entry) -> Result<(), Error> {
-        // A shard dropped meanwhile needs nothing.
+        // The shard may have been dropped since the append.
         self.find(entry.shard).map_or(Ok(()), |handle| self.apply_to(&handle, entry))
     }
 
@@ -161,12 +161,12 @@ impl StoreCore {
         spilled
     }
 
-    /// The entry up to which a shard needs nothing of the log; `None` for a shard that is not there.
+    /// Returns the last WAL entry that a shard no longer needs, or `None` for an unknown shard.
     pub(crate) fn base_seq(&self, shard: ShardId) -> Option<Seq> {
         self.find(shard).map(|handle| handle.state.read().base.seq)
     }
 
-    /// A number for a new generation of a window. While nothing else is flushed or merged.
+    /// Allocates a generation number in a window. The caller holds the flush lock.
     pub(crate) fn next_generation(&self, window_ms: i64) -> u32 {
         let last = |handle: &Arc<ShardHandle>| {
             let state = handle.state.read();
@@ -176,12 +176,12 @@ impl StoreCore {
         self.generations.next(window_ms, known.unwrap_or(0))
     }
 
-    /// The manifest entries of all windows. Their numbers are not given again.
+    /// Reads all manifest entries and reserves their generation numbers.
     pub(crate) fn read_manifest(&self, known: &BTreeSet<Vec<u8>>) -> Result<Manifest, Error> {
         self.read_manifest_with_doubts(known, &|_, _, _| false)
     }
 
-    /// As [`StoreCore::read_manifest`], but for manifest entries that are in doubt.
+    /// Like [`StoreCore::read_manifest`], but sets aside the entries that `is_doubtful` selects.
     pub(crate) fn read_manifest_with_doubts(
         &self,
         known: &BTreeSet<Vec<u8>>,
@@ -193,7 +193,7 @@ impl StoreCore {
     }
 }
 
-/// The applying end of the log.
+/// Applies durable WAL entries to the shards.
 pub(crate) struct Applier(pub(crate) Arc<StoreCore>);
 
 impl Sink for Applier {

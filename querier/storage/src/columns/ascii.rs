@@ -23,11 +23,11 @@ pub(crate) fn is_word(byte: u8) -> bool {
     CLASSES[usize::from(byte)] != OTHER
 }
 
-/// Characters of a UUID, and where its dashes are.
+/// Length of a UUID in characters.
 pub(crate) const UUID: usize = 36;
 pub(crate) const UUID_DASHES: [usize; 4] = [8, 13, 18, 23];
 
-/// Whether a UUID in small letters begins here, and no longer word.
+/// Whether `bytes` starts with a lowercase UUID that ends at a word boundary.
 pub(crate) fn is_uuid(bytes: &[u8]) -> bool {
     let Some(uuid) = bytes.first_chunk::<UUID>() else { return false };
     let is_right = |(at, byte): (usize, &u8)| match UUID_DASHES.contains(&at) {

@@ -19,10 +19,10 @@ use crate::store_core::StoreCore;
 use crate::window::keys::{self, Generation};
 use crate::window::manifest::generations_of;
 
-/// So much is written at once of what is copied.
+/// Batch size for rewriting a key range.
 const COPIED_BYTES: usize = 8 << 20;
 
-/// Lets go of sorted files that are not there any more, not whole, or of no use, while a shard is removed.
+/// Drops missing, truncated and corrupt SST files as part of removing a shard.
 pub(super) fn drop_corrupt_files(
     core: &StoreCore,
     ledger: &LedgerWriter,
@@ -42,7 +42,8 @@ pub(super) fn drop_corrupt_files(
     if shared.is_empty() {
         return fence_and_drop(core, ledger, &handles, lost, &BTreeSet::new());
     }
-    // Meanwhile what is rewritten stays on the first level, of which no file goes with a range of keys.
+    // With compactions paused, the rewritten data stays in level 0, where dropping files by key range cannot
+    // reach it.
     core.rocks.without_compactions(keys::INDEX, &mut || {
         core.rocks.without_compactions(keys::DATA, &mut || {
             let mut unreadable = BTreeSet::new();
@@ -54,8 +55,7 @@ pub(super) fn drop_corrupt_files(
     })
 }
 
-/// Whether a file that is damaged inside keeps a shard's keys from being read, those that are written from now on,
-/// too.
+/// Whether a corrupt file blocks reads of a shard's keys, including keys written later.
 fn blocks_reads(core: &StoreCore, file: &Broken, shard: ShardId) -> Result<bool, Error> {
     for of in core.generations.possible(&core.classes) {
         let prefix = keys::shard(of, shard);
@@ -74,8 +74,8 @@ fn blocks_reads(core: &StoreCore, file: &Broken, shard: ShardId) -> Result<bool,
     Ok(false)
 }
 
-/// Rewrites what lies between the first and the last key of a file, of all shards that are answered from it. Adds
-/// those of which something cannot be read.
+/// Rewrites a file's key range for every shard that reads from it. Adds generations that fail to
+/// `unreadable`.
 fn rewrite_range(
     core: &StoreCore,
     file: &Broken,
@@ -98,7 +98,7 @@ fn rewrite_range(
     Ok(())
 }
 
-/// Writes pairs once more, in front of where they are; they are on disk with the next flush.
+/// Writes the pairs of a range again, shadowing the old copies. They are durable after the next flush.
 fn copy(core: &StoreCore, family: &str, from: &[u8], to: &[u8]) -> Result<(), Error> {
     if from >= to {
         return Ok(());
@@ -114,7 +114,7 @@ fn copy(core: &StoreCore, family: &str, from: &[u8], to: &[u8]) -> Result<(), Er
     Ok(core.rocks.write(batch, false)?)
 }
 
-/// Lets go of files, once what the other shards had in them is fenced, and what else is `unreadable` of them.
+/// Fences the other shards' generations that are in `files` or `unreadable`, then drops the files.
 fn fence_and_drop(
     core: &StoreCore,
     ledger: &LedgerWriter,
@@ -138,8 +138,8 @@ fn fence_and_drop(
     ledger.write()?;
     remove_lost_manifest_entries(core)?;
     drop_files(core, &files)?;
-    // RocksDB keeps those of the first level until the next start. Only now that what they had hidden is removed,
-    // too: it is not looked for when they go.
+    // RocksDB keeps level 0 files until the next start. Record them only after deleting the data that they
+    // shadowed, because startup does not look for it.
     let kept: BTreeSet<String> =
         files.into_iter().filter(|file| file.level == 0).map(|file| file.name).collect();
     if kept.is_empty() { Ok(()) } else { LostFiles::note_let_go(&core.config, kept) }
@@ -156,7 +156,7 @@ fn drop_files(core: &StoreCore, files: &[Broken]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Takes out of a shard's manifest entries those of generations that are lost, and fences their time.
+/// Removes lost generations from a shard's manifest and fences their time ranges.
 pub(super) fn fence_lost(
     core: &StoreCore,
     shard: ShardId,

@@ -38,12 +38,12 @@ impl LedgerWriter {
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Writes the manifest copy as things stand, durably. Not while a shard's state is locked.
+    /// Writes the ledger durably. The caller must not hold the lock of any shard.
     pub(crate) fn write(&self) -> Result<(), Error> {
         self.write_locked(&mut self.written.lock())
     }
 
-    /// Has the manifest copy say what has just been changed, durably. Several changes at a time cost one writing or two.
+    /// Records a change and returns when it is durable. Concurrent callers share one or two writes.
     pub(crate) fn write_change(&self) -> Result<(), Error> {
         let change = self.changes.fetch_add(1, Ordering::AcqRel) + 1;
         let mut written = self.written.lock();
@@ -51,7 +51,7 @@ impl LedgerWriter {
     }
 
     fn write_locked(&self, written: &mut LastLedgerWrite) -> Result<(), Error> {
-        // Before there is a log, nothing is known of it.
+        // The WAL is not open yet during startup.
         let Some(log) = self.core.log.get() else { return Ok(()) };
         let changes = self.changes.load(Ordering::Acquire);
         let mut manifest_copy = ManifestCopy { log_end: log.end(), ..ManifestCopy::default() };
@@ -59,7 +59,7 @@ impl LedgerWriter {
         for handle in &handles {
             manifest_copy.shards.insert(handle.id, self.account(handle, log.position(handle.id).seq));
         }
-        // It says only what is durable.
+        // The ledger must not be ahead of the durable WAL.
         log.sync().and_then(|()| manifest_copy.write(&self.core.config.dir))?;
         *written = LastLedgerWrite { log_end: manifest_copy.log_end, changes };
         for (handle, account) in handles.iter().zip(manifest_copy.shards.values()) {
@@ -74,25 +74,24 @@ impl LedgerWriter {
         for (window_ms, of_window) in &shard.manifest {
             manifest.extend(of_window.iter().map(|listed| (*window_ms, *listed)));
         }
-        // What is not committed may be cut.
+        // Uncommitted entries may still be truncated.
         Account { epoch: shard.epoch, base: shard.base, last: shard.committed.min(last), manifest }
     }
 
-    /// Writes the manifest copy where it says less than it could, or a segment of the log was begun since.
+    /// Writes the ledger if it is stale or the WAL has started a new segment.
     pub(crate) fn refresh(&self) -> Result<(), Error> {
         let segment = self.core.log.get().map_or(0, |log| log.end().segment);
         let is_old = self.written.lock().log_end.segment != segment;
         if is_old { self.write() } else { self.write_if_stale() }
     }
 
-    /// Writes the manifest copy where it says less than it could.
+    /// Writes the ledger if it has unwritten changes.
     pub(crate) fn write_if_stale(&self) -> Result<(), Error> {
         let changes = self.changes.load(Ordering::Acquire);
         if self.written.lock().changes < changes { self.write() } else { Ok(()) }
     }
 
-    /// The entry up to which the manifest copy says that a shard needs nothing of the log; `None` for one that is not
-    /// there.
+    /// Returns a shard's WAL base as recorded in the ledger, or `None` for an unknown shard.
     pub(crate) fn copied_base(&self, shard: ShardId) -> Option<Seq> {
         self.core.find(shard).map(|handle| handle.copied_base())
     }

@@ -18,8 +18,8 @@ use crate::window::compact::obsolete::remove_parts;
 use crate::window::keys::{self, Generation};
 use crate::window::manifest::{Manifest, Next, generations_of, walk};
 
-/// Brings the shards back as rows and manifest entries say, and tells the log where each begins. What the manifest
-/// copy expects and is not there is fenced. Answers the shards that are to be erased.
+/// Creates the shards from their rows and manifest entries and sets their WAL bases. Fences data that the
+/// ledger lists but RocksDB lacks. Returns the shards to erase.
 pub(crate) fn restore(
     core: &StoreCore,
     opened: &mut Opened,
@@ -38,14 +38,14 @@ pub(crate) fn restore(
     let (doubtful, strange): (Vec<_>, Vec<_>) = std::mem::take(&mut manifest.doubtful)
         .into_iter()
         .partition(|(shard, ..)| stored.iter().any(|stored| stored.id == *shard));
-    // A shard that was removed, and of which a manifest entry is seen again.
+    // Removed shards whose manifest entries have reappeared.
     let mut void: BTreeSet<ShardId> = strange.into_iter().map(|(shard, ..)| shard).collect();
     for (shard, window_ms, listed) in manifest_copy.missing(&manifest).into_iter().chain(doubtful) {
         if !is_void.contains(&shard) {
             let span_ms = core.config.window_ms.saturating_mul(i64::from(listed.windows));
             core.damages.lose(shard, window_ms, listed, span_ms);
             used.insert(listed.generation(window_ms));
-            // Its number stays its own.
+            // Never reuse the number of a lost generation.
             core.generations.note(window_ms, listed.number);
         }
     }
@@ -57,7 +57,7 @@ pub(crate) fn restore(
     let bare = remove_orphans(core, &used, &known)?;
     let mut room = lost_files::MOST_READ;
     for (shard, of_shard) in manifest.iter_mut().filter(|(shard, _)| !is_void.contains(shard)) {
-        // A manifest entry without an index answers nothing at all, which must not be taken for what it had.
+        // A generation without an index would silently read as empty.
         fence_lost(core, *shard, of_shard, |shard, of, listed| {
             bare.contains(&of) || went_along(core, lost, shard, (of.window_ms, *listed), &mut room)
         });
@@ -74,7 +74,7 @@ pub(crate) fn restore(
         let (mut shard, has_rows) = load_shard(core, stored, account, opened)?;
         let through = of_shard.values().flatten().map(|listed| listed.through).max().unwrap_or(Seq(0));
         shard.manifest = of_shard;
-        // Only committed entries are written out.
+        // Only committed entries are flushed.
         shard.committed = shard.committed.max(through);
         opened.set_base(id, shard.base)?;
         let account = account.filter(|account| account.last > opened.last(id));
@@ -98,9 +98,9 @@ pub(crate) fn restore(
     Ok(void.into_iter().collect())
 }
 
-/// A shard as its rows say, without its windows; fenced as a whole where they cannot be read, or are older ones than
-/// the manifest copy knows and the log does not make up for it. Also answers whether all rows but its own are still to be
-/// read: they can wait where their damage would change nothing that is decided here.
+/// Loads a shard without its generations. Fences it if its rows are unreadable, or are older than the ledger
+/// and the WAL does not cover the gap. The flag is true if the rows other than the meta row are left for the
+/// replay, which is safe when their corruption could not affect startup.
 fn load_shard(
     core: &StoreCore,
     stored: StoredShard,
@@ -109,7 +109,7 @@ fn load_shard(
 ) -> Result<(Shard, bool), Error> {
     let id = stored.id;
     let read = core.rows.health.note(stored.meta);
-    // Whatever says under which epoch it may have answered, and where its log begins.
+    // Take the highest epoch and WAL base that any source records.
     let row = read.as_ref().copied().unwrap_or_default();
     let known = account.cloned().unwrap_or_default();
     let epoch = row.epoch.max(known.epoch).max(opened.last_epoch(id));
@@ -138,7 +138,7 @@ fn load_shard(
     }
 }
 
-/// Removes indexes whose data never went in. Answers the generations that are used and have no index.
+/// Deletes indexes whose data was never ingested. Returns the generations in `used` that have no index.
 fn remove_orphans(
     core: &StoreCore,
     used: &HashSet<Generation>,
@@ -156,7 +156,7 @@ fn remove_orphans(
         let prefix = keys::generation(of);
         core.rocks.delete_range(keys::INDEX, &prefix, &keys::after(&prefix))?;
     }
-    // What is there and cannot be read says so by itself.
+    // An unreadable index counts as present: reading it reports the corruption.
     let is_there = |of: &Generation| -> Result<bool, Error> {
         let prefix = keys::generation(*of);
         let cursor = core.rocks.cursor(keys::INDEX, &prefix, &keys::after(&prefix))?;
@@ -171,7 +171,7 @@ fn remove_orphans(
     Ok(without)
 }
 
-/// Why a store is not opened of which a shard's rows cannot be read, and nothing else says what it has answered.
+/// The startup error for a shard whose rows are unreadable and that the ledger does not list.
 fn unknown(shard: ShardId, error: &Error) -> Error {
     Error::corrupt(format!(
         "the rows of shard {shard} cannot be read, and the manifest copy does not say what they were ({error}): restore the \

@@ -226,7 +226,7 @@ impl Compactor {
         Ok(bytes)
     }
 
-    /// Removes replaced generations that nobody reads.
+    /// Deletes obsolete generations that have no readers left.
     pub(crate) fn remove_obsolete(&self) -> Result<(), Error> {
         // A shard that is being installed has data before it is seen.
         let _no_install = self.core.locks.flush();

@@ -280,7 +280,7 @@ impl Flusher {
         Ok(nearest)
     }
 
-    /// Removes what neither this node nor a replica that lags needs of the log.
+    /// Removes the WAL segments that neither this node nor a lagging replica needs.
     pub(crate) fn trim_wal(&self) -> Result<(), Error> {
         if self.core.locks.is_pinned() {
             return Ok(());
@@ -289,7 +289,7 @@ impl Flusher {
         let wanted = |shard| self.core.find(shard).and_then(|handle| handle.held());
         let mut trimmed = log.would_trim(keep, &|shard| self.core.base_seq(shard), &wanted);
         if trimmed.removed > 0 {
-            // What the log says no more, the manifest copy must.
+            // The ledger must record the bases before the WAL loses the entries.
             self.ledger.write()?;
             trimmed = log.trim(keep, &|shard| self.ledger.copied_base(shard), &wanted)?;
         }

@@ -6,7 +6,7 @@ use crate::recovery::ledger_writer::LedgerWriter;
 use crate::shard::ManifestEntry;
 use crate::store_core::StoreCore;
 
-/// Drops whole windows that are past retention, class by class.
+/// Drops expired windows of every retention class, unless a snapshot is being read.
 pub(crate) fn apply_retention(core: &StoreCore, ledger: &LedgerWriter, now_ms: i64) -> Result<(), Error> {
     if core.locks.is_pinned() {
         return Ok(());
@@ -20,11 +20,11 @@ pub(crate) fn apply_retention(core: &StoreCore, ledger: &LedgerWriter, now_ms: i
     Ok(())
 }
 
-/// Drops the windows of a class that end before a time. While nothing is flushed or installed.
+/// Drops the windows of a class that end before `kept_from_ms`. The caller holds the flush lock.
 fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, kept_from_ms: i64) -> Result<(), Error> {
     let window_ms = core.config.window_ms;
     let handles = core.handles();
-    // A merged window that is partly inside stays, and so does all that begins with it or later.
+    // Keep a compacted window that is partly within retention, and all that start with or after it.
     let mut end_ms = kept_from_ms.saturating_sub(window_ms).saturating_add(1);
     for handle in &handles {
         for (start_ms, manifest) in handle.state.read().manifest.range(..end_ms) {
@@ -48,8 +48,8 @@ fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, kept_from_ms:
         }
     }
     if core.damages.forget_before(class, kept_from_ms) || dropped > 0 {
-        // A disk that is full must not keep what makes room from going. Should the manifest copy then name what is
-        // gone, that is past retention when it is looked at.
+        // A full disk must not prevent freeing space. If the ledger then lists dropped generations, they are
+        // past retention by the time it is read.
         if let Err(error) = ledger.write() {
             tracing::warn!(%error, "the manifest copy cannot be written before windows are dropped");
         }

@@ -6,13 +6,13 @@ use tricord_model::ShardId;
 
 use crate::store_core::StoreCore;
 
-/// A memtable stays open at least so long, so that late data comes together in few files.
+/// Minimum time that a memtable stays open, so that late data is batched into few files.
 const MIN_OPEN_MS: i64 = 5 * 60_000;
-/// From this share of the memory limit on, the oldest windows are written early …
+/// Percentage of the memory limit at which the oldest windows are flushed early.
 pub(crate) const HIGH_PERCENT: u64 = 60;
-/// … until this share is left.
+/// Percentage of the memory limit at which early flushing stops.
 const LOW_PERCENT: u64 = 40;
-/// Log records of a window are written out when they take so many bytes inflated, as they are when they are written.
+/// A window is flushed when its log records reach this uncompressed size, because a flush decompresses them.
 const MAX_INFLATED_LOGS: u64 = 128 << 20;
 
 /// Returns the shard and start time of each window that is due.
@@ -60,7 +60,7 @@ fn make_room(
     }
 }
 
-/// Chooses the windows of shards that hold on to the oldest segment of a log that has grown long.
+/// If the WAL is too large, chooses the windows that prevent trimming its oldest segment.
 fn unpin(core: &StoreCore, chosen: &mut HashSet<(ShardId, i64)>) {
     let Some(log) = core.log.get() else { return };
     let most = (core.config.memory_limit_bytes / 2).max(4 * core.config.segment_bytes);
