@@ -6,24 +6,26 @@
 //! docs/internals/format.md describes every key and block.
 
 pub mod block;
+pub mod columns;
 mod config;
 mod durable;
 mod error;
 pub mod events;
 mod format;
+mod locks;
 pub mod logs;
 mod maintain;
 pub mod metrics;
 mod open;
-mod phases;
+mod parallel;
 mod reader;
 mod recovery;
 mod replay;
 mod shard;
-mod side_by_side;
 mod signal;
 mod snapshot;
 mod store;
+mod store_core;
 pub mod traces;
 pub mod wal;
 mod window;

@@ -13,7 +13,7 @@ use crate::Error;
 use crate::reader::{FEW, Range, Reader};
 use crate::shard::Shard;
 use crate::signal::Signal;
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 
 impl Reader {
     /// Label sets of series that satisfy any of the alternatives (all series where none is given) and that have
@@ -87,7 +87,7 @@ impl Reader {
     /// As [`Reader::series`].
     pub fn estimate(&self, matchers: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Result<Estimate, Error> {
         let Some(range) = self.range(start_ms, end_ms) else { return Ok(Estimate::default()) };
-        let window_ms = self.inner.config.window_ms.max(1);
+        let window_ms = self.core.config.window_ms.max(1);
         let overlap = |start_ms: i64, span_ms: i64| {
             let from = range.from_ms.max(start_ms);
             let until = range.until_ms.saturating_add(1).min(start_ms.saturating_add(span_ms));
@@ -160,7 +160,7 @@ impl Reader {
 /// Adds the series of a generation that satisfy any of the alternatives where those are few: their labels are read once
 /// for many questions, and are soon sorted. `seen` has the fingerprints of those that other generations have added.
 fn few(
-    disk: &Disk<'_>,
+    disk: &GenerationReader<'_>,
     matchers: &[Vec<Matcher>],
     seen: &mut HashSet<u128>,
     found: &mut Vec<Labels>,

@@ -14,7 +14,7 @@ use crate::reader::{FEW, Range, Reader};
 use crate::shard::{ManifestEntry, Shard};
 use crate::signal::Signal;
 use crate::window::cache::Kind;
-use crate::window::disk::Disk;
+use crate::window::disk::GenerationReader;
 
 /// So many values of a label are looked at for each series before the series are looked at instead.
 const VALUES_PER_SERIES: u64 = 4;
@@ -135,7 +135,7 @@ impl Reader {
     /// of; `None` where those are all.
     pub(super) fn places(
         &self,
-        disk: &Disk<'_>,
+        disk: &GenerationReader<'_>,
         of: &(i64, ManifestEntry),
         matchers: &[Vec<Matcher>],
         deletes: &mut Deletes,
@@ -156,12 +156,12 @@ impl Reader {
     /// All values of a label, or all names, in some generations. Those of each one are kept too: when another has come, it
     /// alone is read.
     fn all_texts(&self, only: Option<&str>, all: &[Part]) -> Result<Arc<Vec<String>>, Error> {
-        let mut key = self.inner.cache.key(Kind::Texts);
+        let mut key = self.core.cache.key(Kind::Texts);
         // No label has an empty name.
         key.bytes(only.unwrap_or_default().as_bytes());
         key.bytes(self.tenant.as_str().as_bytes());
         all.iter().for_each(|(shard, of)| _ = key.generation(*shard, of));
-        self.inner.cache.texts(key.finish(), || match all {
+        self.core.cache.texts(key.finish(), || match all {
             [(shard, of)] => stored_texts(only, &self.disk(*of, *shard)),
             _ => self.united_texts(only, all),
         })
@@ -217,7 +217,7 @@ impl Reader {
 }
 
 /// All values of a label, or all names, in the index of a generation, sorted.
-fn stored_texts(only: Option<&str>, disk: &Disk<'_>) -> Result<Vec<String>, Error> {
+fn stored_texts(only: Option<&str>, disk: &GenerationReader<'_>) -> Result<Vec<String>, Error> {
     let mut texts = Vec::new();
     let mut take = |text: &str| {
         texts.push(text.to_owned());
@@ -232,7 +232,11 @@ fn stored_texts(only: Option<&str>, disk: &Disk<'_>) -> Result<Vec<String>, Erro
 }
 
 /// Adds those of some series of a generation.
-fn texts_of(wanted: &mut Wanted<'_>, disk: &Disk<'_>, places: &RoaringBitmap) -> Result<(), Error> {
+fn texts_of(
+    wanted: &mut Wanted<'_>,
+    disk: &GenerationReader<'_>,
+    places: &RoaringBitmap,
+) -> Result<(), Error> {
     if places.len() <= FEW {
         return texts_of_series(wanted, disk, places);
     }
@@ -267,7 +271,11 @@ fn texts_of(wanted: &mut Wanted<'_>, disk: &Disk<'_>, places: &RoaringBitmap) ->
 }
 
 /// The same, from the labels of the series themselves.
-fn texts_of_series(wanted: &mut Wanted<'_>, disk: &Disk<'_>, places: &RoaringBitmap) -> Result<(), Error> {
+fn texts_of_series(
+    wanted: &mut Wanted<'_>,
+    disk: &GenerationReader<'_>,
+    places: &RoaringBitmap,
+) -> Result<(), Error> {
     disk.series(places, &mut |_, found| {
         found.pairs(&mut |name, value| match wanted.only {
             Some(only) if only == name => wanted.add(value),

@@ -10,7 +10,7 @@ use super::files::Files;
 use super::index::Place;
 use super::record::{self, Kind, Record};
 use super::{Checked, summary};
-use crate::side_by_side::side_by_side;
+use crate::parallel::parallel_map;
 use crate::{Entry, Error};
 
 /// The first bytes of every segment; the last one is the version.
@@ -151,9 +151,9 @@ fn scan(bytes: &[u8], path: &Path, is_last: bool) -> Result<Scanned, Error> {
 const PIECE_BYTES: usize = if cfg!(test) { 100 } else { 256 << 10 };
 
 /// Reads a segment piece by piece; `None` unless it consists of whole records and nothing else.
-fn scan_sound(mut input: impl Read, bytes: &mut Vec<u8>) -> io::Result<Option<Scanned>> {
-    bytes.clear();
-    input.by_ref().take(MAGIC.len() as u64).read_to_end(bytes)?;
+fn scan_sound(mut input: impl Read) -> io::Result<Option<Scanned>> {
+    let mut bytes = Vec::new();
+    input.by_ref().take(MAGIC.len() as u64).read_to_end(&mut bytes)?;
     if bytes != MAGIC {
         return Ok(None);
     }
@@ -185,7 +185,7 @@ fn scan_sound(mut input: impl Read, bytes: &mut Vec<u8>) -> io::Result<Option<Sc
 }
 
 /// At most so many segments are read at once: one that is not sound is in memory as a whole.
-const SCANNED_AT_ONCE: usize = 8;
+const MAX_PARALLEL_SCANS: usize = 8;
 
 /// Scans segments, several at once. Of several that are damaged the first one is told.
 pub(crate) fn scan_all(
@@ -193,17 +193,19 @@ pub(crate) fn scan_all(
     segments: &[Segment],
     checked: Checked,
 ) -> Result<Vec<Scanned>, Error> {
-    let scanned = side_by_side(segments.iter().enumerate(), SCANNED_AT_ONCE, |(at, segment), bytes| {
-        let (path, is_last) = (&segment.path, at + 1 == segments.len());
-        if let Some(known) =
-            (!is_last && checked == Checked::WhenRead).then(|| summary::read(files, segment)).flatten()
-        {
-            return Ok(known);
-        }
-        // After a crash the last one mostly ends in zeros.
-        let sound = if is_last { None } else { scan_sound(files.stream(path)?, bytes).ok().flatten() };
-        sound.map_or_else(|| scan(&files.read(path)?, path, is_last), Ok)
-    });
+    let last = segments.last().map(|segment| segment.number);
+    let scanned =
+        parallel_map(segments, MAX_PARALLEL_SCANS, |segment: &Segment| -> Result<Scanned, Error> {
+            let (path, is_last) = (&segment.path, Some(segment.number) == last);
+            if let Some(known) =
+                (!is_last && checked == Checked::WhenRead).then(|| summary::read(files, segment)).flatten()
+            {
+                return Ok(known);
+            }
+            // After a crash the last one mostly ends in zeros.
+            let sound = if is_last { None } else { scan_sound(files.stream(path)?).ok().flatten() };
+            sound.map_or_else(|| scan(&files.read(path)?, path, is_last), Ok)
+        })?;
     scanned.into_iter().collect()
 }
 
@@ -231,17 +233,16 @@ mod tests {
                 Entry { shard: ShardId(3), seq: Seq(seq), epoch: Epoch(1), payload: vec![9; len].into() };
             record::write(&mut bytes, Kind::Entry, true, &entry);
         }
-        let room = &mut Vec::new();
-        let (sound, whole) = (scan_sound(&bytes[..], room).unwrap(), scan(&bytes, Path::new("a"), false));
+        let (sound, whole) = (scan_sound(&bytes[..]).unwrap(), scan(&bytes, Path::new("a"), false));
         let (sound, whole) = (sound.unwrap(), whole.unwrap());
         assert_eq!((sound.records.len(), sound.len), (5, bytes.len() as u64));
         assert_eq!(sound.records, whole.records);
         for at in 0..bytes.len() {
             let mut changed = bytes.clone();
             changed[at] ^= 1;
-            assert!(scan_sound(&changed[..], room).unwrap().is_none(), "byte {at}");
+            assert!(scan_sound(&changed[..]).unwrap().is_none(), "byte {at}");
             let is_between = whole.records.iter().any(|record| record.offset == at as u64);
-            assert_eq!(scan_sound(&bytes[..at], room).unwrap().is_some(), is_between, "{at} bytes");
+            assert_eq!(scan_sound(&bytes[..at]).unwrap().is_some(), is_between, "{at} bytes");
         }
     }
 }

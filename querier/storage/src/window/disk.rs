@@ -1,14 +1,15 @@
-//! Reading one tenant's data of one shard in one generation of a window.
+//! Reads one tenant's data in one generation of a shard, and attributes corruption to that generation.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Instant;
 
 use tricord_model::{ShardId, Tenant, moment};
-use tricord_rocks::{Pinned, Rocks, Visit};
+use tricord_rocks::Visit;
 
 use super::cache::{Key, Kind, ReadCache};
 use super::keys::{self, Section};
+use super::source::{GenerationSource, StoredValue};
 use crate::Error;
 use crate::recovery::damage::Damages;
 use crate::shard::ManifestEntry;
@@ -16,27 +17,27 @@ use crate::shard::handle::Shards;
 
 /// What windows are read with.
 #[derive(Clone, Copy)]
-pub(crate) struct OnDisk<'a> {
-    pub(crate) rocks: &'a Rocks,
+pub(crate) struct DiskReadContext<'a> {
+    pub(crate) source: &'a dyn GenerationSource,
     /// Where damage is noted that is met.
     pub(crate) damages: &'a Damages,
     /// Who says what still counts; `None` where all does that is read.
     pub(crate) shards: Option<&'a Shards>,
     pub(crate) window_len_ms: i64,
     /// That of a reader for queries.
-    pub(crate) patience: Option<&'a Patience>,
+    pub(crate) patience: Option<&'a IoPolicy>,
 }
 
 /// Whether a reader may wait for files, and whether it has needed any.
 #[derive(Debug, Default)]
-pub(crate) struct Patience {
+pub(crate) struct IoPolicy {
     /// Where it may not: when it has to be done.
     pub(crate) until: Option<Instant>,
     has_needed_files: AtomicBool,
     steps: AtomicU8,
 }
 
-impl Patience {
+impl IoPolicy {
     /// Whether to look at the clock at this step: that takes as long as a shard in which nothing is found.
     pub(crate) fn should_look(&self) -> bool {
         let steps = self.steps.load(Ordering::Relaxed);
@@ -59,8 +60,8 @@ impl Patience {
 }
 
 /// A tenant's part of a generation.
-pub(crate) struct Disk<'a> {
-    on: OnDisk<'a>,
+pub(crate) struct GenerationReader<'a> {
+    on: DiskReadContext<'a>,
     pub(crate) cache: &'a ReadCache,
     shard: ShardId,
     window_ms: i64,
@@ -73,9 +74,9 @@ pub(crate) struct Disk<'a> {
     pub(crate) bytes: &'a AtomicU64,
 }
 
-impl<'a> Disk<'a> {
+impl<'a> GenerationReader<'a> {
     pub(crate) fn new(
-        on: OnDisk<'a>,
+        on: DiskReadContext<'a>,
         cache: &'a ReadCache,
         (window_ms, listed): (i64, ManifestEntry),
         shard: ShardId,
@@ -122,7 +123,7 @@ impl<'a> Disk<'a> {
         to: &[u8],
         visit: Visit<'_, Error>,
     ) -> Result<(), Error> {
-        self.told(self.files()?.scan::<Error>(family, from, to, visit))
+        self.told(self.source()?.scan(family, from, to, visit))
     }
 
     pub(crate) fn key(&self, kind: Kind) -> Key {
@@ -136,10 +137,10 @@ impl<'a> Disk<'a> {
         self.listed.is_merged
     }
 
-    /// The files, where the reader may wait for them.
-    pub(crate) fn files(&self) -> Result<&'a Rocks, Error> {
-        self.on.patience.map_or(Ok(()), Patience::need_files)?;
-        Ok(self.on.rocks)
+    /// Returns the generation's source, or [`Error::Cancelled`] if the reader must not block on I/O.
+    pub(crate) fn source(&self) -> Result<&'a dyn GenerationSource, Error> {
+        self.on.patience.map_or(Ok(()), IoPolicy::need_files)?;
+        Ok(self.on.source)
     }
 
     /// Where everything of the tenant in this generation lies.
@@ -158,13 +159,18 @@ impl<'a> Disk<'a> {
         (first(u32::from(place)), first(u32::from(place) + 1))
     }
 
-    pub(crate) fn get(&self, family: &str, key: &[u8]) -> Result<Option<Pinned<'a>>, Error> {
-        let value = self.told(self.files()?.get(family, key).map_err(Error::from))?;
+    pub(crate) fn get(&self, family: &str, key: &[u8]) -> Result<Option<StoredValue<'a>>, Error> {
+        let value = self.told(self.source()?.get(family, key))?;
         self.bytes.fetch_add(value.as_ref().map_or(0, |value| value.len() as u64), Ordering::Relaxed);
         Ok(value)
     }
 
-    pub(crate) fn block(&self, family: &str, section: Section, number: u32) -> Result<Pinned<'a>, Error> {
+    pub(crate) fn block(
+        &self,
+        family: &str,
+        section: Section,
+        number: u32,
+    ) -> Result<StoredValue<'a>, Error> {
         let key = keys::block(self.prefix(), section, number);
         self.get(family, &key)?
             .ok_or_else(|| self.damaged(format!("block {number} of {section:?} is missing")))
