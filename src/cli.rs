@@ -1,14 +1,34 @@
-//! The command line: all commands with their own arguments. The flags that stand for settings are added to it by
-//! [`given`].
+//! The command line: argument parsing, dispatch, and one module per command. [`flags`] adds a flag for each setting.
 
+mod backup;
+mod check;
+mod check_log_rules;
+mod check_web_config;
+mod client;
+mod cluster;
+mod flags;
+mod generate;
+mod local_cluster;
+mod logs;
+mod os;
+mod query;
+mod rules;
+mod stderr;
+mod table;
+mod tenant;
+
+use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use anyhow::{Context, Result};
+use clap::error::ErrorKind;
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use tricord_model::{ByteSize, HumanDuration};
+use tricord_runtime::LogFormat;
 
-use crate::{
-    check, check_log_rules, cluster, generate, given, local_cluster, logs, query, rules, tenant, web_config,
-};
+use crate::config::{Given, settings, web_config};
+use crate::server::process::Process;
+use crate::server::{self, Role};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -61,7 +81,7 @@ pub(crate) enum Command {
     Logs(logs::Arguments),
     Check(check::Arguments),
     CheckLogRules(check_log_rules::Arguments),
-    CheckWebConfig(web_config::Arguments),
+    CheckWebConfig(check_web_config::Arguments),
     Rules(rules::Arguments),
     #[command(hide = true)]
     Generate(generate::Arguments),
@@ -81,9 +101,127 @@ pub(crate) struct Parent {
     pub(crate) pid: Option<i32>,
 }
 
+// Shared by the `cluster` and `tenant` commands. Not a doc comment: that would become the help of the commands.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct Patience {
+    /// How long to wait for the metadata group
+    #[arg(long, visible_alias = "timeout-s", value_name = "DURATION", default_value = "30s", value_parser = seconds)]
+    pub(crate) timeout: Duration,
+}
+
+/// Parses the command line of the process, runs the command and returns its exit code.
+pub fn run() -> ExitCode {
+    os::disable_huge_pages();
+    os::raise_open_file_limit();
+    // Needed by HTTPS clients. Fails only if a provider is already installed.
+    let _ = tricord_runtime::crypto().install_default();
+    let mut command = command();
+    let matches = command.get_matches_mut();
+    let given = match Given::read(&command, &matches) {
+        Ok(given) => given,
+        Err(why) => command.error(ErrorKind::UnknownArgument, why).exit(),
+    };
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    match run_blocking(cli, &given) {
+        Ok(code) => code,
+        Err(error) => {
+            stderr::print(&format!("tricord: {error:#}\n"));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run_blocking(cli: Cli, given: &Given) -> Result<ExitCode> {
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start threads")?;
+    // Blocking work that outlives the stop (a scan of a cancelled query) must not keep the process.
+    let result = runtime.block_on(dispatch(cli.command.unwrap_or(Command::All(Parent::default())), given));
+    runtime.shutdown_timeout(Duration::from_secs(5));
+    result
+}
+
+async fn dispatch(command: Command, given: &Given) -> Result<ExitCode> {
+    match command {
+        Command::Check(arguments) => return Ok(check::run(&arguments).await),
+        Command::CheckLogRules(arguments) => check_log_rules::run(&arguments)?,
+        Command::CheckWebConfig(arguments) => check_web_config::run(&arguments)?,
+        Command::Rules(arguments) => return rules::run(&arguments, given).await,
+        Command::Generate(arguments) => generate::run(&arguments)?,
+        Command::Query(arguments) => {
+            init_command_logging()?;
+            query::run(&arguments, given).await?;
+        }
+        Command::Logs(arguments) => {
+            init_command_logging()?;
+            logs::run(&arguments, given, os::shutdown_on_signals()?).await?;
+        }
+        Command::Config { page: true } => table::print(&settings::reference_doc())?,
+        Command::Config { page: false } => {
+            let mut settings = given.load_settings()?;
+            tricord_runtime::init_logging(settings.log_format, &settings.log, None)?;
+            warn_of_unknown_variables();
+            if settings.redact_passwords() {
+                tracing::warn!(
+                    "passwords in URLs are redacted; restore them before you use this output as a settings file"
+                );
+            }
+            table::print(&settings.to_yaml()?)?;
+        }
+        Command::Cluster(arguments) => {
+            init_command_logging()?;
+            let settings = given.load_settings()?;
+            web_config::open_peers(&settings.rpc_tls)?;
+            cluster::run(arguments.command, &settings).await?;
+        }
+        Command::Tenant(arguments) => {
+            init_command_logging()?;
+            let settings = given.load_settings()?;
+            web_config::open_peers(&settings.rpc_tls)?;
+            tenant::run(arguments.command, &settings).await?;
+        }
+        Command::LocalCluster(arguments) => {
+            os::exit_with_parent(arguments.parent.pid)?;
+            tricord_runtime::init_logging(LogFormat::Text, "info", None)?;
+            local_cluster::run(&arguments, os::shutdown_on_signals()?).await?;
+        }
+        Command::All(parent) => run_role(Role::All, parent, given).await?,
+        Command::Ingester(parent) => run_role(Role::Ingester, parent, given).await?,
+        Command::Querier(parent) => run_role(Role::Querier, parent, given).await?,
+        Command::Proxy(parent) => run_role(Role::Proxy, parent, given).await?,
+        Command::Metadata(parent) => run_role(Role::Metadata, parent, given).await?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Logs only warnings and errors, for commands that print their result.
+fn init_command_logging() -> Result<()> {
+    Ok(tricord_runtime::init_logging(LogFormat::Text, "warn", None)?)
+}
+
+async fn run_role(role: Role, parent: Parent, given: &Given) -> Result<()> {
+    os::exit_with_parent(parent.pid)?;
+    let process = Process::new(given.load_settings()?);
+    let settings = &process.settings;
+    let collected = settings.own_telemetry.then(|| process.collected.clone());
+    tricord_runtime::init_logging(settings.log_format, &settings.log, collected)?;
+    warn_of_unknown_variables();
+    let shutdown = os::shutdown_on_signals()?;
+    server::run(role, process, shutdown).await
+}
+
+fn warn_of_unknown_variables() {
+    let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+    for variable in settings::unknown_variables(names) {
+        tracing::warn!(
+            variable,
+            "no setting has this variable, so it has no effect; `tricord --help` lists all"
+        );
+    }
+}
+
 /// The whole command line, with the flags of settings.
 pub(crate) fn command() -> clap::Command {
-    given::add_flags(Cli::command())
+    flags::add_flags(Cli::command())
 }
 
 /// Reads a time to wait; a plain number is one of seconds.

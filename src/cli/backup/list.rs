@@ -1,0 +1,112 @@
+//! `tricord cluster backups`: what backups there are in a place.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use serde::Serialize;
+
+use super::folders;
+use super::manifest::Manifest;
+use super::place::Place;
+use crate::cli::table;
+
+const HELP: &str = "\
+Each backup can be restored alone: give PLACE/NAME to `tricord cluster restore --from`, or PLACE for the newest one. NEW is what \
+was written for a backup; the rest of it was there.
+
+Examples:
+  tricord cluster backups --in /backup
+  tricord cluster backups --in s3://bucket/tricord";
+
+/// Lists the backups in a directory or in object storage
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+pub(crate) struct ListArguments {
+    /// Where they are kept, as `tricord cluster backup --into` was told
+    #[arg(long = "in", value_name = "PLACE")]
+    place: PathBuf,
+    /// For machines
+    #[arg(long)]
+    json: bool,
+}
+
+/// A backup as it is shown.
+#[derive(Serialize)]
+struct Row {
+    name: String,
+    state: String,
+    created: Option<String>,
+    cluster_id: Option<String>,
+    shards: Option<usize>,
+    missing: Vec<u32>,
+    bytes: Option<u64>,
+    new_bytes: Option<u64>,
+}
+
+impl Row {
+    fn new(name: &str, state: String, manifest: Option<Manifest>) -> Self {
+        let of = manifest.as_ref();
+        Self {
+            name: name.to_owned(),
+            state,
+            shards: of.map(|manifest| manifest.copies.len()),
+            bytes: of.map(Manifest::bytes),
+            new_bytes: of.map(Manifest::new_bytes),
+            created: of.map(|manifest| manifest.created.clone()),
+            cluster_id: of.map(|manifest| manifest.cluster_id.clone()),
+            missing: manifest.map(|manifest| manifest.missing).unwrap_or_default(),
+        }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let bytes = |count: Option<u64>| count.map(table::bytes).unwrap_or_default();
+        vec![
+            self.name.clone(),
+            self.cluster_id.clone().unwrap_or_default(),
+            self.shards.map(|shards| shards.to_string()).unwrap_or_default(),
+            bytes(self.bytes),
+            bytes(self.new_bytes),
+            self.state.clone(),
+        ]
+    }
+}
+
+/// Runs the command.
+pub(crate) async fn list(arguments: &ListArguments) -> Result<()> {
+    let place = Place::open(&arguments.place)?;
+    let mut rows = Vec::new();
+    for folder in folders::list(&place).await? {
+        let (state, manifest) = match Manifest::find(&place, &folder.name).await {
+            Ok(Some(manifest)) => (state(&manifest), Some(manifest)),
+            Ok(None) if folder.is_marked() => {
+                ("being written, or marks that backups are read".to_owned(), None)
+            }
+            // It was removed or interrupted, and may have files that others use.
+            Ok(None) => continue,
+            Err(error) => (format!("{error:#}"), None),
+        };
+        rows.push(Row::new(&folder.name, state, manifest));
+    }
+    // One of an older build lies alone in its directory.
+    if rows.is_empty()
+        && let Some(manifest) = Manifest::find(&place, "").await?
+    {
+        rows.push(Row::new(".", state(&manifest), Some(manifest)));
+    }
+    table::print(&match rows.as_slice() {
+        _ if arguments.json => format!("{}\n", serde_json::to_string_pretty(&rows)?),
+        [] => format!("there are no backups in {}\n", place.shown()),
+        rows => {
+            let cells: Vec<_> = rows.iter().map(Row::cells).collect();
+            table::render(&["NAME", "CLUSTER", "SHARDS", "SIZE", "NEW", "STATE"], &cells)
+        }
+    })
+}
+
+fn state(manifest: &Manifest) -> String {
+    match manifest.missing.len() as u64 {
+        0 => "whole".to_owned(),
+        missing => format!("lacks {}", table::many(missing, "shard")),
+    }
+}

@@ -1,0 +1,57 @@
+//! `tricord check-log-rules FILE`: whether a file of rules for logs is right, and what would become of lines.
+
+use std::fmt::Write;
+use std::io::BufRead;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use clap::Args;
+use tricord_model::Tenant;
+
+use crate::cli::{stderr, table};
+use crate::config::LogRulesFile;
+
+const HELP: &str = "\
+Examples:
+  tricord check-log-rules rules.yaml
+  tricord check-log-rules rules.yaml --stream '{service_name=\"shop\"}' < shop.log";
+
+/// Checks a file for --log-rules, and shows what its rules make of lines
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+pub(crate) struct Arguments {
+    /// The file
+    file: PathBuf,
+    /// Read lines of this stream from stdin, and print what would be stored
+    #[arg(long, value_name = "{LABEL=\"VALUE\",…}")]
+    stream: Option<String>,
+    /// Whose lines they are
+    #[arg(long, default_value = Tenant::DEFAULT, requires = "stream")]
+    tenant: String,
+}
+
+/// Runs the command.
+pub(crate) fn run(arguments: &Arguments) -> Result<()> {
+    let rules = LogRulesFile::load(&arguments.file)?.rules;
+    let Some(stream) = &arguments.stream else {
+        let count = table::many(rules.counts().count() as u64, "rule");
+        return table::print(&format!("{}: {count}, no errors\n", arguments.file.display()));
+    };
+    let tenant = Tenant::new(&arguments.tenant)?;
+    for line in std::io::stdin().lock().lines() {
+        let line = line.context("cannot read lines from stdin")?;
+        let shown = match rules.try_line(&tenant, stream, &line)? {
+            Some(tried) => format!("{} {} {}\n", tried.stream, tried.metadata, tried.line),
+            None => format!("dropped: {line}\n"),
+        };
+        if !table::write(&shown)? {
+            break;
+        }
+    }
+    let mut counts = String::new();
+    for (rule, records) in rules.counts() {
+        let _ = writeln!(counts, "rule {rule:?} dropped or changed {}", table::many(records, "line"));
+    }
+    stderr::print(&counts);
+    Ok(())
+}

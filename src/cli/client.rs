@@ -1,0 +1,366 @@
+//! HTTP client for commands that query a running server.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail};
+use clap::Args;
+use reqwest::StatusCode;
+use reqwest::redirect::{Action, Attempt, Policy};
+
+use crate::config::Given;
+use crate::config::web_config;
+
+/// Who is asked where nothing else is said.
+const DEFAULT_URL: &str = "http://127.0.0.1:7300";
+/// How often an answer may lead to another address.
+const MAX_REDIRECTS: usize = 5;
+
+// Not a doc comment: that would become the help of the commands.
+#[derive(Debug, Args)]
+pub(crate) struct Whom {
+    /// Whom to ask: HOST:PORT or a URL [default: http://127.0.0.1:7300]
+    #[arg(long, env = "TRICORD_URL", hide_env_values = true)]
+    url: Option<String>,
+    /// Tenant (header X-Scope-OrgID)
+    #[arg(long)]
+    tenant: Option<String>,
+    /// File with a token to come in with, where --url has no NAME:PASSWORD@
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// Certificate of the authority that has signed the server's, as PEM
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// Take any certificate of the server
+    #[arg(long)]
+    insecure: bool,
+}
+
+impl Whom {
+    /// The server to ask.
+    pub(crate) fn server(&self, given: &Given) -> Result<Server> {
+        let base = match &self.url {
+            Some(url) => base_url(url)?,
+            None if given.names_file => {
+                let settings = given.load_settings()?;
+                let scheme = if web_config::has_tls(&settings.web_config) { "https" } else { "http" };
+                base_url(&format!("{scheme}://{}", listener(&settings.http_listen)))?
+            }
+            None => DEFAULT_URL.to_owned(),
+        };
+        self.at(base)
+    }
+
+    /// Another server of the same system, as the same asker.
+    pub(crate) fn other(&self, url: &str) -> Result<Server> {
+        self.at(base_url(url)?)
+    }
+
+    /// The tenant that was named.
+    pub(crate) fn tenant(&self) -> Option<&str> {
+        self.tenant.as_deref()
+    }
+
+    fn at(&self, base: String) -> Result<Server> {
+        Ok(Server { http: self.client(&base)?, base, tenant: self.tenant.clone(), token: self.token()? })
+    }
+
+    fn token(&self) -> Result<Option<String>> {
+        let Some(path) = &self.token_file else { return Ok(None) };
+        let read =
+            std::fs::read_to_string(path).with_context(|| format!("--token-file {}", path.display()))?;
+        match read.trim() {
+            "" => bail!("--token-file {} is empty", path.display()),
+            token => Ok(Some(token.to_owned())),
+        }
+    }
+
+    fn client(&self, base: &str) -> Result<reqwest::Client> {
+        let mut client = reqwest::Client::builder()
+            .tls_danger_accept_invalid_certs(self.insecure)
+            .redirect(Policy::custom(stay_with_server));
+        if base.starts_with("http:") {
+            // A system without authorities has no need of them here.
+            client = client.tls_certs_only([]);
+        }
+        if let Some(path) = &self.ca_file {
+            let read = || anyhow::Ok(reqwest::Certificate::from_pem_bundle(&std::fs::read(path)?)?);
+            let certificates = read().with_context(|| format!("--ca-file {}", path.display()))?;
+            if certificates.is_empty() {
+                bail!("--ca-file {} has no certificate", path.display());
+            }
+            client = client.tls_certs_merge(certificates);
+        }
+        client.build().context("cannot make an HTTP client")
+    }
+}
+
+/// Follows a server to another of its own addresses, and to nobody else: the password and the data are for it.
+fn stay_with_server(attempt: Attempt<'_>) -> Action {
+    let to = attempt.url();
+    let is_own = |from: &reqwest::Url| {
+        from.host_str() == to.host_str() && (from.scheme() == to.scheme() || to.scheme() == "https")
+    };
+    match attempt.previous().len() <= MAX_REDIRECTS && attempt.previous().iter().all(is_own) {
+        true => attempt.follow(),
+        false => attempt.stop(),
+    }
+}
+
+/// A running tricord, as one of its tenants asks it.
+#[derive(Clone, Debug)]
+pub(crate) struct Server {
+    http: reqwest::Client,
+    base: String,
+    tenant: Option<String>,
+    token: Option<String>,
+}
+
+/// What came back, whatever its status.
+#[derive(Debug)]
+pub(crate) struct Answer {
+    /// The address that was asked.
+    pub(crate) url: String,
+    /// Its status.
+    pub(crate) status: StatusCode,
+    /// When it was given, by the server's clock.
+    pub(crate) date: Option<jiff::Timestamp>,
+    /// Its text.
+    pub(crate) body: String,
+    /// Which data it lacks, as the part of a sentence; empty where it lacks none.
+    pub(crate) lacks: String,
+}
+
+impl Answer {
+    /// Fails where data is missing and that is not allowed.
+    pub(crate) fn whole(&self, allow_partial: bool) -> Result<()> {
+        if !self.lacks.is_empty() && !allow_partial {
+            bail!("the answer lacks {}; --allow-partial takes it for an answer", self.lacks);
+        }
+        Ok(())
+    }
+}
+
+impl Server {
+    /// Asks the Prometheus API.
+    pub(crate) async fn prometheus(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<Answer> {
+        self.ask(format!("{}/api/v1/{endpoint}", self.base), form, &[]).await
+    }
+
+    /// Asks an endpoint of the Prometheus API that takes no forms.
+    pub(crate) async fn state(&self, endpoint: &str, parameters: &[(&str, &str)]) -> Result<Answer> {
+        let url = format!("{}/api/v1/{endpoint}", self.base);
+        let response = self.send_as(&url, self.http.get(&url).query(parameters), &[]).await?;
+        Self::read(url, response).await
+    }
+
+    /// Asks an endpoint of the Prometheus API, for whoever looks at errors himself.
+    pub(crate) async fn metrics(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<reqwest::Response> {
+        self.send(&format!("{}/api/v1/{endpoint}", self.base), form, &[]).await
+    }
+
+    /// The same for the API of Loki.
+    pub(crate) async fn logs(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<reqwest::Response> {
+        self.send(&format!("{}/loki/api/v1/{endpoint}", self.root()), form, &[]).await
+    }
+
+    /// The same for the API of Tempo.
+    pub(crate) async fn spans(
+        &self,
+        endpoint: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<reqwest::Response> {
+        let url = format!("{}/tempo/api/{endpoint}", self.root());
+        self.send_as(&url, self.http.get(&url).query(parameters), &[]).await
+    }
+
+    /// Sends a request of remote write.
+    pub(crate) async fn write(&self, body: Vec<u8>) -> Result<reqwest::Response> {
+        let url = format!("{}/api/v1/write", self.root());
+        let headers = [
+            ("Content-Type", "application/x-protobuf"),
+            ("Content-Encoding", "snappy"),
+            ("X-Prometheus-Remote-Write-Version", "0.1.0"),
+        ];
+        self.send_as(&url, self.http.post(&url).body(body), &headers).await
+    }
+
+    /// The same server as it answers another tenant, or several with `|` between them.
+    pub(crate) fn of_tenant(&self, tenant: String) -> Self {
+        Self { tenant: Some(tenant), ..self.clone() }
+    }
+
+    /// Asks the API of Loki.
+    pub(crate) async fn loki(
+        &self,
+        endpoint: &str,
+        form: &[(&str, &str)],
+        headers: &[(&str, &str)],
+    ) -> Result<Answer> {
+        self.ask(format!("{}/loki/api/v1/{endpoint}", self.root()), form, headers).await
+    }
+
+    /// Asks the API of Tempo, which takes no forms.
+    pub(crate) async fn tempo(&self, endpoint: &str, parameters: &[(&str, &str)]) -> Result<Answer> {
+        let url = format!("{}/tempo/api/{endpoint}", self.root());
+        let response = self.send_as(&url, self.http.get(&url).query(parameters), &[]).await?;
+        Self::read(url, response).await
+    }
+
+    /// Asks for all lines of a query, for whoever reads them as they come.
+    pub(crate) async fn export(&self, form: &[(&str, &str)]) -> Result<reqwest::Response> {
+        self.send(&format!("{}/api/v1/logs/export", self.root()), form, &[]).await
+    }
+
+    /// The address of all APIs; it may have been given as that of one of them.
+    fn root(&self) -> &str {
+        let apis = ["/loki", "/prometheus", "/tempo"];
+        apis.iter().find_map(|api| self.base.strip_suffix(api)).unwrap_or(&self.base)
+    }
+
+    async fn send(
+        &self,
+        url: &str,
+        form: &[(&str, &str)],
+        headers: &[(&str, &str)],
+    ) -> Result<reqwest::Response> {
+        self.send_as(url, self.http.post(url).form(form), headers).await
+    }
+
+    async fn send_as(
+        &self,
+        url: &str,
+        mut request: reqwest::RequestBuilder,
+        headers: &[(&str, &str)],
+    ) -> Result<reqwest::Response> {
+        if let Some(tenant) = &self.tenant {
+            request = request.header("X-Scope-OrgID", tenant);
+        }
+        if let Some(token) = &self.token {
+            request = request.bearer_auth(token);
+        }
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        request
+            .send()
+            .await
+            .map_err(|error| unanswered(reqwest::Error::without_url(error).into(), &shown(url)))
+    }
+
+    async fn ask(&self, url: String, form: &[(&str, &str)], headers: &[(&str, &str)]) -> Result<Answer> {
+        let response = self.send(&url, form, headers).await?;
+        Self::read(url, response).await
+    }
+
+    async fn read(url: String, response: reqwest::Response) -> Result<Answer> {
+        let status = response.status();
+        let header =
+            |name: &str| response.headers().get(name).map(|value| value.to_str().unwrap_or_default());
+        let lacks = [("missing", "the data"), ("behind", "perhaps the newest writes")];
+        let lacks = lacks.into_iter().filter_map(|(name, what)| {
+            Some(format!("{what} of shards {}", header(&format!("x-tricord-{name}-shards"))?))
+        });
+        let lacks = lacks.collect::<Vec<_>>().join(", and ");
+        let date = header("date").and_then(|date| jiff::fmt::rfc2822::parse(date).ok());
+        let date = date.map(|date| date.timestamp());
+        let body = response.text().await.context("the answer broke off")?;
+        if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            bail!("{} answered {status}: {}", shown(&url), body.trim());
+        }
+        Ok(Answer { url: shown(&url), status, date, body, lacks })
+    }
+}
+
+/// Says why nobody has answered at an address. A certificate that is not trusted is the server's, which runs then.
+fn unanswered(error: anyhow::Error, url: &str) -> anyhow::Error {
+    let why = format!("{error:#}");
+    if why.contains("UnknownIssuer") {
+        return error.context(format!(
+            "the certificate of {url} is of an authority that this machine does not know: name that with --ca-file"
+        ));
+    }
+    if why.contains("invalid peer certificate") {
+        return error.context(format!("the certificate of {url} does not hold"));
+    }
+    error.context(format!("nobody answers at {url}; is tricord running?"))
+}
+
+/// An address without the password that it may have.
+fn shown(url: &str) -> String {
+    let Ok(mut url) = url.parse::<reqwest::Url>() else { return url.to_owned() };
+    // Only addresses without a host have no place for these.
+    let _ = (url.set_username(""), url.set_password(None));
+    url.into()
+}
+
+/// Where this machine reaches what listens on an address, which may be all of them.
+pub(crate) fn listener(listen: &str) -> String {
+    match listen.rsplit_once(':') {
+        Some(("0.0.0.0", port)) => format!("127.0.0.1:{port}"),
+        Some(("[::]", port)) => format!("[::1]:{port}"),
+        _ => listen.to_owned(),
+    }
+}
+
+/// The base of a server's API, from an address as people have it at hand: `HOST:PORT`, or a URL that goes on to the API or
+/// to one of its endpoints.
+fn base_url(text: &str) -> Result<String> {
+    let text = text.trim();
+    let full = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
+    // What may be a password is not shown.
+    let text = text.rsplit('@').next().unwrap_or_default();
+    let url: reqwest::Url = full
+        .parse()
+        .with_context(|| format!("--url {text:?} is no address: write it as http://HOST:PORT"))?;
+    if !matches!(url.scheme(), "http" | "https") {
+        bail!("--url {text:?}: http and https are spoken here, not {}", url.scheme());
+    }
+    let path = url.path().split("/api/v1").next().unwrap_or_default();
+    let path: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
+    let mut base = url.clone();
+    base.set_query(None);
+    base.set_fragment(None);
+    base.set_path(&path.join("/"));
+    Ok(base.as_str().trim_end_matches('/').to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_taken_as_it_is_typed() {
+        for (typed, expected) in [
+            ("http://127.0.0.1:7300", "http://127.0.0.1:7300"),
+            ("127.0.0.1:7300", "http://127.0.0.1:7300"),
+            (" localhost:7300/ ", "http://localhost:7300"),
+            ("[::1]:7300", "http://[::1]:7300"),
+            ("http://h:7300//", "http://h:7300"),
+            ("http://h:7300/api/v1/", "http://h:7300"),
+            ("h:7300/api/v1/query?query=up#top", "http://h:7300"),
+            ("http://u:p@h/a//prometheus/", "http://u:p@h/a/prometheus"),
+            ("http://h/prometheus/api/v1", "http://h/prometheus"),
+            ("https://u:p@h", "https://u:p@h"),
+        ] {
+            assert_eq!(base_url(typed).unwrap(), expected, "{typed}");
+        }
+        for (typed, why) in
+            [("", "HOST:PORT"), ("http://", "HOST:PORT"), ("ftp://h", "https"), ("a b:1", "no address")]
+        {
+            let error = format!("{:#}", base_url(typed).unwrap_err());
+            assert!(error.contains(why), "{typed} says {error}");
+        }
+    }
+
+    #[test]
+    fn a_certificate_that_is_not_trusted_is_no_missing_server() {
+        for (error, why) in [
+            ("invalid peer certificate: UnknownIssuer", "--ca-file"),
+            ("invalid peer certificate: Expired", "does not hold"),
+            ("connection refused", "is tricord running?"),
+        ] {
+            let said = unanswered(anyhow::anyhow!(error).context("client error"), "https://h/").to_string();
+            assert!(said.contains("https://h/") && said.contains(why), "{error} says {said}");
+        }
+    }
+}

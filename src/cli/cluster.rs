@@ -1,0 +1,113 @@
+//! `tricord cluster …`: what people ask the metadata group for.
+
+mod drain;
+mod gone;
+mod init;
+pub(crate) mod limits;
+mod members;
+mod recover;
+mod status;
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use clap::{Args, Subcommand};
+use tokio::time::timeout;
+use tricord_metadata_client::{Cluster, Dial, Tcp};
+use tricord_wire::ErrorKind;
+use tricord_wire::proto::metadata as pb;
+
+use crate::cli::{backup, client};
+use crate::config::Settings;
+
+/// How long a member may take to say who it is.
+const CONNECT_LIMIT: Duration = Duration::from_secs(3);
+
+/// Creates, shows, changes, backs up and restores a cluster
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    Init(init::Arguments),
+    Status(status::Arguments),
+    Backup(backup::TakeArguments),
+    Backups(backup::ListArguments),
+    Restore(backup::RestoreArguments),
+    Recover(recover::Arguments),
+    Limits(limits::Arguments),
+    Gone(gone::Arguments),
+    Join(members::JoinArguments),
+    Remove(members::RemoveArguments),
+    Replace(members::ReplaceArguments),
+    Drain(drain::Arguments),
+}
+
+/// Runs one of the commands.
+pub(crate) async fn run(command: Command, settings: &Settings) -> Result<()> {
+    let addresses = addresses(settings);
+    match &command {
+        Command::Backup(arguments) if !arguments.data_nodes.is_empty() => {
+            return backup::without_metadata(arguments).await;
+        }
+        // It waits for metadata again and again.
+        Command::Backup(arguments) if arguments.schedule.every.is_some() => {
+            return backup::follow(&Cluster::connect(&addresses)?, arguments, settings).await;
+        }
+        Command::Backups(arguments) => return backup::list(arguments).await,
+        // It waits for its members, which may be starting.
+        Command::Init(_) => {}
+        _ => anybody_there(&addresses).await?,
+    }
+    let cluster = Cluster::connect(&addresses)?;
+    match command {
+        Command::Init(arguments) => init::run(&cluster, settings, addresses, &arguments).await,
+        Command::Status(arguments) => status::run(&cluster, &arguments).await,
+        Command::Backup(arguments) => backup::backup(&cluster, &arguments).await,
+        Command::Backups(arguments) => backup::list(&arguments).await,
+        Command::Restore(arguments) => backup::restore(&cluster, &arguments).await,
+        Command::Recover(arguments) => recover::run(&cluster, addresses, &arguments).await,
+        Command::Limits(arguments) => limits::run(&cluster, &arguments).await,
+        Command::Gone(arguments) => gone::run(&cluster, &arguments).await,
+        Command::Join(arguments) => members::join(&cluster, &arguments).await,
+        Command::Remove(arguments) => members::remove(&cluster, &arguments).await,
+        Command::Replace(arguments) => members::replace(&cluster, &arguments).await,
+        Command::Drain(arguments) => drain::run(&cluster, &arguments).await,
+    }
+}
+
+/// Where the metadata members are: those of a cluster, or the one of a single process.
+fn addresses(settings: &Settings) -> Vec<String> {
+    match settings.metadata.as_slice() {
+        [] => vec![client::listener(&settings.rpc_listen)],
+        given => given.to_vec(),
+    }
+}
+
+/// The metadata group that settings name, where one of its members answers.
+pub(crate) async fn connect(settings: &Settings) -> Result<Cluster> {
+    let addresses = addresses(settings);
+    anybody_there(&addresses).await?;
+    Ok(Cluster::connect(&addresses)?)
+}
+
+/// Fails at once where no member listens.
+async fn anybody_there(addresses: &[String]) -> Result<()> {
+    let mut reasons = Vec::new();
+    for address in addresses {
+        let member = Tcp.metadata(address)?;
+        // Answered by every member, whatever its state; one of an older build says that it does not know the question.
+        let who = pb::RaftRequest { kind: pb::raft_request::Kind::Who.into(), ..Default::default() };
+        match timeout(CONNECT_LIMIT, member.raft(who)).await {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(error)) if error.kind == ErrorKind::Invalid => return Ok(()),
+            Ok(Err(error)) => reasons.push(format!("{address}: {error}")),
+            Err(_) => reasons.push(format!("{address}: no answer within {} s", CONNECT_LIMIT.as_secs())),
+        }
+    }
+    let reasons = reasons.join("; ");
+    bail!("no metadata member answers ({reasons}): give their --rpc-listen with --metadata HOST:PORT,…")
+}

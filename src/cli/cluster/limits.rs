@@ -1,0 +1,156 @@
+//! `tricord tenant limits`: what single tenants may send, where that differs from the settings.
+
+use anyhow::{Result, bail};
+use clap::Args;
+use serde_json::{Value, json};
+use tricord_metadata_client::{Cluster, convert};
+use tricord_model::{ByteSize, HumanDuration, LimitOverrides};
+use tricord_wire::proto::metadata as pb;
+
+use crate::cli::Patience;
+use crate::cli::table;
+
+const HELP: &str = "\
+Ingesters take them over within a second or so, and keep them while metadata is away. What is not given here is as \
+ingester.limits in their settings says; so is always the retention class.
+
+Examples:
+  tricord tenant limits                                    (all tenants with limits of their own)
+  tricord tenant limits shop --rate 50000 --burst 1000000
+  tricord tenant limits shop --clear                       (all of them as the settings say again)";
+
+/// Shows and changes what single tenants may send
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+pub(crate) struct Arguments {
+    /// Without it all are shown
+    tenant: Option<String>,
+    /// Samples and spans per second over time; 0 for no bound
+    #[arg(long, value_name = "N", requires = "tenant")]
+    rate: Option<u64>,
+    /// Samples and spans that may come at once on top
+    #[arg(long, value_name = "N", requires = "tenant")]
+    burst: Option<u64>,
+    /// Labels of a series, its name included
+    #[arg(long, value_name = "N", requires = "tenant")]
+    max_labels: Option<u64>,
+    /// Length of a label's name
+    #[arg(long, value_name = "BYTES", requires = "tenant")]
+    max_label_name_bytes: Option<ByteSize>,
+    /// Length of a label's value
+    #[arg(long, value_name = "BYTES", requires = "tenant")]
+    max_label_value_bytes: Option<ByteSize>,
+    /// Series in use, in the whole cluster; 0 for no bound
+    #[arg(long, value_name = "N", requires = "tenant")]
+    max_series: Option<u64>,
+    /// Spans per second over time; 0 for no bound
+    #[arg(long, value_name = "N", requires = "tenant")]
+    span_rate: Option<u64>,
+    /// Log records per second over time; 0 for no bound
+    #[arg(long, value_name = "N", requires = "tenant")]
+    log_rate: Option<u64>,
+    /// Queries that run at once on a proxy
+    #[arg(long, value_name = "N", requires = "tenant")]
+    max_concurrent_queries: Option<u64>,
+    /// Raw samples that one query may read and hold
+    #[arg(long, value_name = "N", requires = "tenant")]
+    max_query_samples: Option<u64>,
+    /// What one data node may answer to a part of a query
+    #[arg(long, value_name = "BYTES", requires = "tenant")]
+    max_query_bytes: Option<ByteSize>,
+    /// The longest time for a query
+    #[arg(long, value_name = "DURATION", requires = "tenant")]
+    max_query_time: Option<HumanDuration>,
+    /// Take everything back that was said of the tenant before
+    #[arg(long, requires = "tenant")]
+    clear: bool,
+    #[command(flatten)]
+    patience: Patience,
+    /// For machines
+    #[arg(long)]
+    json: bool,
+}
+
+impl Arguments {
+    fn given(&self) -> LimitOverrides {
+        LimitOverrides {
+            rate: self.rate,
+            burst: self.burst,
+            max_labels: self.max_labels,
+            max_label_name_bytes: self.max_label_name_bytes.map(ByteSize::as_u64),
+            max_label_value_bytes: self.max_label_value_bytes.map(ByteSize::as_u64),
+            max_series: self.max_series,
+            span_rate: self.span_rate,
+            log_rate: self.log_rate,
+            max_concurrent_queries: self.max_concurrent_queries,
+            max_query_samples: self.max_query_samples,
+            max_query_bytes: self.max_query_bytes.map(ByteSize::as_u64),
+            max_query_ms: self.max_query_time.map(HumanDuration::as_millis),
+        }
+    }
+}
+
+/// Shows all, shows one, or changes one.
+pub(crate) async fn run(cluster: &Cluster, arguments: &Arguments) -> Result<()> {
+    let (said, tenant, clear) = (arguments.given(), arguments.tenant.as_ref(), arguments.clear);
+    let limit = arguments.patience.timeout;
+    if clear && !said.is_empty() {
+        bail!(
+            "--clear takes all limits of the tenant back, and a value beside it sets one: run it with --clear first to drop \
+             the others, or leave --clear out to keep them"
+        );
+    }
+    let mut limits = match tenant {
+        Some(tenant) if clear || !said.is_empty() => {
+            let request = pb::SetLimitsRequest {
+                tenant: tenant.clone(),
+                limits: Some(convert::limits_to_proto(&said)),
+                clear,
+            };
+            let limits = cluster.set_limits(request, limit).await?.limits;
+            let now = convert::limits_from_proto(&limits.unwrap_or_default());
+            let mut wanted = now.clone();
+            wanted.overlay(&said);
+            if wanted != now {
+                bail!(
+                    "the metadata service is of an older build that does not know all of these limits: upgrade its members first"
+                );
+            }
+            vec![pb::TenantLimits { tenant: tenant.clone(), limits }]
+        }
+        _ => cluster.status(limit).await?.map.unwrap_or_default().limits,
+    };
+    limits.retain(|one| tenant.is_none_or(|tenant| *tenant == one.tenant) && one.limits.is_some());
+    let limits: Vec<(String, LimitOverrides)> = limits
+        .into_iter()
+        .map(|one| (one.tenant, convert::limits_from_proto(&one.limits.unwrap_or_default())))
+        .collect();
+    table::print(&if arguments.json { as_json(&limits)? } else { as_text(tenant, &limits) })
+}
+
+fn as_json(limits: &[(String, LimitOverrides)]) -> Result<String> {
+    let tenants = limits.iter().map(|(tenant, limits)| Ok((tenant.clone(), serde_json::to_value(limits)?)));
+    let tenants: serde_json::Map<String, Value> = tenants.collect::<Result<_>>()?;
+    Ok(format!("{:#}\n", json!({ "tenants": tenants })))
+}
+
+fn as_text(tenant: Option<&String>, limits: &[(String, LimitOverrides)]) -> String {
+    if limits.is_empty() {
+        let who = tenant.map_or("no tenant has".to_owned(), |tenant| format!("tenant {tenant} has no"));
+        let what = if tenant.is_some() { "limits" } else { "limits of its own" };
+        return format!("{who} {what} here: what ingester.limits in the settings says holds\n");
+    }
+    // Of many limits each tenant has few.
+    let mut rows = Vec::new();
+    for (tenant, of) in limits {
+        for (name, value) in LimitOverrides::NAMES.iter().zip(of.values()) {
+            if let Some(value) = value {
+                rows.push(vec![tenant.clone(), name.replace('_', "-"), value.to_string()]);
+            }
+        }
+    }
+    format!(
+        "{}\neverything else is as the settings say\n",
+        table::render(&["tenant", "limit", "value"], &rows)
+    )
+}

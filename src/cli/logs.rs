@@ -1,0 +1,221 @@
+//! `tricord logs`: the newest log lines, those around them, those that come, or all.
+
+mod context;
+mod dedup;
+mod export;
+mod follow;
+pub(crate) mod lines;
+
+use std::borrow::Cow;
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use tokio::io::Interest;
+use tokio::net::unix::pipe::Sender;
+use tricord_runtime::Shutdown;
+
+use self::dedup::Seen;
+use self::follow::{Follow, refusal};
+use self::lines::Line;
+use crate::cli::client::{Answer, Server, Whom};
+use crate::cli::{self, stderr, table};
+use crate::config::Given;
+
+const EXAMPLES: &str = "\
+Examples:
+  tricord logs                                     the newest lines of all streams
+  tricord logs --follow '{service_name=\"shop\"}'    and then those that come
+  tricord logs '{service_name=\"shop\"} |= \"error\" | json | status >= 500' --since 1d --limit 20
+  tricord logs '|= \"timeout\"'                      in all streams
+  tricord logs '|= \"panic\"' --context 5            and what stood around them
+  tricord logs --all --since 1d --json > day.json  everything, however much
+  tricord logs --tenant tricord -f                 what tricord logs itself
+  tricord logs --json | jq -r .labels.trace_id";
+
+/// All streams: every one has this label.
+const ALL: &str = "{service_name=~\".+\"}";
+
+/// Shows the newest log lines of a running tricord (or Loki), and follows them live
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Arguments {
+    /// LogQL: a selector, a pipeline, or both [default: all streams]
+    query: Option<String>,
+    /// Go on with lines as they come, until Ctrl-C
+    #[arg(short, long)]
+    follow: bool,
+    /// All lines, however many, the oldest first
+    #[arg(short, long, conflicts_with_all = ["follow", "limit", "context"])]
+    all: bool,
+    /// Go on with all lines behind one that an export has ended with
+    #[arg(long, requires = "all")]
+    cursor: Option<String>,
+    /// Each line with so many lines before and behind it in its stream
+    #[arg(short = 'C', long, value_name = "LINES", conflicts_with = "follow")]
+    context: Option<usize>,
+    /// How far back to look
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = cli::seconds)]
+    since: Duration,
+    /// From when: RFC 3339 or seconds
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["since", "follow"])]
+    start: Option<String>,
+    /// Until when [default: now]
+    #[arg(long, value_name = "TIME", conflicts_with = "follow")]
+    end: Option<String>,
+    /// How many lines of the past, the newest ones
+    #[arg(short = 'n', long, default_value = "100")]
+    limit: usize,
+    /// Each line as a JSON object with timestamp, labels and line
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    whom: Whom,
+    /// Succeed even when the answer lacks shards, or may lack the newest writes of some
+    #[arg(long, conflicts_with = "follow")]
+    allow_partial: bool,
+}
+
+impl Arguments {
+    /// The whole query: a pipeline alone is one over all streams.
+    fn query(&self) -> Cow<'_, str> {
+        match self.query.as_deref().map(str::trim).unwrap_or_default() {
+            "" => ALL.into(),
+            pipeline if pipeline.starts_with(['|', '!']) => format!("{ALL} {pipeline}").into(),
+            query => query.into(),
+        }
+    }
+
+    /// The query and its time, as the API takes them.
+    fn form(&self, query: &str) -> Vec<(&'static str, String)> {
+        let mut form = vec![("query", query.to_owned()), ("since", lines::duration(self.since))];
+        form.extend(self.start.clone().map(|start| ("start", start)));
+        form.extend(self.end.clone().map(|end| ("end", end)));
+        form
+    }
+
+    /// Prints lines, and answers whether anybody still reads them.
+    fn show(&self, lines: &[Line]) -> Result<bool> {
+        let text: String =
+            lines.iter().map(|line| if self.json { line.json() } else { line.text() }).collect();
+        table::write(&text)
+    }
+}
+
+/// Prints lines until there are no more, or until the shutdown.
+pub(crate) async fn run(arguments: &Arguments, given: &Given, shutdown: Shutdown) -> Result<()> {
+    let server = arguments.whom.server(given)?;
+    let query = arguments.query();
+    let work = async {
+        if arguments.all {
+            return export::all(arguments, &server, &query).await;
+        }
+        let (answer, newest) = newest(arguments, &server, &query).await?;
+        if arguments.follow {
+            return follow(arguments, Follow::after(&answer, &server, &query), newest).await;
+        }
+        match arguments.context {
+            Some(count) => show_around(arguments, &server, &newest, count).await?,
+            None => arguments.show(&newest).map(|_| ())?,
+        }
+        if newest.is_empty() && arguments.limit > 0 {
+            stderr::print("no lines in that time; --since 7d looks further back\n");
+        }
+        answer.whole(arguments.allow_partial)
+    };
+    tokio::select! {
+        result = work => result,
+        () = shutdown.cancelled() => {
+            ensure!(arguments.follow, "stopped before the answer");
+            Ok(())
+        }
+        () = nobody_reads(), if arguments.follow => Ok(()),
+    }
+}
+
+/// The newest lines, oldest first.
+async fn newest(arguments: &Arguments, server: &Server, query: &str) -> Result<(Answer, Vec<Line>)> {
+    // One is asked for where none is wanted: the answer also tells that the query is good, and the time.
+    let mut form = arguments.form(query);
+    form.extend([("limit", arguments.limit.max(1).to_string()), ("direction", "backward".to_owned())]);
+    let (answer, mut newest) = ask(server, &form, false).await?;
+    newest.truncate(arguments.limit);
+    Ok((answer, newest))
+}
+
+/// The lines of an answer, oldest first. `is_forward` says whether they are asked for in that order.
+async fn ask(
+    server: &Server,
+    form: &[(&'static str, String)],
+    is_forward: bool,
+) -> Result<(Answer, Vec<Line>)> {
+    let form: Vec<_> = form.iter().map(|(name, value)| (*name, value.as_str())).collect();
+    let answer = server.loki("query_range", &form, &lines::HEADERS).await?;
+    if !answer.status.is_success() {
+        return Err(refusal(&answer));
+    }
+    let is_for_lines = !answer.body.contains("\"resultType\":\"matrix\"");
+    ensure!(is_for_lines, "the query makes numbers of lines: ask it with `tricord query --language logql`");
+    let lines = lines::read(&answer.body, is_forward)?;
+    Ok((answer, lines))
+}
+
+/// Shows lines with those around them, each once. A row of dashes stands where some are left out.
+async fn show_around(arguments: &Arguments, server: &Server, lines: &[Line], count: usize) -> Result<()> {
+    let mut seen = Seen::default();
+    for (at, line) in lines.iter().enumerate() {
+        let window = context::around(server, line, &lines[at + 1..], count, arguments.allow_partial).await?;
+        let all = window.lines.len();
+        let fresh = seen.fresh_after(&window.skipped, window.lines);
+        if at > 0 && fresh.len() == all && !arguments.json && !table::write("--\n")? {
+            return Ok(());
+        }
+        if !arguments.show(&fresh)? {
+            return Ok(());
+        }
+    }
+    Ok(())
+}
+
+/// Shows the newest lines, and then those that come.
+async fn follow(arguments: &Arguments, mut follow: Follow<'_>, newest: Vec<Line>) -> Result<()> {
+    // What is followed is read anew, so that it is known which of its lines were there before.
+    let mut past = newest;
+    past.retain(|line| line.time_ns < follow.start_ns());
+    past.extend(follow.present().await?);
+    let hidden = past.len().saturating_sub(arguments.limit);
+    if !arguments.show(&past[hidden..])? {
+        return Ok(());
+    }
+    follow.run(|lines| arguments.show(&lines)).await
+}
+
+/// Waits until the reader of a pipe has gone away, which no write would tell while no lines come.
+async fn nobody_reads() {
+    let stdout = std::io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked);
+    // A file cannot be waited for, and has no reader.
+    let Ok(stdout) = stdout else { return std::future::pending().await };
+    if stdout.ready(Interest::ERROR).await.is_err() {
+        std::future::pending().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{CommandFactory, FromArgMatches};
+
+    use super::*;
+
+    #[test]
+    fn a_query_may_be_a_part_of_one() {
+        let of = |line: &[&str]| {
+            let matches = cli::Cli::command().get_matches_from([&["tricord", "logs"], line].concat());
+            let (_, matches) = matches.subcommand().unwrap();
+            Arguments::from_arg_matches(matches).unwrap().query().into_owned()
+        };
+        assert_eq!(of(&[]), ALL);
+        assert_eq!(of(&["|= \"x\""]), format!("{ALL} |= \"x\""));
+        assert_eq!(of(&["-f", "{a=\"b\"} | json"]), "{a=\"b\"} | json");
+    }
+}

@@ -1,0 +1,58 @@
+//! Operating system setup of the process: resource limits, huge pages and signals.
+
+use anyhow::{Context, Result, bail};
+use rustix::process::{
+    Pid, Resource, Rlimit, Signal, getppid, getrlimit, set_parent_process_death_signal, setrlimit,
+};
+use tokio::signal::unix::{SignalKind, signal};
+use tricord_runtime::Shutdown;
+
+use crate::cli::stderr;
+
+/// Disables transparent huge pages for this process. The allocator requests them, so a short-lived buffer makes the kernel
+/// clear 2 MiB. With them, creating a series took three times as long and a process used three times the memory.
+pub(super) fn disable_huge_pages() {
+    // A kernel without this switch has no transparent huge pages.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+}
+
+/// Raises the soft limit on open files to the hard limit. With the usual default of 1024, idle connections could keep the store
+/// from opening its files.
+pub(super) fn raise_open_file_limit() {
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    // The process also works with the lower limit.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+}
+
+/// Kills this process when the `parent` process exits for any reason. Used by the children of `local-cluster`.
+pub(super) fn exit_with_parent(parent: Option<i32>) -> Result<()> {
+    let Some(parent) = parent else { return Ok(()) };
+    set_parent_process_death_signal(Some(Signal::KILL)).context("cannot follow the parent process")?;
+    // The parent may have exited before the signal was set.
+    if getppid() != Pid::from_raw(parent) {
+        bail!("the parent process {parent} is gone");
+    }
+    Ok(())
+}
+
+/// Returns a shutdown that the first SIGINT or SIGTERM triggers. A second signal exits immediately.
+pub(super) fn shutdown_on_signals() -> Result<Shutdown> {
+    let shutdown = Shutdown::new();
+    let mut interrupt = signal(SignalKind::interrupt()).context("cannot take signals")?;
+    let mut terminate = signal(SignalKind::terminate()).context("cannot take signals")?;
+    let triggered = shutdown.clone();
+    tokio::spawn(async move {
+        loop {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+            }
+            if triggered.is_triggered() {
+                stderr::print("tricord: second signal, ending at once\n");
+                std::process::exit(130);
+            }
+            triggered.trigger();
+        }
+    });
+    Ok(shutdown)
+}

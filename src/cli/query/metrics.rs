@@ -1,0 +1,59 @@
+//! Renders the results of PromQL and LogQL metric queries as tables.
+
+use anyhow::{Result, bail};
+use serde_json::Value;
+
+use crate::cli::table;
+
+/// The data of an answer as a table.
+pub(super) fn render(data: &Value) -> Result<String> {
+    let result = &data["result"];
+    match data["resultType"].as_str() {
+        Some("scalar" | "string") => Ok(format!("{}\n", value(result))),
+        Some("vector") => {
+            let rows = result.as_array().into_iter().flatten().map(|sample| {
+                let point =
+                    if sample["histogram"].is_null() { value(&sample["value"]) } else { histogram(sample) };
+                vec![series(&sample["metric"]), point]
+            });
+            let rows = rows.collect::<Vec<_>>();
+            Ok(if rows.is_empty() {
+                "nothing\n".to_owned()
+            } else {
+                table::render(&["series", "value"], &rows)
+            })
+        }
+        Some("matrix") => {
+            let mut rows = Vec::new();
+            for stream in result.as_array().into_iter().flatten() {
+                for point in stream["values"].as_array().into_iter().flatten() {
+                    rows.push(vec![series(&stream["metric"]), point[0].to_string(), value(point)]);
+                }
+            }
+            Ok(table::render(&["series", "time", "value"], &rows))
+        }
+        other => bail!("an answer of the unknown kind {other:?}"),
+    }
+}
+
+fn value(point: &Value) -> String {
+    point[1].as_str().unwrap_or("?").to_owned()
+}
+
+fn histogram(sample: &Value) -> String {
+    let of = |name: &str| sample["histogram"][1][name].as_str().unwrap_or("?").to_owned();
+    format!("histogram count {} sum {}", of("count"), of("sum"))
+}
+
+/// `name{label="value"}` in the order that the server sent.
+fn series(metric: &Value) -> String {
+    let Some(labels) = metric.as_object() else { return "{}".to_owned() };
+    let name = labels.get("__name__").and_then(Value::as_str).unwrap_or_default();
+    let others = labels.iter().filter(|(label, _)| *label != "__name__");
+    let others = others.map(|(label, value)| format!("{label}={value}")).collect::<Vec<_>>();
+    if others.is_empty() && !name.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{name}{{{}}}", others.join(", "))
+    }
+}

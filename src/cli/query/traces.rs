@@ -1,0 +1,204 @@
+//! TraceQL at the command line: what its queries ask for, and their answers for people: traces with the spans that were found,
+//! and series made of spans.
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+use tricord_model::moment;
+use tricord_traceql::ast::{Attribute, Body, Intrinsic, Stage};
+use tricord_traceql::parse;
+use tricord_traceql::spans::{SERVICE_NAME, service_name};
+use tricord_traceql::value::duration_text;
+
+use crate::cli::logs::lines::plain;
+use crate::cli::table;
+
+/// Whether a query makes series, and does not find traces.
+pub(super) fn makes_series(query: &str) -> bool {
+    parse(query).is_ok_and(|query| matches!(query.body, Body::Series(_)))
+}
+
+/// The query with the names of spans and of their services in the answer. What cannot be read is for the server to refuse.
+pub(super) fn with_names(text: &str) -> String {
+    let Ok(mut query) = parse(text) else { return text.to_owned() };
+    let Body::Spans(stages) = &mut query.body else { return text.to_owned() };
+    stages.push(Stage::Select(vec![Attribute::Intrinsic(Intrinsic::Name), service_name()]));
+    query.to_string()
+}
+
+/// An answer.
+pub(super) fn render(answer: &Value) -> Result<String> {
+    if let Some(traces) = answer["traces"].as_array() {
+        return Ok(if traces.is_empty() {
+            "nothing\n".to_owned()
+        } else {
+            traces.iter().map(trace).collect()
+        });
+    }
+    let series = answer["series"].as_array().context("the answer has neither traces nor series")?;
+    let is_instant = series.iter().any(|series| !series["value"].is_null());
+    let mut rows = Vec::new();
+    for one in series {
+        let labels = labels(&one["labels"]);
+        if is_instant {
+            rows.push(vec![labels, one["value"].to_string()]);
+            continue;
+        }
+        for sample in one["samples"].as_array().into_iter().flatten() {
+            let time = sample["timestampMs"].as_str().and_then(|ms| ms.parse().ok()).map(moment);
+            rows.push(vec![labels.clone(), time.unwrap_or_default(), sample["value"].to_string()]);
+        }
+    }
+    let heads: &[&str] = if is_instant { &["series", "value"] } else { &["series", "time", "value"] };
+    Ok(if rows.is_empty() { "nothing\n".to_owned() } else { table::render(heads, &rows) })
+}
+
+/// A trace in a line, and below it the spans that were found.
+fn trace(trace: &Value) -> String {
+    let start = jiff::Timestamp::from_nanosecond(number(&trace["startTimeUnixNano"]).into());
+    let duration = match trace["durationMs"].as_i64().unwrap_or(0) {
+        0 => "<1ms".to_owned(),
+        ms => duration(ms.saturating_mul(1_000_000)),
+    };
+    let root = called(text(&trace["rootServiceName"]), text(&trace["rootTraceName"]));
+    let services = || trace["serviceStats"].as_object().into_iter().flat_map(|services| services.values());
+    let sum = |name: &str| services().filter_map(|service| service[name].as_u64()).sum::<u64>();
+    let errors = match sum("errorCount") {
+        0 => String::new(),
+        errors => format!(", {}", table::many(errors, "error")),
+    };
+    let (id, spans) = (text(&trace["traceID"]), table::many(sum("spanCount"), "span"));
+    let mut out = format!("{:.3}  {id}  {duration}  {root}  {spans}{errors}\n", start.unwrap_or_default());
+    for set in trace["spanSets"].as_array().into_iter().flatten() {
+        let attributes = attributes(&set["attributes"]);
+        if !attributes.is_empty() {
+            out.push_str(&format!("    {}\n", attributes.join("  ")));
+        }
+        let spans = set["spans"].as_array().map_or(&[][..], Vec::as_slice);
+        out.extend(spans.iter().map(span));
+        match set["matched"].as_u64().unwrap_or(0).saturating_sub(spans.len() as u64) {
+            0 => {}
+            others => out.push_str(&format!("      and {others} more\n")),
+        }
+    }
+    out
+}
+
+fn span(span: &Value) -> String {
+    let is_service = |attribute: &&Value| attribute["key"] == SERVICE_NAME;
+    let service = span["attributes"].as_array().into_iter().flatten().find(is_service);
+    let name =
+        called(service.map_or("", |service| text(&service["value"]["stringValue"])), text(&span["name"]));
+    let mut parts = vec![duration(number(&span["durationNanos"])), name];
+    parts.extend(attributes(&span["attributes"]));
+    format!("      {}\n", parts.join("  "))
+}
+
+/// A length of time with as many digits as one reads.
+fn duration(nanos: i64) -> String {
+    let unit = 10_i64.pow(nanos.checked_ilog10().unwrap_or(0).saturating_sub(2));
+    duration_text((nanos.saturating_add(unit / 2)) / unit * unit)
+}
+
+/// `service: name`
+fn called(service: &str, name: &str) -> String {
+    let known = [service, name].map(plain);
+    known.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// A whole number, which is written as text.
+fn number(value: &Value) -> i64 {
+    text(value).parse().unwrap_or(0)
+}
+
+/// The value of an attribute: the one field of an `AnyValue`.
+fn value(attribute: &Value) -> String {
+    let value = attribute["value"].as_object().and_then(|value| value.values().next());
+    match value {
+        Some(Value::String(text)) => plain(text),
+        Some(other) => plain(&other.to_string()),
+        None => String::new(),
+    }
+}
+
+/// `key=value` of all but the service, which stands before the span's name.
+fn attributes(list: &Value) -> Vec<String> {
+    let attributes = list.as_array().into_iter().flatten();
+    let others = attributes.filter(|attribute| attribute["key"] != SERVICE_NAME);
+    others.map(|attribute| format!("{}={}", plain(text(&attribute["key"])), value(attribute))).collect()
+}
+
+/// `{name="value"}`, or the name of the function where there are no others.
+fn labels(list: &Value) -> String {
+    let labels = list.as_array().into_iter().flatten();
+    let (names, others): (Vec<_>, Vec<_>) = labels.partition(|label| label["key"] == "__name__");
+    match (names.first(), others.is_empty()) {
+        (Some(name), true) => value(name),
+        _ => {
+            let label = |label: &&Value| format!("{}={:?}", plain(text(&label["key"])), value(label));
+            format!("{{{}}}", others.iter().map(label).collect::<Vec<_>>().join(", "))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn spans_are_asked_for_with_their_names() {
+        for (query, asked, is_series) in [
+            ("{}", "{ true } | select(name, resource.service.name)", false),
+            (
+                "{ status = error } | by(name) with(most_recent=true)",
+                "{ status = error } | by(name) | select(name, resource.service.name) with(most_recent=true)",
+                false,
+            ),
+            ("{} | rate()", "{} | rate()", true),
+            ("{ status = }", "{ status = }", false),
+        ] {
+            assert_eq!((with_names(query).as_str(), makes_series(query)), (asked, is_series), "{query}");
+        }
+    }
+
+    #[test]
+    fn traces_are_lines_with_their_spans() {
+        let attribute = |key: &str, value: &str| json!({ "key": key, "value": { "stringValue": value } });
+        let span = json!({
+            "spanID": "01", "name": "charge", "startTimeUnixNano": "1", "durationNanos": "1504999",
+            "attributes": [attribute("service.name", "pay\u{1b}[31m"), attribute("status", "error")],
+        });
+        let count = json!({ "key": "count()", "value": { "intValue": "7" } });
+        let trace = json!({
+            "traceID": "ab", "rootServiceName": "web", "rootTraceName": "POST /", "durationMs": 1200,
+            "startTimeUnixNano": "1777629600000000000",
+            "serviceStats": { "web": { "spanCount": 9, "errorCount": 0 }, "pay": { "spanCount": 3, "errorCount": 1 } },
+            "spanSets": [{ "spans": [span], "matched": 7, "attributes": [count] }],
+        });
+        let expected = "2026-05-01T10:00:00.000Z  ab  1.2s  web: POST /  12 spans, 1 error\n    count()=7\n\
+                        \u{20}     1.5ms  pay: charge  status=error\n      and 6 more\n";
+        assert_eq!(render(&json!({ "traces": [trace], "metrics": {} })).unwrap(), expected);
+        assert_eq!(render(&json!({ "traces": [], "metrics": {} })).unwrap(), "nothing\n");
+        assert!(render(&json!({ "status": "success" })).is_err());
+    }
+
+    #[test]
+    fn series_are_tables() {
+        let label = |key: &str, value: Value| json!({ "key": key, "value": value });
+        let rate = label("__name__", json!({ "stringValue": "rate" }));
+        let instant = json!({ "series": [{ "labels": [rate], "value": 0.5 }] });
+        assert_eq!(render(&instant).unwrap(), "series  value\nrate    0.5\n");
+        let labels =
+            [label("name", json!({ "stringValue": "GET" })), label("p", json!({ "doubleValue": 0.9 }))];
+        let samples = [json!({ "timestampMs": "1777629600000", "value": 3.0 })];
+        let range = json!({ "series": [{ "labels": labels, "samples": samples }] });
+        let expected = "series                 time                  value\n\
+                        {name=\"GET\", p=\"0.9\"}  2026-05-01T10:00:00Z  3.0\n";
+        assert_eq!(render(&range).unwrap(), expected);
+    }
+}

@@ -1,0 +1,87 @@
+//! Encodes results for remote write: a `prometheus.WriteRequest` in a Snappy block.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result};
+use prost::Message;
+use tricord_model::{Labels, Value};
+
+#[derive(Clone, PartialEq, Message)]
+struct WriteRequest {
+    #[prost(message, repeated, tag = "1")]
+    series: Vec<Series>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Series {
+    #[prost(message, repeated, tag = "1")]
+    labels: Vec<Label>,
+    #[prost(message, repeated, tag = "2")]
+    samples: Vec<Sample>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Label {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "2")]
+    value: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Sample {
+    // Optional, as -0 would not be sent otherwise.
+    #[prost(double, optional, tag = "1")]
+    value: Option<f64>,
+    #[prost(int64, tag = "2")]
+    t_ms: i64,
+}
+
+/// The body of a request with samples, each with the labels of its series. Those of a series come in the order of their
+/// times.
+pub(super) fn body(samples: &[(Labels, tricord_model::Sample)]) -> Result<Vec<u8>> {
+    let mut series: BTreeMap<&Labels, Vec<Sample>> = BTreeMap::new();
+    for (labels, sample) in samples {
+        // Answers over HTTP have no histograms that could be written.
+        if let Value::Float(value) = sample.value {
+            series.entry(labels).or_default().push(Sample { value: Some(value), t_ms: sample.t_ms });
+        }
+    }
+    let label = |(name, value): (&str, &str)| Label { name: name.to_owned(), value: value.to_owned() };
+    let series = series
+        .into_iter()
+        .map(|(labels, samples)| Series { labels: labels.iter().map(label).collect(), samples });
+    let request = WriteRequest { series: series.collect() };
+    snap::raw::Encoder::new().compress_vec(&request.encode_to_vec()).context("the results cannot be packed")
+}
+
+/// The samples of a request, each with the name of its series and the bits of its value.
+#[cfg(test)]
+pub(super) fn read(body: &[u8]) -> Vec<(String, i64, u64)> {
+    let read = WriteRequest::decode(&*snap::raw::Decoder::new().decompress_vec(body).unwrap()).unwrap();
+    let of_series = |series: Series| {
+        let name = series.labels.iter().find(|label| label.name == tricord_model::METRIC_NAME).unwrap();
+        let name = name.value.clone();
+        series
+            .samples
+            .into_iter()
+            .map(move |sample| (name.clone(), sample.t_ms, sample.value.unwrap().to_bits()))
+    };
+    read.series.into_iter().flat_map(of_series).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use tricord_model::STALE_NAN;
+
+    use super::*;
+
+    #[test]
+    fn samples_stand_by_their_series_and_keep_their_bits() {
+        let labels = |name| Labels::from_pairs([("__name__", name), ("a", "b")]);
+        let sample = |name, t_ms, value| (labels(name), tricord_model::Sample::float(t_ms, value));
+        let sent = body(&[sample("y", 1, -0.0), sample("x", 1, 2.0), sample("y", 2, STALE_NAN)]).unwrap();
+        let expected = [("x", 1, 2.0_f64), ("y", 1, -0.0), ("y", 2, STALE_NAN)];
+        assert_eq!(read(&sent), expected.map(|(name, t_ms, value)| (name.to_owned(), t_ms, value.to_bits())));
+    }
+}

@@ -1,0 +1,18 @@
+//! Settings, and the configuration files that they name.
+//!
+//! This module reads and validates. The `server` module applies the results to a running process and reloads files that change.
+
+pub(crate) mod file;
+pub(crate) mod glob;
+mod log_rules;
+mod overrides;
+pub(crate) mod settings;
+mod trace_rules;
+pub(crate) mod web_config;
+
+pub use self::file::{Content, RulesFile};
+pub use self::log_rules::LogRulesFile;
+pub(crate) use self::overrides::Given;
+pub use self::settings::{Settings, Sources, load};
+pub use self::trace_rules::TraceRulesFile;
+pub use self::web_config::{AccessFile, WebConfigFile};

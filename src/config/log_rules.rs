@@ -1,0 +1,45 @@
+//! The file of `--log-rules`. The ingester parses and applies the rules.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, bail};
+use tricord_ingester::{KeySource, LogRules};
+
+use crate::config::file::{self, RulesFile};
+
+/// Its text, and the key that it names.
+#[derive(Clone, PartialEq)]
+pub struct LogRulesContent {
+    text: String,
+    key: Option<Vec<u8>>,
+}
+
+/// The file of `--log-rules`.
+pub type LogRulesFile = RulesFile<LogRulesContent>;
+
+impl file::Content for LogRulesContent {
+    type Rules = LogRules;
+    const NAME: &'static str = "log rules";
+
+    fn read(path: &Path) -> Result<Self> {
+        let text = file::read_text(path)?;
+        let key = match LogRules::key_source(&text)? {
+            None => None,
+            Some(KeySource::File(path)) => {
+                let mut key = file::read(&path).with_context(|| format!("hash_key: {}", path.display()))?;
+                // The end of its line is none of the key.
+                key.truncate(key.iter().rposition(|byte| !b"\r\n".contains(byte)).map_or(0, |last| last + 1));
+                Some(key)
+            }
+            Some(KeySource::Variable(name)) => match std::env::var_os(&name) {
+                Some(key) => Some(key.into_encoded_bytes()),
+                None => bail!("hash_key: there is no variable {name:?}"),
+            },
+        };
+        Ok(Self { text, key })
+    }
+
+    fn rules(&self) -> Result<LogRules> {
+        Ok(LogRules::new(&self.text, self.key.as_deref())?)
+    }
+}

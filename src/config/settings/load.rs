@@ -1,0 +1,196 @@
+//! Where settings come from: defaults, then the YAML file, then `TRICORD_…`, then flags.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context, Result, anyhow, bail};
+use figment::Figment;
+use figment::error::{Actual, Kind};
+use figment::providers::Serialized;
+use serde_json::{Map, Value};
+
+use super::Settings;
+use super::deprecated::with_unit;
+use super::from_types::{Setting, all, flag, variable};
+
+/// The sources of settings, in increasing order of precedence.
+pub struct Sources<'a> {
+    /// The YAML settings file.
+    pub file: Option<&'a Path>,
+    /// Looks up an environment variable.
+    pub environment: &'a dyn Fn(&str) -> Option<String>,
+    /// Flag values by setting path.
+    pub flags: BTreeMap<String, String>,
+}
+
+/// Merges `sources` over the defaults and validates the result.
+pub fn load(sources: &Sources<'_>) -> Result<Settings> {
+    let mut layers = Figment::new();
+    let mut file_text = String::new();
+    if let Some(path) = sources.file {
+        let read = || anyhow::Ok(tricord_yaml::decode(&std::fs::read(path)?)?);
+        file_text = read().with_context(|| format!("cannot read settings file {}", path.display()))?;
+        layers = layers.merge(Serialized::defaults(parse_file(path, &file_text)?));
+    }
+    let mut given = Map::new();
+    for setting in all() {
+        // The present name wins over older ones.
+        for name in setting.names() {
+            let variable = variable(name);
+            if let Some(text) = (sources.environment)(&variable) {
+                let value = setting.parse(&with_unit(name, &text));
+                insert(&mut given, &setting.path, value.with_context(|| format!("variable {variable}"))?);
+            }
+        }
+        if let Some(text) = sources.flags.get(&setting.path) {
+            let value = setting.parse(text).with_context(|| format!("--{}", flag(&setting.path)))?;
+            insert(&mut given, &setting.path, value);
+        }
+    }
+    let given = Value::Object(given);
+    let settings: Settings = layers.merge(Serialized::defaults(&given)).extract().map_err(|error| {
+        let path = error.path.clone();
+        let is_from_file = given.pointer(&format!("/{}", path.join("/"))).is_none() && !path.is_empty();
+        let text = if is_from_file { file_text.as_str() } else { "" };
+        tricord_yaml::Error::at_path(text, path.iter().map(String::as_str), explain(error).to_string())
+    })?;
+    settings.check()?;
+    Ok(settings)
+}
+
+/// Says which setting is wrong, and why.
+fn explain(error: figment::Error) -> anyhow::Error {
+    let reason = match &error.kind {
+        Kind::UnknownVariant(given, known) => format!("{given:?} is none of {}", known.join(", ")),
+        Kind::InvalidType(Actual::Unit, _) => "it has no value: give one, or leave the line out".to_owned(),
+        Kind::InvalidType(Actual::Str(text), expected) => {
+            format!("invalid type: found string {:?}, expected {expected}", tricord_runtime::redact_url(text))
+        }
+        kind => kind.to_string(),
+    };
+    match error.path.as_slice() {
+        [] => anyhow!("setting file: {reason}"),
+        [classes, name] if classes == "retention_classes" => anyhow!("retention class {name:?}: {reason}"),
+        path => anyhow!("setting {}: {reason}", path.join(".")),
+    }
+}
+
+/// Variables that start like ours and that no setting has: most likely misspelt, so that they are without effect.
+/// Kubernetes adds some of its own for each service named tricord-…, which nobody wrote.
+pub(crate) fn unknown_variables(given: impl Iterator<Item = String>) -> Vec<String> {
+    const OTHERS: [&str; 5] =
+        ["TRICORD_CONFIG", "TRICORD_URL", "TRICORD_TENANT", "TRICORD_CACHE", "TRICORD_VENV"];
+    let known: Vec<String> = all().iter().flat_map(Setting::names).map(variable).collect();
+    let from_kubernetes = |name: &str| {
+        name.ends_with("_SERVICE_HOST")
+            || name.contains("_SERVICE_PORT")
+            || name.contains("_PORT_")
+            || name.ends_with("_PORT")
+    };
+    let is_unknown = |name: &String| {
+        name.starts_with("TRICORD_")
+            && !known.contains(name)
+            && !OTHERS.contains(&name.as_str())
+            && !from_kubernetes(name)
+    };
+    given.filter(is_unknown).collect()
+}
+
+fn insert(fields: &mut Map<String, Value>, path: &str, value: Value) {
+    match path.split_once('.') {
+        None => {
+            fields.insert(path.to_owned(), value);
+        }
+        Some((section, rest)) => {
+            let inner = fields.entry(section).or_insert_with(|| Value::Object(Map::new()));
+            if let Value::Object(inner) = inner {
+                insert(inner, rest, value);
+            }
+        }
+    }
+}
+
+fn remove(fields: &mut Map<String, Value>, path: &str) -> Option<Value> {
+    match path.split_once('.') {
+        None => fields.remove(path),
+        Some((section, rest)) => remove(fields.get_mut(section)?.as_object_mut()?, rest),
+    }
+}
+
+/// Parses the settings file. Rejects unknown names, because a misspelled setting would silently have no effect.
+fn parse_file(path: &Path, text: &str) -> Result<Value> {
+    let shown = path.display();
+    let value: Value =
+        tricord_yaml::from_str(text).with_context(|| format!("settings file {shown} is not YAML"))?;
+    let mut fields = match value {
+        Value::Null => Map::new(),
+        Value::Object(fields) => fields,
+        _ => bail!("settings file {shown} must be a mapping of names to values"),
+    };
+    for setting in all() {
+        take_names(&mut fields, setting).with_context(|| format!("settings file {shown}"))?;
+    }
+    leave_out_empty(&mut fields, "");
+    if let Some(name) = find_unknown(&fields, "") {
+        let error =
+            tricord_yaml::Error::at_path(text, name.split('.'), format!("there is no setting {name:?}"));
+        bail!("settings file {shown}: {error}; `tricord config` lists all of them");
+    }
+    Ok(Value::Object(fields))
+}
+
+/// Puts what stands under any of a setting's names under the present one, with its unit.
+fn take_names(fields: &mut Map<String, Value>, setting: &Setting) -> Result<()> {
+    let given: Vec<(&str, Value)> =
+        setting.names().filter_map(|name| Some((name, remove(fields, name)?))).collect();
+    if let [(one, _), (other, _), ..] = given.as_slice() {
+        bail!("{one} and {other} are the same setting: keep one of them");
+    }
+    for (name, value) in given {
+        let value = match &value {
+            Value::String(text) => with_unit(name, text).into(),
+            Value::Number(number) if setting.value == "DURATION" => {
+                with_unit(name, &number.to_string()).into()
+            }
+            _ => value,
+        };
+        insert(fields, &setting.path, value);
+    }
+    Ok(())
+}
+
+/// Leaves out what nothing stands under, as in a file whose lines are commented out: sections, lists and maps.
+fn leave_out_empty(fields: &mut Map<String, Value>, prefix: &str) {
+    fields.retain(|name, value| {
+        let path = format!("{prefix}{name}");
+        let inner_prefix = format!("{path}.");
+        match value {
+            Value::Null => !all().iter().any(|setting| {
+                let holds_many = setting.default.is_array() || setting.default.is_object();
+                setting.path.starts_with(&inner_prefix) || (setting.path == path && holds_many)
+            }),
+            Value::Object(inner) => {
+                leave_out_empty(inner, &inner_prefix);
+                true
+            }
+            _ => true,
+        }
+    });
+}
+
+/// The first name that no setting has.
+fn find_unknown(fields: &Map<String, Value>, prefix: &str) -> Option<String> {
+    fields.iter().find_map(|(name, value)| {
+        let path = format!("{prefix}{name}");
+        if all().iter().any(|setting| setting.path == path) {
+            return None;
+        }
+        let inner_prefix = format!("{path}.");
+        match value {
+            Value::Object(inner) if all().iter().any(|setting| setting.path.starts_with(&inner_prefix)) => {
+                find_unknown(inner, &inner_prefix)
+            }
+            _ => Some(path),
+        }
+    })
+}

@@ -1,0 +1,68 @@
+//! Authorization of internal RPCs by the role in the caller's certificate.
+
+/// Who may call a method; anybody with a certificate where a method is not here.
+const CALLERS: [(&str, &[&str]); 25] = [
+    ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
+    ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
+    ("/tricord.metadata.v1.Metadata/Raft", &["metadata", "admin"]),
+    ("/tricord.metadata.v1.Metadata/Init", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/ChangeMember", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/Drain", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/Gone", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/SetLimits", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/SetCredential", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/SetRestoring", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/RuleGroups", &["proxy", "admin"]),
+    ("/tricord.metadata.v1.Metadata/SetRuleGroup", &["proxy", "admin"]),
+    ("/tricord.metadata.v1.Metadata/LeaseRules", &["proxy"]),
+    // All write what they tell of themselves.
+    ("/tricord.datanode.v1.DataNode/Write", &["ingester", "querier", "proxy", "metadata"]),
+    ("/tricord.datanode.v1.DataNode/TakeRate", &["ingester", "querier", "proxy", "metadata"]),
+    ("/tricord.datanode.v1.DataNode/Delete", &["proxy"]),
+    ("/tricord.datanode.v1.DataNode/Execute", &["proxy"]),
+    ("/tricord.datanode.v1.DataNode/Flush", &["proxy"]),
+    ("/tricord.datanode.v1.DataNode/Replicate", &["querier"]),
+    ("/tricord.datanode.v1.DataNode/Beacon", &["querier"]),
+    ("/tricord.datanode.v1.DataNode/InstallSnapshot", &["querier"]),
+    ("/tricord.datanode.v1.DataNode/Backup", &["admin"]),
+    ("/tricord.datanode.v1.DataNode/Restore", &["admin"]),
+    ("/tricord.datanode.v1.DataNode/Status", &["querier", "proxy", "admin"]),
+    ("/tricord.metadata.v1.Metadata/Register", &["querier"]),
+];
+
+/// Whether somebody with these roles may call a method.
+pub(crate) fn may(roles: &[String], method: &str) -> bool {
+    let callers = CALLERS.iter().find(|(known, _)| *known == method);
+    callers.is_none_or(|(_, callers)| roles.iter().any(|role| callers.contains(&role.as_str())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_role_does_its_own() {
+        let may = |role: &str, method: &str| may(&[role.to_owned()], method);
+        let (write, snapshot) =
+            ("/tricord.datanode.v1.DataNode/Write", "/tricord.datanode.v1.DataNode/InstallSnapshot");
+        assert!(may("ingester", write) && may("querier", snapshot) && !may("proxy", snapshot));
+        let watch = "/tricord.metadata.v1.Metadata/Watch";
+        assert!(["ingester", "proxy", "querier", "metadata", "admin"].iter().all(|role| may(role, watch)));
+        assert!(!may("ingester", "/tricord.metadata.v1.Metadata/SetCredential"));
+    }
+
+    #[test]
+    fn all_methods_are_those_of_the_services() {
+        let services = concat!(
+            include_str!("../../shared/wire/proto/metadata.proto"),
+            include_str!("../../shared/wire/proto/datanode.proto")
+        );
+        for (method, _) in CALLERS {
+            let name = method.rsplit('/').next().unwrap();
+            assert!(services.contains(&format!("rpc {name}(")), "{method}");
+        }
+        let methods = services.matches("  rpc ").count();
+        // Watching the map, saying that one is there, and the status are everybody's.
+        assert_eq!(methods, CALLERS.len() + 3);
+    }
+}
