@@ -26,7 +26,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use tricord_model::{ByteSize, HumanDuration};
 use tricord_runtime::LogFormat;
 
-use crate::config::{Given, settings, web_config};
+use crate::config::{CliOverrides, settings, web_config};
 use crate::server::process::Process;
 use crate::server::{self, Role};
 
@@ -103,7 +103,7 @@ pub(crate) struct Parent {
 
 // Shared by the `cluster` and `tenant` commands. Not a doc comment: that would become the help of the commands.
 #[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct Patience {
+pub(crate) struct TimeoutArguments {
     /// How long to wait for the metadata group
     #[arg(long, visible_alias = "timeout-s", value_name = "DURATION", default_value = "30s", value_parser = seconds)]
     pub(crate) timeout: Duration,
@@ -117,12 +117,12 @@ pub fn run() -> ExitCode {
     let _ = tricord_runtime::crypto().install_default();
     let mut command = command();
     let matches = command.get_matches_mut();
-    let given = match Given::read(&command, &matches) {
-        Ok(given) => given,
+    let overrides = match CliOverrides::read(&command, &matches) {
+        Ok(overrides) => overrides,
         Err(why) => command.error(ErrorKind::UnknownArgument, why).exit(),
     };
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    match run_blocking(cli, &given) {
+    match run_blocking(cli, &overrides) {
         Ok(code) => code,
         Err(error) => {
             stderr::print(&format!("tricord: {error:#}\n"));
@@ -131,33 +131,34 @@ pub fn run() -> ExitCode {
     }
 }
 
-fn run_blocking(cli: Cli, given: &Given) -> Result<ExitCode> {
+fn run_blocking(cli: Cli, overrides: &CliOverrides) -> Result<ExitCode> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start threads")?;
     // Blocking work that outlives the stop (a scan of a cancelled query) must not keep the process.
-    let result = runtime.block_on(dispatch(cli.command.unwrap_or(Command::All(Parent::default())), given));
+    let result =
+        runtime.block_on(dispatch(cli.command.unwrap_or(Command::All(Parent::default())), overrides));
     runtime.shutdown_timeout(Duration::from_secs(5));
     result
 }
 
-async fn dispatch(command: Command, given: &Given) -> Result<ExitCode> {
+async fn dispatch(command: Command, overrides: &CliOverrides) -> Result<ExitCode> {
     match command {
         Command::Check(arguments) => return Ok(check::run(&arguments).await),
         Command::CheckLogRules(arguments) => check_log_rules::run(&arguments)?,
         Command::CheckWebConfig(arguments) => check_web_config::run(&arguments)?,
-        Command::Rules(arguments) => return rules::run(&arguments, given).await,
+        Command::Rules(arguments) => return rules::run(&arguments, overrides).await,
         Command::Generate(arguments) => generate::run(&arguments)?,
         Command::Query(arguments) => {
             init_command_logging()?;
-            query::run(&arguments, given).await?;
+            query::run(&arguments, overrides).await?;
         }
         Command::Logs(arguments) => {
             init_command_logging()?;
-            logs::run(&arguments, given, os::shutdown_on_signals()?).await?;
+            logs::run(&arguments, overrides, os::shutdown_on_signals()?).await?;
         }
         Command::Config { page: true } => table::print(&settings::reference_doc())?,
         Command::Config { page: false } => {
-            let mut settings = given.load_settings()?;
+            let mut settings = overrides.load_settings()?;
             tricord_runtime::init_logging(settings.log_format, &settings.log, None)?;
             warn_of_unknown_variables();
             if settings.redact_passwords() {
@@ -169,13 +170,13 @@ async fn dispatch(command: Command, given: &Given) -> Result<ExitCode> {
         }
         Command::Cluster(arguments) => {
             init_command_logging()?;
-            let settings = given.load_settings()?;
+            let settings = overrides.load_settings()?;
             web_config::open_peers(&settings.rpc_tls)?;
             cluster::run(arguments.command, &settings).await?;
         }
         Command::Tenant(arguments) => {
             init_command_logging()?;
-            let settings = given.load_settings()?;
+            let settings = overrides.load_settings()?;
             web_config::open_peers(&settings.rpc_tls)?;
             tenant::run(arguments.command, &settings).await?;
         }
@@ -184,11 +185,11 @@ async fn dispatch(command: Command, given: &Given) -> Result<ExitCode> {
             tricord_runtime::init_logging(LogFormat::Text, "info", None)?;
             local_cluster::run(&arguments, os::shutdown_on_signals()?).await?;
         }
-        Command::All(parent) => run_role(Role::All, parent, given).await?,
-        Command::Ingester(parent) => run_role(Role::Ingester, parent, given).await?,
-        Command::Querier(parent) => run_role(Role::Querier, parent, given).await?,
-        Command::Proxy(parent) => run_role(Role::Proxy, parent, given).await?,
-        Command::Metadata(parent) => run_role(Role::Metadata, parent, given).await?,
+        Command::All(parent) => run_role(Role::All, parent, overrides).await?,
+        Command::Ingester(parent) => run_role(Role::Ingester, parent, overrides).await?,
+        Command::Querier(parent) => run_role(Role::Querier, parent, overrides).await?,
+        Command::Proxy(parent) => run_role(Role::Proxy, parent, overrides).await?,
+        Command::Metadata(parent) => run_role(Role::Metadata, parent, overrides).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -198,9 +199,9 @@ fn init_command_logging() -> Result<()> {
     Ok(tricord_runtime::init_logging(LogFormat::Text, "warn", None)?)
 }
 
-async fn run_role(role: Role, parent: Parent, given: &Given) -> Result<()> {
+async fn run_role(role: Role, parent: Parent, overrides: &CliOverrides) -> Result<()> {
     os::exit_with_parent(parent.pid)?;
-    let process = Process::new(given.load_settings()?);
+    let process = Process::new(overrides.load_settings()?);
     let settings = &process.settings;
     let collected = settings.own_telemetry.then(|| process.collected.clone());
     tricord_runtime::init_logging(settings.log_format, &settings.log, collected)?;

@@ -12,7 +12,7 @@ pub(crate) mod web_config;
 
 pub use self::file::{Content, RulesFile};
 pub use self::log_rules::LogRulesFile;
-pub(crate) use self::overrides::Given;
+pub(crate) use self::overrides::CliOverrides;
 pub use self::settings::{Settings, Sources, load};
 pub use self::trace_rules::TraceRulesFile;
 pub use self::web_config::{AccessFile, WebConfigFile};

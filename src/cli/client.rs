@@ -7,7 +7,7 @@ use clap::Args;
 use reqwest::StatusCode;
 use reqwest::redirect::{Action, Attempt, Policy};
 
-use crate::config::Given;
+use crate::config::CliOverrides;
 use crate::config::web_config;
 
 /// Who is asked where nothing else is said.
@@ -17,7 +17,7 @@ const MAX_REDIRECTS: usize = 5;
 
 // Not a doc comment: that would become the help of the commands.
 #[derive(Debug, Args)]
-pub(crate) struct Whom {
+pub(crate) struct ClientOptions {
     /// Whom to ask: HOST:PORT or a URL [default: http://127.0.0.1:7300]
     #[arg(long, env = "TRICORD_URL", hide_env_values = true)]
     url: Option<String>,
@@ -35,13 +35,13 @@ pub(crate) struct Whom {
     insecure: bool,
 }
 
-impl Whom {
+impl ClientOptions {
     /// The server to ask.
-    pub(crate) fn server(&self, given: &Given) -> Result<Server> {
+    pub(crate) fn server(&self, overrides: &CliOverrides) -> Result<Server> {
         let base = match &self.url {
             Some(url) => base_url(url)?,
-            None if given.names_file => {
-                let settings = given.load_settings()?;
+            None if overrides.names_file => {
+                let settings = overrides.load_settings()?;
                 let scheme = if web_config::has_tls(&settings.web_config) { "https" } else { "http" };
                 base_url(&format!("{scheme}://{}", listener(&settings.http_listen)))?
             }
@@ -117,7 +117,7 @@ pub(crate) struct Server {
 
 /// What came back, whatever its status.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct HttpResponse {
     /// The address that was asked.
     pub(crate) url: String,
     /// Its status.
@@ -130,7 +130,7 @@ pub(crate) struct Answer {
     pub(crate) lacks: String,
 }
 
-impl Answer {
+impl HttpResponse {
     /// Fails where data is missing and that is not allowed.
     pub(crate) fn whole(&self, allow_partial: bool) -> Result<()> {
         if !self.lacks.is_empty() && !allow_partial {
@@ -142,12 +142,12 @@ impl Answer {
 
 impl Server {
     /// Asks the Prometheus API.
-    pub(crate) async fn prometheus(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<Answer> {
+    pub(crate) async fn prometheus(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<HttpResponse> {
         self.ask(format!("{}/api/v1/{endpoint}", self.base), form, &[]).await
     }
 
     /// Asks an endpoint of the Prometheus API that takes no forms.
-    pub(crate) async fn state(&self, endpoint: &str, parameters: &[(&str, &str)]) -> Result<Answer> {
+    pub(crate) async fn state(&self, endpoint: &str, parameters: &[(&str, &str)]) -> Result<HttpResponse> {
         let url = format!("{}/api/v1/{endpoint}", self.base);
         let response = self.send_as(&url, self.http.get(&url).query(parameters), &[]).await?;
         Self::read(url, response).await
@@ -195,12 +195,12 @@ impl Server {
         endpoint: &str,
         form: &[(&str, &str)],
         headers: &[(&str, &str)],
-    ) -> Result<Answer> {
+    ) -> Result<HttpResponse> {
         self.ask(format!("{}/loki/api/v1/{endpoint}", self.root()), form, headers).await
     }
 
     /// Asks the API of Tempo, which takes no forms.
-    pub(crate) async fn tempo(&self, endpoint: &str, parameters: &[(&str, &str)]) -> Result<Answer> {
+    pub(crate) async fn tempo(&self, endpoint: &str, parameters: &[(&str, &str)]) -> Result<HttpResponse> {
         let url = format!("{}/tempo/api/{endpoint}", self.root());
         let response = self.send_as(&url, self.http.get(&url).query(parameters), &[]).await?;
         Self::read(url, response).await
@@ -247,12 +247,17 @@ impl Server {
             .map_err(|error| unanswered(reqwest::Error::without_url(error).into(), &shown(url)))
     }
 
-    async fn ask(&self, url: String, form: &[(&str, &str)], headers: &[(&str, &str)]) -> Result<Answer> {
+    async fn ask(
+        &self,
+        url: String,
+        form: &[(&str, &str)],
+        headers: &[(&str, &str)],
+    ) -> Result<HttpResponse> {
         let response = self.send(&url, form, headers).await?;
         Self::read(url, response).await
     }
 
-    async fn read(url: String, response: reqwest::Response) -> Result<Answer> {
+    async fn read(url: String, response: reqwest::Response) -> Result<HttpResponse> {
         let status = response.status();
         let header =
             |name: &str| response.headers().get(name).map(|value| value.to_str().unwrap_or_default());
@@ -267,7 +272,7 @@ impl Server {
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
             bail!("{} answered {status}: {}", shown(&url), body.trim());
         }
-        Ok(Answer { url: shown(&url), status, date, body, lacks })
+        Ok(HttpResponse { url: shown(&url), status, date, body, lacks })
     }
 }
 

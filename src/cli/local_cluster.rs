@@ -21,11 +21,11 @@ use tricord_wire::ErrorKind;
 use tricord_wire::proto::metadata::InitRequest;
 
 use self::children::Children;
-use self::nodes::Drained;
-use self::plan::{Process, Shape};
+use self::nodes::DrainedNodes;
+use self::plan::{Process, Topology};
 use crate::cli::table;
 use crate::cli::{self, Parent};
-use crate::config::Given;
+use crate::config::CliOverrides;
 use crate::config::Settings;
 use crate::config::web_config;
 use crate::server::data_dir;
@@ -96,26 +96,26 @@ fn settings_by(flags: &[String]) -> Result<Settings> {
     let line = ["tricord", "all"].into_iter().chain(flags.iter().map(String::as_str));
     let mut command = cli::command();
     let matches = command.try_get_matches_from_mut(line).context("the flags behind `--`")?;
-    Given::read(&command, &matches).map_err(anyhow::Error::msg)?.load_settings()
+    CliOverrides::read(&command, &matches).map_err(anyhow::Error::msg)?.load_settings()
 }
 
 /// Runs the cluster until shutdown.
 pub(crate) async fn run(arguments: &Arguments, shutdown: Shutdown) -> Result<()> {
-    let shape = Shape::new(arguments)?;
+    let topology = Topology::new(arguments)?;
     let settings = settings_by(&arguments.flags)?;
     // This one calls the others.
     web_config::open_peers(&settings.rpc_tls)?;
     if arguments.add_node {
-        return add::ask(&shape.dir).await;
+        return add::ask(&topology.dir).await;
     }
-    let _lock = data_dir::lock(&shape.dir)?;
-    let list = shape.dir.join("cluster.json");
+    let _lock = data_dir::lock(&topology.dir)?;
+    let list = topology.dir.join("cluster.json");
     remove_stale(&list)?;
-    let processes = plan::processes(&shape);
+    let processes = plan::processes(&topology);
     refuse_taken_ports(&processes)?;
-    let (mut children, mut drained) = (Children::new(&shape.dir)?, Drained::load(&shape.dir)?);
+    let (mut children, mut drained) = (Children::new(&topology.dir)?, DrainedNodes::load(&topology.dir)?);
     let ready = tokio::select! {
-        ready = bring_up(&mut children, processes, &shape, &mut drained, Instant::now() + arguments.ready_timeout) => ready,
+        ready = bring_up(&mut children, processes, &topology, &mut drained, Instant::now() + arguments.ready_timeout) => ready,
         () = shutdown.cancelled() => Err(anyhow::anyhow!("stopped before the cluster was ready")),
     };
     if let Err(error) = ready {
@@ -123,8 +123,8 @@ pub(crate) async fn run(arguments: &Arguments, shutdown: Shutdown) -> Result<()>
         return Err(error);
     }
     write_list(&list, children.processes())?;
-    table::print(&describe(children.processes(), &shape, &settings))?;
-    look_after(&mut children, shape, drained, &list, !arguments.no_restart, &shutdown).await?;
+    table::print(&describe(children.processes(), &topology, &settings))?;
+    look_after(&mut children, topology, drained, &list, !arguments.no_restart, &shutdown).await?;
     tracing::info!("stopping the cluster's processes");
     children.stop().await;
     remove_stale(&list)
@@ -133,8 +133,8 @@ pub(crate) async fn run(arguments: &Arguments, shutdown: Shutdown) -> Result<()>
 /// Keeps the processes running, and adds nodes when asked, until shutdown.
 async fn look_after(
     children: &mut Children,
-    mut shape: Shape,
-    mut drained: Drained,
+    mut topology: Topology,
+    mut drained: DrainedNodes,
     list: &Path,
     restart: bool,
     shutdown: &Shutdown,
@@ -155,7 +155,7 @@ async fn look_after(
             },
             _ = asked.recv() => tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
-                added = add::one_node(children, &mut shape) => match added {
+                added = add::one_node(children, &mut topology) => match added {
                     Ok(()) => write_list(list, children.processes())?,
                     Err(error) => tracing::error!(error = format!("{error:#}"), "cannot add a data node"),
                 },
@@ -194,8 +194,8 @@ fn remove_stale(list: &Path) -> Result<()> {
 async fn bring_up(
     children: &mut Children,
     processes: Vec<Process>,
-    shape: &Shape,
-    drained: &mut Drained,
+    topology: &Topology,
+    drained: &mut DrainedNodes,
     deadline: Instant,
 ) -> Result<()> {
     let (metadata, mut others): (Vec<_>, Vec<_>) =
@@ -203,11 +203,11 @@ async fn bring_up(
     metadata.into_iter().try_for_each(|process| children.add(process))?;
     let cluster = Cluster::connect(&children.addresses("metadata"))?;
     // Where a data node has been registered the cluster exists, even if the metadata members have lost their disks.
-    if !nodes::any_registered(&others, &shape.dir)? {
-        create(children, &cluster, shape, deadline).await?;
+    if !nodes::any_registered(&others, &topology.dir)? {
+        create(children, &cluster, topology, deadline).await?;
     }
     let left = || deadline.saturating_duration_since(Instant::now());
-    let beating = nodes::enlist(&cluster, &mut others, &shape.dir, left()).await?;
+    let beating = nodes::enlist(&cluster, &mut others, &topology.dir, left()).await?;
     drained.refresh(&cluster, &others, left().min(FIRST_ANSWER_LIMIT)).await?;
     for process in others {
         if drained.contains(&process) {
@@ -223,13 +223,18 @@ async fn bring_up(
 }
 
 /// Creates the cluster as soon as all metadata members answer, unless they know it.
-async fn create(children: &mut Children, cluster: &Cluster, shape: &Shape, deadline: Instant) -> Result<()> {
+async fn create(
+    children: &mut Children,
+    cluster: &Cluster,
+    topology: &Topology,
+    deadline: Instant,
+) -> Result<()> {
     let members = children.addresses("metadata");
     let request = InitRequest {
         members,
-        shards: shape.shards,
-        replicas: shape.replicas,
-        min_insync: shape.min_insync,
+        shards: topology.shards,
+        replicas: topology.replicas,
+        min_insync: topology.min_insync,
         recover: None,
     };
     loop {
@@ -322,7 +327,7 @@ fn write_list(list: &Path, processes: &[Process]) -> Result<()> {
     write().with_context(|| format!("cannot write {}", list.display()))
 }
 
-fn describe(processes: &[Process], shape: &Shape, settings: &Settings) -> String {
+fn describe(processes: &[Process], topology: &Topology, settings: &Settings) -> String {
     let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
     let rows = processes.iter().map(|process| {
         vec![
@@ -341,7 +346,7 @@ fn describe(processes: &[Process], shape: &Shape, settings: &Settings) -> String
     let http_of =
         |role: &str| processes.iter().find(|process| process.role == role).map(|process| &process.http);
     let scheme = if web_config::has_tls(&settings.web_config) { "https" } else { "http" };
-    text.push_str(&format!("\nlogs and data in {}; Ctrl-C stops everything\n", shape.dir.display()));
+    text.push_str(&format!("\nlogs and data in {}; Ctrl-C stops everything\n", topology.dir.display()));
     if let Some(http) = http_of("ingester") {
         text.push_str(&format!(
             "send:  echo 'hello 1' | curl --data-binary @- {scheme}://{http}/api/v1/import/prometheus\n"

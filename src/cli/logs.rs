@@ -16,12 +16,12 @@ use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 use tricord_runtime::Shutdown;
 
-use self::dedup::Seen;
+use self::dedup::LineDeduplicator;
 use self::follow::{Follow, refusal};
 use self::lines::Line;
-use crate::cli::client::{Answer, Server, Whom};
+use crate::cli::client::{ClientOptions, HttpResponse, Server};
 use crate::cli::{self, stderr, table};
-use crate::config::Given;
+use crate::config::CliOverrides;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -71,7 +71,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    whom: Whom,
+    client: ClientOptions,
     /// Succeed even when the answer lacks shards, or may lack the newest writes of some
     #[arg(long, conflicts_with = "follow")]
     allow_partial: bool,
@@ -104,8 +104,8 @@ impl Arguments {
 }
 
 /// Prints lines until there are no more, or until the shutdown.
-pub(crate) async fn run(arguments: &Arguments, given: &Given, shutdown: Shutdown) -> Result<()> {
-    let server = arguments.whom.server(given)?;
+pub(crate) async fn run(arguments: &Arguments, overrides: &CliOverrides, shutdown: Shutdown) -> Result<()> {
+    let server = arguments.client.server(overrides)?;
     let query = arguments.query();
     let work = async {
         if arguments.all {
@@ -135,7 +135,7 @@ pub(crate) async fn run(arguments: &Arguments, given: &Given, shutdown: Shutdown
 }
 
 /// The newest lines, oldest first.
-async fn newest(arguments: &Arguments, server: &Server, query: &str) -> Result<(Answer, Vec<Line>)> {
+async fn newest(arguments: &Arguments, server: &Server, query: &str) -> Result<(HttpResponse, Vec<Line>)> {
     // One is asked for where none is wanted: the answer also tells that the query is good, and the time.
     let mut form = arguments.form(query);
     form.extend([("limit", arguments.limit.max(1).to_string()), ("direction", "backward".to_owned())]);
@@ -149,7 +149,7 @@ async fn ask(
     server: &Server,
     form: &[(&'static str, String)],
     is_forward: bool,
-) -> Result<(Answer, Vec<Line>)> {
+) -> Result<(HttpResponse, Vec<Line>)> {
     let form: Vec<_> = form.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let answer = server.loki("query_range", &form, &lines::HEADERS).await?;
     if !answer.status.is_success() {
@@ -163,7 +163,7 @@ async fn ask(
 
 /// Shows lines with those around them, each once. A row of dashes stands where some are left out.
 async fn show_around(arguments: &Arguments, server: &Server, lines: &[Line], count: usize) -> Result<()> {
-    let mut seen = Seen::default();
+    let mut seen = LineDeduplicator::default();
     for (at, line) in lines.iter().enumerate() {
         let window = context::around(server, line, &lines[at + 1..], count, arguments.allow_partial).await?;
         let all = window.lines.len();

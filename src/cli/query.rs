@@ -11,10 +11,10 @@ use clap::Args;
 use serde_json::Value;
 
 use self::language::{Language, wants_lines};
-use crate::cli::client::{Answer, Server, Whom};
+use crate::cli::client::{ClientOptions, HttpResponse, Server};
 use crate::cli::logs::lines;
 use crate::cli::{self, table};
-use crate::config::Given;
+use crate::config::CliOverrides;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -37,7 +37,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_enum, hide_possible_values = true, value_name = "promql|logql|traceql")]
     language: Option<Language>,
     #[command(flatten)]
-    whom: Whom,
+    client: ClientOptions,
     /// At which time: RFC 3339 or seconds [default: now]
     #[arg(long)]
     time: Option<String>,
@@ -185,14 +185,14 @@ pub(crate) fn time(text: &str) -> Result<jiff::Timestamp> {
 }
 
 /// Asks and prints.
-pub(crate) async fn run(arguments: &Arguments, given: &Given) -> Result<()> {
-    let server = arguments.whom.server(given)?;
+pub(crate) async fn run(arguments: &Arguments, overrides: &CliOverrides) -> Result<()> {
+    let server = arguments.client.server(overrides)?;
     let language = arguments.language.unwrap_or_else(|| Language::of(&arguments.expression));
     let answer = ask(arguments, &server, language).await?;
     if arguments.json {
         table::print(&format!("{}\n", answer.body.trim_end()))?;
     }
-    let Answer { url, status, body, .. } = &answer;
+    let HttpResponse { url, status, body, .. } = &answer;
     let read: Value = match serde_json::from_str(body) {
         Ok(read) => read,
         // The APIs of Loki and Tempo tell errors as plain text.
@@ -226,7 +226,7 @@ fn guessed_wrong(arguments: &Arguments, language: Language, read: &Value) -> boo
     is_guess && is_empty && tricord_logql::parse(&arguments.expression).is_ok()
 }
 
-async fn ask(arguments: &Arguments, server: &Server, language: Language) -> Result<Answer> {
+async fn ask(arguments: &Arguments, server: &Server, language: Language) -> Result<HttpResponse> {
     let (endpoint, form) = match language {
         Language::Promql => arguments.promql(jiff::Timestamp::now())?,
         Language::Logql => arguments.logql()?,

@@ -11,7 +11,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 
 use crate::cli::{init_command_logging, os};
-use crate::config::Given;
+use crate::config::CliOverrides;
 
 /// Checks and tests files with recording and alerting rules, and writes their past
 #[derive(Debug, Args)]
@@ -28,13 +28,13 @@ enum Command {
 }
 
 /// Runs one of the commands.
-pub(crate) async fn run(arguments: &Arguments, given: &Given) -> Result<ExitCode> {
+pub(crate) async fn run(arguments: &Arguments, overrides: &CliOverrides) -> Result<ExitCode> {
     match &arguments.command {
         Command::Check(arguments) => check::run(arguments),
         Command::Test(arguments) => test::run(arguments),
         Command::Backfill(arguments) => {
             init_command_logging()?;
-            backfill::run(arguments, given, os::shutdown_on_signals()?).await
+            backfill::run(arguments, overrides, os::shutdown_on_signals()?).await
         }
     }
 }

@@ -24,7 +24,7 @@ pub(crate) enum Command {
     Import(overrides::ImportArguments),
     Export(overrides::ExportArguments),
     Tokens(tokens::ListArguments),
-    Token(tokens::MakeArguments),
+    Token(tokens::CreateTokenArguments),
     Revoke(tokens::RevokeArguments),
 }
 

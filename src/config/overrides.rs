@@ -11,7 +11,7 @@ use crate::config::settings::{self, Settings, Sources};
 
 /// The settings file and the settings flags of a command line, from before or after the command.
 #[derive(Debug, Default)]
-pub(crate) struct Given {
+pub(crate) struct CliOverrides {
     /// The settings file.
     file: Option<PathBuf>,
     /// Whether the file was named on the command line and not by a variable.
@@ -20,7 +20,7 @@ pub(crate) struct Given {
     flags: BTreeMap<String, String>,
 }
 
-impl Given {
+impl CliOverrides {
     /// Reads a parsed command line. What stands behind the command wins.
     ///
     /// # Errors
@@ -32,13 +32,13 @@ impl Given {
             let Some(found) = command.find_subcommand(name) else { break };
             (called, command, matches) = (format!("{called} {name}"), found, inner);
         }
-        let mut given = Self::at(command, matches);
+        let mut overrides = Self::at(command, matches);
         if before.names_file {
             if !takes(command, "config") {
                 return Err(format!("`{called}` takes no --config"));
             }
-            if !given.names_file {
-                (given.file, given.names_file) = (before.file, true);
+            if !overrides.names_file {
+                (overrides.file, overrides.names_file) = (before.file, true);
             }
         }
         for (path, value) in before.flags {
@@ -46,9 +46,9 @@ impl Given {
             if !takes(command, "config") || !takes(command, &path) {
                 return Err(format!("`{called}` takes no --{}", settings::flag(&path)));
             }
-            given.flags.entry(path).or_insert(value);
+            overrides.flags.entry(path).or_insert(value);
         }
-        Ok(given)
+        Ok(overrides)
     }
 
     /// Loads the settings from the file, the environment and these flags.

@@ -1,5 +1,5 @@
-//! Paths of requests as they were meant, where clients made them a little differently: of a base URL with a slash at its
-//! end or with the part of the API's path that they add themselves, or of a name whose slashes they did not escape.
+//! Repairs request paths that clients build incorrectly: from a base URL that ends in a slash or in a part of the API path, or
+//! from a name with unescaped slashes.
 
 use axum::http::Uri;
 use axum::http::uri::PathAndQuery;
@@ -17,7 +17,7 @@ const NAMED: [(&str, &str); 5] = [
 
 /// Changes the path to the one that was meant, where another was given.
 pub(crate) fn tidy(uri: &mut Uri) {
-    let Some(path) = meant(uri.path()) else { return };
+    let Some(path) = normalize_path(uri.path()) else { return };
     let with_query = match uri.query() {
         Some(query) => format!("{path}?{query}"),
         None => path,
@@ -37,7 +37,7 @@ fn is_usual(path: &str) -> bool {
 }
 
 /// The path that was meant; `None` where it is the given one.
-fn meant(path: &str) -> Option<String> {
+fn normalize_path(path: &str) -> Option<String> {
     // The page's own ways are relative.
     if is_usual(path) || matches!(path, "/" | "/ui/") {
         return None;
@@ -60,14 +60,14 @@ fn meant(path: &str) -> Option<String> {
     if parts.starts_with(&["loki", "loki"]) {
         parts.remove(0);
     }
-    let mut meant = format!("/{}", parts.join("/"));
+    let mut normalize_path = format!("/{}", parts.join("/"));
     for (before, behind) in NAMED {
-        let name = meant.strip_prefix(before).and_then(|rest| rest.strip_suffix(behind));
+        let name = normalize_path.strip_prefix(before).and_then(|rest| rest.strip_suffix(behind));
         if let Some(name) = name.filter(|name| name.contains('/')) {
-            meant = format!("{before}{}{behind}", name.replace('/', "%2F"));
+            normalize_path = format!("{before}{}{behind}", name.replace('/', "%2F"));
         }
     }
-    (meant != path).then_some(meant)
+    (normalize_path != path).then_some(normalize_path)
 }
 
 #[cfg(test)]

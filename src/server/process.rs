@@ -37,14 +37,14 @@ pub(crate) struct Process {
     /// Ends what stores, once nothing can reach it any more.
     pub(crate) back: Shutdown,
     /// What must have happened between both, in order: flushes and goodbyes.
-    closing: VecDeque<(String, Closing)>,
+    closing: VecDeque<(String, CloseFuture)>,
     front_tasks: JoinSet<Result<()>>,
     back_tasks: JoinSet<Result<()>>,
     /// All routes of the HTTP port, once the roles are up.
     routes: Arc<OnceLock<Router>>,
 }
 
-type Closing = std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>>;
+type CloseFuture = std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
 /// What the port answers until a role is up.
 async fn starting() -> Response {
@@ -63,7 +63,7 @@ impl Process {
             memory: MemoryBudget::observed(settings.memory_limit.bytes(), &metrics),
             collected: Collected::new(OWN_ITEMS, &metrics),
             web: Web::tidying(normalize_path::tidy).counted(&metrics),
-            peers: Web::for_peers(rpc_authorization::may),
+            peers: Web::for_peers(rpc_authorization::is_authorized),
             health: Health::new(),
             front: Shutdown::new(),
             back: Shutdown::new(),

@@ -31,7 +31,7 @@ const CALLERS: [(&str, &[&str]); 25] = [
 ];
 
 /// Whether somebody with these roles may call a method.
-pub(crate) fn may(roles: &[String], method: &str) -> bool {
+pub(crate) fn is_authorized(roles: &[String], method: &str) -> bool {
     let callers = CALLERS.iter().find(|(known, _)| *known == method);
     callers.is_none_or(|(_, callers)| roles.iter().any(|role| callers.contains(&role.as_str())))
 }
@@ -42,13 +42,21 @@ mod tests {
 
     #[test]
     fn each_role_does_its_own() {
-        let may = |role: &str, method: &str| may(&[role.to_owned()], method);
+        let is_authorized = |role: &str, method: &str| is_authorized(&[role.to_owned()], method);
         let (write, snapshot) =
             ("/tricord.datanode.v1.DataNode/Write", "/tricord.datanode.v1.DataNode/InstallSnapshot");
-        assert!(may("ingester", write) && may("querier", snapshot) && !may("proxy", snapshot));
+        assert!(
+            is_authorized("ingester", write)
+                && is_authorized("querier", snapshot)
+                && !is_authorized("proxy", snapshot)
+        );
         let watch = "/tricord.metadata.v1.Metadata/Watch";
-        assert!(["ingester", "proxy", "querier", "metadata", "admin"].iter().all(|role| may(role, watch)));
-        assert!(!may("ingester", "/tricord.metadata.v1.Metadata/SetCredential"));
+        assert!(
+            ["ingester", "proxy", "querier", "metadata", "admin"]
+                .iter()
+                .all(|role| is_authorized(role, watch))
+        );
+        assert!(!is_authorized("ingester", "/tricord.metadata.v1.Metadata/SetCredential"));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use super::manifest::{KeptRules, Manifest, ShardCopy};
 use super::place::Place;
 use super::progress::Progress;
 use super::{AGAIN_AFTER, AT_ONCE, ATTEMPTS, Pace, folders, parts};
-use crate::cli::Patience;
+use crate::cli::TimeoutArguments;
 use crate::cli::{self, stderr, table};
 
 /// Poll interval while data nodes enter or leave the restoring state.
@@ -51,7 +51,7 @@ pub(crate) struct RestoreArguments {
     #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = cli::seconds)]
     wait: Option<Duration>,
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
 }
 
 /// What all shards share.

@@ -22,7 +22,7 @@ use super::place::Place;
 use super::progress::Progress;
 use super::schedule::Schedule;
 use super::{AGAIN_AFTER, AT_ONCE, ATTEMPTS, Pace, consistent_point};
-use crate::cli::Patience;
+use crate::cli::TimeoutArguments;
 use crate::cli::{self, stderr, table};
 
 /// How long a node that has begun may take for the next chunk; it may be throttled.
@@ -67,7 +67,7 @@ pub(crate) struct TakeArguments {
     #[arg(long, value_name = "BYTES", default_value = "8MiB", value_parser = cli::at_least(ByteSize::kib(64)))]
     part_bytes: ByteSize,
     #[command(flatten)]
-    pub(super) patience: Patience,
+    pub(super) patience: TimeoutArguments,
 }
 
 /// What the copies of all shards share.

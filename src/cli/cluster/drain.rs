@@ -7,7 +7,7 @@ use clap::Args;
 use tricord_metadata_client::Cluster;
 use tricord_wire::proto::metadata::DrainRequest;
 
-use crate::cli::Patience;
+use crate::cli::TimeoutArguments;
 use crate::cli::{self, table};
 
 /// How often the rest is asked for.
@@ -31,7 +31,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     allow_fewer_copies: bool,
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
 }
 
 /// Runs the command.

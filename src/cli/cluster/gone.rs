@@ -6,7 +6,7 @@ use tricord_metadata_client::Cluster;
 use tricord_model::NodeId;
 use tricord_wire::proto::metadata::GoneResponse;
 
-use crate::cli::Patience;
+use crate::cli::TimeoutArguments;
 use crate::cli::table;
 
 /// Says that a data node which does not answer is lost for good: its copies are made elsewhere at once
@@ -15,7 +15,7 @@ pub(crate) struct Arguments {
     /// The node's id, from `cluster status`
     node: u64,
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
 }
 
 /// Says so to metadata, and prints what follows from it.

@@ -11,7 +11,7 @@ use tricord_wire::ErrorKind;
 use tricord_wire::proto::metadata as pb;
 
 use super::members;
-use crate::cli::Patience;
+use crate::cli::TimeoutArguments;
 use crate::cli::table;
 use crate::config::Settings;
 
@@ -27,7 +27,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     if_absent: bool,
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
     /// For machines
     #[arg(long)]
     json: bool,

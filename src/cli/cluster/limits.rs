@@ -7,7 +7,7 @@ use tricord_metadata_client::{Cluster, convert};
 use tricord_model::{ByteSize, HumanDuration, LimitOverrides};
 use tricord_wire::proto::metadata as pb;
 
-use crate::cli::Patience;
+use crate::cli::TimeoutArguments;
 use crate::cli::table;
 
 const HELP: &str = "\
@@ -65,7 +65,7 @@ pub(crate) struct Arguments {
     #[arg(long, requires = "tenant")]
     clear: bool,
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
     /// For machines
     #[arg(long)]
     json: bool,

@@ -7,7 +7,7 @@ use clap::Args;
 use tricord_metadata_client::Cluster;
 use tricord_wire::proto::metadata as pb;
 
-use crate::cli::Patience;
+use crate::cli::TimeoutArguments;
 use crate::cli::table;
 
 /// A member that the leader has not heard for so long does not answer, in milliseconds: it asks several times a second.
@@ -20,7 +20,7 @@ pub(crate) struct JoinArguments {
     #[arg(value_name = "HOST:PORT")]
     address: String,
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
 }
 
 /// Takes a member out of the metadata group
@@ -29,7 +29,7 @@ pub(crate) struct RemoveArguments {
     /// The old member's id, from `cluster status`
     member: u64,
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
 }
 
 /// Adds a metadata member in the place of another one, which may be lost
@@ -41,7 +41,7 @@ pub(crate) struct ReplaceArguments {
     #[arg(value_name = "HOST:PORT")]
     address: String,
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
 }
 
 /// Lets a process that runs `tricord metadata` on an empty directory become a member.

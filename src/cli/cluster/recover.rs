@@ -10,7 +10,7 @@ use tricord_metadata_client::{Cluster, Dial, Survey, Tcp, convert, survey};
 use tricord_wire::proto::metadata as pb;
 
 use super::members;
-use crate::cli::Patience;
+use crate::cli::TimeoutArguments;
 use crate::cli::table;
 
 const HELP: &str = "\
@@ -35,7 +35,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "CLUSTER")]
     confirm: Option<String>,
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
 }
 
 /// How long the new members may take to elect their first leader.

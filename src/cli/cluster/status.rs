@@ -6,14 +6,14 @@ use clap::Args;
 use tricord_metadata_client::Cluster;
 use tricord_view::{ClusterView, NodeView, ProcessView, ShardState};
 
-use crate::cli::Patience;
+use crate::cli::TimeoutArguments;
 use crate::cli::table;
 
 /// Prints nodes, shards, in-sync sets and lag
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
     /// For machines
     #[arg(long)]
     json: bool,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tricord_metadata_client::Cluster;
 
 use super::children::Children;
-use super::plan::{self, Shape};
+use super::plan::{self, Topology};
 use super::{refuse_taken_ports, take_ids, wait_ready};
 use crate::cli::table;
 use crate::server::data_dir;
@@ -28,12 +28,12 @@ pub(super) fn requests() -> Result<tokio::signal::unix::Signal> {
 }
 
 /// Starts one more data node and waits until it is ready.
-pub(super) async fn one_node(children: &mut Children, shape: &mut Shape) -> Result<()> {
-    let process = plan::added(shape, shape.added + 1);
+pub(super) async fn one_node(children: &mut Children, topology: &mut Topology) -> Result<()> {
+    let process = plan::added(topology, topology.added + 1);
     refuse_taken_ports(std::slice::from_ref(&process))?;
     // Before it starts: a node that has once registered must be there again after a restart of the whole.
-    plan::write_added(&shape.dir, shape.added + 1)?;
-    shape.added += 1;
+    plan::write_added(&topology.dir, topology.added + 1)?;
+    topology.added += 1;
     tracing::info!(process = process.name, "a data node is added");
     let (http, cluster) = (process.http.clone(), Cluster::connect(&children.addresses("metadata"))?);
     children.add(process)?;

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
-use super::nodes::Drained;
+use super::nodes::DrainedNodes;
 use super::plan::{self, Process};
 use super::restart::Restart;
 
@@ -82,7 +82,7 @@ impl Children {
 
     /// Says which processes have ended since the last look, and starts them again where that is wanted, but for drained
     /// data nodes. The others go on: that is what a cluster is for. Returns whether a process has another id now.
-    pub(super) fn look(&mut self, restart: bool, drained: &Drained) -> bool {
+    pub(super) fn look(&mut self, restart: bool, drained: &DrainedNodes) -> bool {
         let now = Instant::now();
         let mut changed = false;
         let rows = self.processes.iter_mut().zip(&mut self.running).zip(&mut self.restarts);

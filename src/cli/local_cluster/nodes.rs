@@ -69,13 +69,13 @@ pub(super) async fn enlist(
 
 /// The data nodes that are drained, by the names of their processes.
 #[derive(Debug)]
-pub(super) struct Drained {
+pub(super) struct DrainedNodes {
     file: PathBuf,
     names: BTreeSet<String>,
     asked: Option<Instant>,
 }
 
-impl Drained {
+impl DrainedNodes {
     /// Those that are known from earlier runs.
     pub(super) fn load(dir: &Path) -> Result<Self> {
         let file = dir.join(FILE);

@@ -15,7 +15,7 @@ const ADDED_FILE: &str = "added-nodes";
 
 /// What the whole should look like.
 #[derive(Clone, Debug)]
-pub(crate) struct Shape {
+pub(crate) struct Topology {
     pub(crate) metadata: u16,
     pub(crate) data_nodes: u16,
     pub(crate) ingesters: u16,
@@ -30,13 +30,13 @@ pub(crate) struct Shape {
     pub(crate) added: u16,
 }
 
-impl Shape {
+impl Topology {
     pub(crate) fn new(arguments: &Arguments) -> Result<Self> {
         let data_nodes = arguments.data_nodes;
         let replicas = arguments.replicas.unwrap_or_else(|| u32::from(data_nodes).min(3));
         // Absolute: whoever starts a process again by its arguments may be elsewhere.
         let dir = std::path::absolute(&arguments.data_dir)?;
-        let shape = Self {
+        let topology = Self {
             metadata: arguments.metadata,
             data_nodes,
             ingesters: arguments.ingesters,
@@ -49,27 +49,28 @@ impl Shape {
             added: read_added(&dir)?,
             dir,
         };
-        if shape.metadata == 0 || shape.data_nodes == 0 {
+        if topology.metadata == 0 || topology.data_nodes == 0 {
             bail!("a cluster needs at least one metadata member and one data node");
         }
-        let possible = shape.replicas.min(u32::from(data_nodes));
-        if shape.min_insync > possible {
+        let possible = topology.replicas.min(u32::from(data_nodes));
+        if topology.min_insync > possible {
             bail!(
                 "{data_nodes} data nodes with {} copies of each shard can never have {} of them in sync: lower \
                  --min-insync, or raise --data-nodes or --replicas",
-                shape.replicas,
-                shape.min_insync
+                topology.replicas,
+                topology.min_insync
             );
         }
-        let processes = [shape.metadata, shape.data_nodes, shape.ingesters, shape.proxies, shape.added];
+        let processes =
+            [topology.metadata, topology.data_nodes, topology.ingesters, topology.proxies, topology.added];
         let ports = processes.iter().map(|count| u32::from(*count)).sum::<u32>() * u32::from(PORTS_EACH);
-        if u32::from(shape.base_port) + ports > u32::from(u16::MAX) {
+        if u32::from(topology.base_port) + ports > u32::from(u16::MAX) {
             bail!(
                 "{ports} ports from {} do not fit below 65536; choose a lower --base-port",
-                shape.base_port
+                topology.base_port
             );
         }
-        Ok(shape)
+        Ok(topology)
     }
 }
 
@@ -93,35 +94,35 @@ pub(crate) struct Process {
 }
 
 /// All processes, in the order in which they are started.
-pub(crate) fn processes(shape: &Shape) -> Vec<Process> {
+pub(crate) fn processes(topology: &Topology) -> Vec<Process> {
     let roles = [
-        ("metadata", shape.metadata),
-        ("querier", shape.data_nodes),
-        ("ingester", shape.ingesters),
-        ("proxy", shape.proxies),
+        ("metadata", topology.metadata),
+        ("querier", topology.data_nodes),
+        ("ingester", topology.ingesters),
+        ("proxy", topology.proxies),
     ];
-    let members = members(shape);
+    let members = members(topology);
     let mut processes = Vec::new();
-    let mut port = shape.base_port;
+    let mut port = topology.base_port;
     for (role, count) in roles {
         for number in 1..=count {
-            processes.push(process(shape, role, number, port, &members));
+            processes.push(process(topology, role, number, port, &members));
             port += PORTS_EACH;
         }
     }
-    processes.extend((1..=shape.added).map(|number| added(shape, number)));
+    processes.extend((1..=topology.added).map(|number| added(topology, number)));
     processes
 }
 
 /// A data node that was added, after all that were there from the beginning.
-pub(crate) fn added(shape: &Shape, number: u16) -> Process {
-    let at_first = shape.metadata + shape.data_nodes + shape.ingesters + shape.proxies;
-    let port = shape.base_port + (at_first + number - 1) * PORTS_EACH;
-    process(shape, "querier", shape.data_nodes + number, port, &members(shape))
+pub(crate) fn added(topology: &Topology, number: u16) -> Process {
+    let at_first = topology.metadata + topology.data_nodes + topology.ingesters + topology.proxies;
+    let port = topology.base_port + (at_first + number - 1) * PORTS_EACH;
+    process(topology, "querier", topology.data_nodes + number, port, &members(topology))
 }
 
-fn members(shape: &Shape) -> String {
-    let members = (0..shape.metadata).map(|i| address(shape.base_port + i * PORTS_EACH + 1));
+fn members(topology: &Topology) -> String {
+    let members = (0..topology.metadata).map(|i| address(topology.base_port + i * PORTS_EACH + 1));
     members.collect::<Vec<_>>().join(",")
 }
 
@@ -145,7 +146,7 @@ fn address(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
-fn process(shape: &Shape, role: &'static str, number: u16, port: u16, members: &str) -> Process {
+fn process(topology: &Topology, role: &'static str, number: u16, port: u16, members: &str) -> Process {
     let name = format!("{role}-{number}");
     let serves_rpc = matches!(role, "metadata" | "querier");
     let rpc = serves_rpc.then(|| address(port + 1));
@@ -153,7 +154,7 @@ fn process(shape: &Shape, role: &'static str, number: u16, port: u16, members: &
     let (otlp_grpc, otlp_http) = (otlp(2), otlp(3));
     let mut args = vec![role.to_owned()];
     let mut flag = |name: &str, value: &str| args.extend([name.to_owned(), value.to_owned()]);
-    flag("--data-dir", &folder(&shape.dir, &name).to_string_lossy());
+    flag("--data-dir", &folder(&topology.dir, &name).to_string_lossy());
     flag("--http-listen", &address(port));
     flag("--rpc-listen", &address(port + 1));
     flag("--metadata", members);
@@ -161,7 +162,7 @@ fn process(shape: &Shape, role: &'static str, number: u16, port: u16, members: &
         flag("--otlp-grpc-listen", grpc);
         flag("--otlp-http-listen", http);
     }
-    args.extend(shape.flags.iter().cloned());
+    args.extend(topology.flags.iter().cloned());
     Process {
         role,
         name,

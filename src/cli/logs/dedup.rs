@@ -11,9 +11,9 @@ type Key = (i64, u128);
 
 /// Lines that were shown, with how often: equal lines of one moment are lines of their own.
 #[derive(Debug, Default)]
-pub(super) struct Seen(HashMap<Key, u32>);
+pub(super) struct LineDeduplicator(HashMap<Key, u32>);
 
-impl Seen {
+impl LineDeduplicator {
     /// Leaves those of an answer that were not there before. An answer has all lines from its start on, but for its end.
     pub(super) fn fresh(&mut self, lines: Vec<Line>) -> Vec<Line> {
         self.fresh_after(&[], lines)
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn each_line_is_shown_once() {
-        let mut seen = Seen::default();
+        let mut seen = LineDeduplicator::default();
         let mut fresh = |of: &[(i64, &str)]| -> Vec<String> {
             let values: Vec<_> =
                 of.iter().map(|(time, text)| serde_json::json!([time.to_string(), text])).collect();

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 
-use super::dedup::Seen;
+use super::dedup::LineDeduplicator;
 use super::lines::{self, Line};
-use crate::cli::client::{Answer, Server};
+use crate::cli::client::{HttpResponse, Server};
 
 /// The least time between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -46,15 +46,15 @@ pub(super) struct Follow<'a> {
     query: &'a str,
     /// From here on lines may still be new.
     from_ns: i64,
-    seen: Seen,
+    seen: LineDeduplicator,
     /// Whether the last round had nothing to complain of.
     is_well: bool,
 }
 
 impl<'a> Follow<'a> {
     /// Begins a little before the time of an answer of the server.
-    pub(super) fn after(answer: &Answer, server: &'a Server, query: &'a str) -> Self {
-        Self { server, query, from_ns: late_ns(answer), seen: Seen::default(), is_well: true }
+    pub(super) fn after(answer: &HttpResponse, server: &'a Server, query: &'a str) -> Self {
+        Self { server, query, from_ns: late_ns(answer), seen: LineDeduplicator::default(), is_well: true }
     }
 
     /// The first moment that is followed.
@@ -131,7 +131,7 @@ impl<'a> Follow<'a> {
         Ok(true)
     }
 
-    async fn ask(&self, start_ns: i64, page: usize) -> Result<Answer, Failure> {
+    async fn ask(&self, start_ns: i64, page: usize) -> Result<HttpResponse, Failure> {
         let (start, limit) = (start_ns.to_string(), page.to_string());
         let form = [("query", self.query), ("start", &start), ("limit", &limit), ("direction", "forward")];
         let asking = tokio::time::timeout(PATIENCE, self.server.loki("query_range", &form, &lines::HEADERS));
@@ -145,13 +145,13 @@ impl<'a> Follow<'a> {
 
 /// The time of the oldest line that may still come after an answer. The server's clock counts: this machine's may be
 /// another.
-fn late_ns(answer: &Answer) -> i64 {
+fn late_ns(answer: &HttpResponse) -> i64 {
     let now = answer.date.unwrap_or_else(jiff::Timestamp::now);
     i64::try_from(now.as_nanosecond() - LATE.as_nanos() as i128).unwrap_or_default()
 }
 
 /// What the server says instead of an answer.
-pub(super) fn refusal(answer: &Answer) -> anyhow::Error {
+pub(super) fn refusal(answer: &HttpResponse) -> anyhow::Error {
     match answer.body.trim_end() {
         "" => anyhow!("{} answered {}", answer.url, answer.status),
         text => anyhow!("{text}"),

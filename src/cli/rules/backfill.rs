@@ -23,15 +23,15 @@ use tricord_model::{HumanDuration, moment};
 use tricord_rules::{Schedule, Settings};
 use tricord_runtime::{Shutdown, now_ms};
 
-use self::evaluate::Planned;
-use self::files::Chosen;
-use self::order::Part;
+use self::evaluate::GroupPlan;
+use self::files::SelectedGroup;
+use self::order::RuleBatch;
 use self::progress::Progress;
 use self::remote::Remote;
-use self::server_info::Known;
-use crate::cli::client::Whom;
+use self::server_info::ServerGroup;
+use crate::cli::client::ClientOptions;
 use crate::cli::{self, query, stderr, table};
-use crate::config::Given;
+use crate::config::CliOverrides;
 
 /// The interval of groups for which nobody names one.
 const DEFAULT_INTERVAL_MS: i64 = 60_000;
@@ -55,7 +55,7 @@ pub(super) struct Arguments {
     #[arg(required = true)]
     files: Vec<PathBuf>,
     #[command(flatten)]
-    whom: Whom,
+    client: ClientOptions,
     /// Where results are written, if not at --url: an ingester
     #[arg(long, value_name = "URL")]
     write_url: Option<String>,
@@ -91,14 +91,18 @@ struct Span {
 }
 
 /// Runs the command.
-pub(super) async fn run(arguments: &Arguments, given: &Given, shutdown: Shutdown) -> Result<ExitCode> {
+pub(super) async fn run(
+    arguments: &Arguments,
+    overrides: &CliOverrides,
+    shutdown: Shutdown,
+) -> Result<ExitCode> {
     let is_group = files::is_named("--group", &arguments.groups)?;
     let is_rule = files::is_named("--rule", &arguments.rules)?;
     let (chosen, alerting) = files::choose(&arguments.files, is_group, is_rule)?;
     let mut span = arguments.span(now_ms())?;
-    let server = arguments.whom.server(given)?;
+    let server = arguments.client.server(overrides)?;
     let writer = match &arguments.write_url {
-        Some(url) => arguments.whom.other(url).context("--write-url")?,
+        Some(url) => arguments.client.other(url).context("--write-url")?,
         None => server.clone(),
     };
     let keep_ms = server_info::retention_ms(&server).await?;
@@ -116,7 +120,7 @@ pub(super) async fn run(arguments: &Arguments, given: &Given, shutdown: Shutdown
         note(&format!("--start is past the retention: it begins at {start}"));
     }
     let planned = arguments.plan(chosen, &known, span)?;
-    let rounds: u64 = planned.iter().map(Planned::rounds).sum();
+    let rounds: u64 = planned.iter().map(GroupPlan::rounds).sum();
     if arguments.dry_run {
         table::print(&shown(&planned))?;
         return Ok(ExitCode::SUCCESS);
@@ -124,7 +128,7 @@ pub(super) async fn run(arguments: &Arguments, given: &Given, shutdown: Shutdown
     ensure!(rounds > 0, "no round lies between --start and --end");
     remote::check_writes(&writer).await?;
 
-    let progress = Progress::new(rounds, planned.iter().map(Planned::work).sum());
+    let progress = Progress::new(rounds, planned.iter().map(GroupPlan::work).sum());
     let work = async {
         let mut failures = Vec::new();
         for planned in &planned {
@@ -166,7 +170,7 @@ impl Arguments {
     }
 
     /// The rounds of all groups, in the order in which the groups are written.
-    fn plan(&self, chosen: Vec<Chosen>, known: &[Known], span: Span) -> Result<Vec<Planned>> {
+    fn plan(&self, chosen: Vec<SelectedGroup>, known: &[ServerGroup], span: Span) -> Result<Vec<GroupPlan>> {
         let rules: Vec<_> = chosen.iter().map(|chosen| (&chosen.group, chosen.rules.as_slice())).collect();
         let order = order::order(&rules);
         for group in order.iter().filter(|part| part.in_circle).filter_map(|part| chosen.get(part.group)) {
@@ -185,7 +189,8 @@ impl Arguments {
                 few(names)
             ));
         }
-        let part = |part: Part| Some(Planned { rules: part.rules, ..planned.get(part.group)?.clone() });
+        let part =
+            |part: RuleBatch| Some(GroupPlan { rules: part.rules, ..planned.get(part.group)?.clone() });
         Ok(order.into_iter().filter_map(part).collect())
     }
 
@@ -193,17 +198,18 @@ impl Arguments {
     /// `unknown`, by their namespaces.
     fn rounds(
         &self,
-        chosen: Chosen,
-        known: &[Known],
+        chosen: SelectedGroup,
+        known: &[ServerGroup],
         span: Span,
         unknown: &mut BTreeMap<String, Vec<String>>,
-    ) -> Result<Planned> {
-        let Chosen { path, group, rules } = chosen;
+    ) -> Result<GroupPlan> {
+        let SelectedGroup { path, group, rules } = chosen;
         let found = server_info::find(known, &path, &group.name, self.namespace.as_deref())?;
         let given_ms = self.eval_interval.and_then(|interval| i64::try_from(interval.as_millis()).ok());
-        let interval_ms = group.interval_ms.or(given_ms).or(found.map(Known::interval_ms));
+        let interval_ms = group.interval_ms.or(given_ms).or(found.map(ServerGroup::interval_ms));
         let interval_ms = interval_ms.unwrap_or(DEFAULT_INTERVAL_MS).max(1);
-        let phase_ms = found.filter(|found| found.interval_ms() == interval_ms).and_then(Known::phase_ms);
+        let phase_ms =
+            found.filter(|found| found.interval_ms() == interval_ms).and_then(ServerGroup::phase_ms);
         let schedule = match phase_ms {
             Some(phase_ms) => Schedule::at_phase(interval_ms, phase_ms),
             None => {
@@ -216,19 +222,19 @@ impl Arguments {
                     Some(_) => {}
                     None => unknown.entry(namespace.to_owned()).or_default().push(name.clone()),
                 }
-                let tenant = self.whom.tenant().map(str::to_owned);
+                let tenant = self.client.tenant().map(str::to_owned);
                 let tenant = tenant.unwrap_or_else(|| tricord_model::Tenant::default().to_string());
                 Schedule::new(&tenant, namespace, &group, interval_ms)
             }
         };
-        let query_offset_ms = found.map_or(0, Known::query_offset_ms);
+        let query_offset_ms = found.map_or(0, ServerGroup::query_offset_ms);
         let settings = Settings { interval_ms, query_offset_ms, ..Settings::default() };
         // The samples are to lie between start and end, and the rounds are later than these.
         let offset_ms = group.query_offset_ms.unwrap_or(query_offset_ms);
         let first_ms = schedule.at_or_after(span.start_ms.saturating_add(offset_ms));
         let last_ms = schedule.at_or_before(span.end_ms.saturating_add(offset_ms).min(span.now_ms));
         let (group, settings) = (Arc::new(group), Arc::new(settings));
-        Ok(Planned { path, group, rules, settings, schedule, first_ms, last_ms })
+        Ok(GroupPlan { path, group, rules, settings, schedule, first_ms, last_ms })
     }
 }
 
@@ -242,8 +248,8 @@ fn few(names: &[String]) -> String {
 }
 
 /// What is going to be evaluated, as a table.
-fn shown(planned: &[Planned]) -> String {
-    let row = |planned: &Planned| {
+fn shown(planned: &[GroupPlan]) -> String {
+    let row = |planned: &GroupPlan| {
         let interval_ms = planned.schedule.interval_ms().unsigned_abs();
         vec![
             planned.path.clone(),

@@ -8,7 +8,7 @@ use serde_json::json;
 use tricord_metadata_client::{Cluster, TenantUse, convert};
 use tricord_model::LimitOverrides;
 
-use crate::cli::Patience;
+use crate::cli::TimeoutArguments;
 use crate::cli::table;
 
 const HELP: &str = "\
@@ -20,7 +20,7 @@ last minutes. Behind a stroke is what `tricord tenant limits` allows; what inges
 #[command(after_help = HELP)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
     /// For machines
     #[arg(long)]
     json: bool,

@@ -11,7 +11,7 @@ use tricord_metadata_client::{Cluster, convert};
 use tricord_model::LimitOverrides;
 use tricord_wire::proto::metadata as pb;
 
-use crate::cli::Patience;
+use crate::cli::TimeoutArguments;
 use crate::cli::{stderr, table};
 use crate::config::file;
 
@@ -31,14 +31,14 @@ pub(crate) struct ImportArguments {
     /// The file: `overrides: {TENANT: {LIMIT: VALUE}}`
     file: PathBuf,
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
 }
 
 /// Prints the limits of tenants as a file with Mimir's overrides
 #[derive(Debug, Args)]
 pub(crate) struct ExportArguments {
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

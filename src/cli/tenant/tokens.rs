@@ -12,7 +12,7 @@ use tricord_metadata_client::{Cluster, convert};
 use tricord_model::{Credential, Right};
 use tricord_wire::proto::metadata as pb;
 
-use crate::cli::Patience;
+use crate::cli::TimeoutArguments;
 use crate::cli::{stderr, table};
 
 /// What all tokens begin with, so that tools which look for secrets in repositories know them.
@@ -31,7 +31,7 @@ Examples:
 /// Makes a token for some tenants, or a further secret of one
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
-pub(crate) struct MakeArguments {
+pub(crate) struct CreateTokenArguments {
     /// What it is called, as for whom it is
     name: String,
     /// Whose data it is for; * stands for all
@@ -41,7 +41,7 @@ pub(crate) struct MakeArguments {
     #[arg(long, value_name = "RIGHT,…", value_delimiter = ',', value_parser = right)]
     rights: Vec<Right>,
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
     /// For machines
     #[arg(long)]
     json: bool,
@@ -56,14 +56,14 @@ pub(crate) struct RevokeArguments {
     #[arg(long, value_name = "DIGITS")]
     secret: Option<String>,
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
 }
 
 /// Lists tokens, with when each was last used
 #[derive(Debug, Args)]
 pub(crate) struct ListArguments {
     #[command(flatten)]
-    patience: Patience,
+    patience: TimeoutArguments,
     /// For machines
     #[arg(long)]
     json: bool,
@@ -74,7 +74,7 @@ fn right(name: &str) -> Result<Right, String> {
 }
 
 /// Makes a token.
-pub(super) async fn make(cluster: &Cluster, arguments: &MakeArguments) -> Result<()> {
+pub(super) async fn make(cluster: &Cluster, arguments: &CreateTokenArguments) -> Result<()> {
     let token = format!("{BEGIN}{}", URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
     let request = pb::SetCredentialRequest {
         name: arguments.name.clone(),

@@ -9,8 +9,8 @@ use tricord_promql::value::Grid;
 use tricord_rules::{Dependencies, GroupState, Language, RuleGroup, Schedule, Settings, may_go_by_range};
 use tricord_runtime::now_ms;
 
-use super::remote::{Remote, Trouble};
-use super::response::Found;
+use super::remote::{Remote, RequestError};
+use super::response::EvaluationResult;
 use crate::cli::table;
 
 /// The most rounds that one query answers: so many points a series may have.
@@ -30,7 +30,7 @@ const SINGLE_COST: u64 = 50;
 
 /// Rules of a group with the rounds that are to be written.
 #[derive(Clone, Debug)]
-pub(super) struct Planned {
+pub(super) struct GroupPlan {
     pub(super) path: String,
     /// The group without alerting rules.
     pub(super) group: Arc<RuleGroup>,
@@ -42,7 +42,7 @@ pub(super) struct Planned {
     pub(super) last_ms: i64,
 }
 
-impl Planned {
+impl GroupPlan {
     /// How many rounds there are.
     pub(super) fn rounds(&self) -> u64 {
         if self.last_ms < self.first_ms { 0 } else { self.schedule.count(self.first_ms, self.last_ms) + 1 }
@@ -85,7 +85,7 @@ struct Failure {
     why: String,
 }
 
-struct Past<'a> {
+struct Backfiller<'a> {
     remote: &'a Remote<'a>,
     state: GroupState,
     step_ms: i64,
@@ -96,13 +96,13 @@ struct Past<'a> {
 
 /// Writes the past of a group; answers which rules failed there, a line each. What is older than `keep_ms` is left out.
 pub(super) async fn write(
-    planned: &Planned,
+    planned: &GroupPlan,
     remote: &Remote<'_>,
     keep_ms: Option<i64>,
 ) -> Result<Vec<String>> {
     let (order, by_range) = planned.plan();
     let schedule = planned.schedule;
-    let mut past = Past {
+    let mut past = Backfiller {
         remote,
         state: begin(planned, remote).await?,
         step_ms: schedule.interval_ms(),
@@ -135,7 +135,7 @@ pub(super) async fn write(
 }
 
 /// The state before the first round: which series were written in the round before that, so that they end where they do.
-async fn begin(planned: &Planned, remote: &Remote<'_>) -> Result<GroupState> {
+async fn begin(planned: &GroupPlan, remote: &Remote<'_>) -> Result<GroupState> {
     let (group, settings) = (Arc::clone(&planned.group), Arc::clone(&planned.settings));
     let before_ms = planned.first_ms.saturating_sub(planned.schedule.interval_ms());
     let time_ms = GroupState::new(Arc::clone(&group), Arc::clone(&settings)).query_time_ms(before_ms);
@@ -147,7 +147,7 @@ async fn begin(planned: &Planned, remote: &Remote<'_>) -> Result<GroupState> {
     Ok(GroupState::rebuild(group, settings, &planned.schedule, before_ms, &output))
 }
 
-impl Past<'_> {
+impl Backfiller<'_> {
     /// Evaluates a rule in rounds that follow each other, and writes what comes of it.
     async fn rule(&mut self, at: usize, rounds_ms: &[i64]) -> Result<()> {
         let results = self.ask(at, rounds_ms).await?;
@@ -170,7 +170,7 @@ impl Past<'_> {
         self.remote.write(&samples).await
     }
 
-    async fn ask(&mut self, at: usize, rounds_ms: &[i64]) -> Result<Vec<Found>> {
+    async fn ask(&mut self, at: usize, rounds_ms: &[i64]) -> Result<Vec<EvaluationResult>> {
         let group = Arc::clone(self.state.group());
         let Some(rule) = group.rules.get(at) else { return Ok(Vec::new()) };
         let (text, times_ms): (&str, Vec<i64>) =
@@ -182,7 +182,7 @@ impl Past<'_> {
     }
 
     /// Asks for all times at once, and for fewer where that fails: one that fails takes all others with it.
-    async fn over_ranges(&mut self, text: &str, times_ms: &[i64]) -> Result<Vec<Found>> {
+    async fn over_ranges(&mut self, text: &str, times_ms: &[i64]) -> Result<Vec<EvaluationResult>> {
         let (mut left, mut results) = (vec![times_ms], Vec::with_capacity(times_ms.len()));
         while let Some(part) = left.pop() {
             let (Some(start_ms), Some(end_ms)) = (part.first().copied(), part.last().copied()) else {
@@ -190,13 +190,13 @@ impl Past<'_> {
             };
             match self.remote.metrics(text, Grid { start_ms, end_ms, step_ms: self.step_ms }).await {
                 Ok(found) => results.extend(found),
-                Err(Trouble::Query(_)) if part.len() > 1 => {
+                Err(RequestError::Query(_)) if part.len() > 1 => {
                     let (first, second) = part.split_at(part.len() / 2);
                     left.extend([second, first]);
                     self.at_once = self.at_once.min(first.len());
                 }
-                Err(Trouble::Query(why)) => results.push(Err(why)),
-                Err(Trouble::Lasting(error)) => return Err(error),
+                Err(RequestError::Query(why)) => results.push(Err(why)),
+                Err(RequestError::Permanent(error)) => return Err(error),
             }
         }
         let samples: usize = results.iter().flatten().map(Vec::len).sum();
@@ -206,7 +206,12 @@ impl Past<'_> {
     }
 
     /// Asks for each time by itself, as ranges over logs and spans lie at other times.
-    async fn one_by_one(&mut self, language: Language, text: &str, times_ms: &[i64]) -> Result<Vec<Found>> {
+    async fn one_by_one(
+        &mut self,
+        language: Language,
+        text: &str,
+        times_ms: &[i64],
+    ) -> Result<Vec<EvaluationResult>> {
         self.at_once = self.at_once.min(MAX_SINGLE_ROUNDS);
         let (remote, step_ms) = (self.remote, self.step_ms);
         let ask = async |time_ms: i64| match language {
@@ -218,8 +223,8 @@ impl Past<'_> {
             for answer in join_all(part.iter().map(|time_ms| ask(*time_ms))).await {
                 results.push(match answer {
                     Ok(found) => found,
-                    Err(Trouble::Query(why)) => Err(why),
-                    Err(Trouble::Lasting(error)) => return Err(error),
+                    Err(RequestError::Query(why)) => Err(why),
+                    Err(RequestError::Permanent(error)) => return Err(error),
                 });
             }
         }

@@ -9,7 +9,7 @@ use crate::config::file::read_rule_file;
 
 /// A group with rules that are to be evaluated.
 #[derive(Debug)]
-pub(super) struct Chosen {
+pub(super) struct SelectedGroup {
     /// The file as it was given.
     pub(super) path: String,
     /// The group without its alerting rules.
@@ -32,7 +32,7 @@ pub(super) fn choose(
     files: &[PathBuf],
     is_group: impl Fn(&str) -> bool,
     is_rule: impl Fn(&str) -> bool,
-) -> Result<(Vec<Chosen>, u64)> {
+) -> Result<(Vec<SelectedGroup>, u64)> {
     let (mut chosen, mut alerting) = (Vec::new(), 0);
     for file in files {
         let path = file.display().to_string();
@@ -50,7 +50,7 @@ pub(super) fn choose(
                 .filter(|at| group.rules.get(*at).is_some_and(|rule| is_rule(&rule.name)))
                 .collect();
             if !rules.is_empty() {
-                chosen.push(Chosen { path: path.clone(), group, rules });
+                chosen.push(SelectedGroup { path: path.clone(), group, rules });
             }
         }
     }

@@ -6,7 +6,7 @@ use tricord_rules::{Dependencies, RuleGroup};
 
 /// Rules of a group that are written together.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct RuleBatch {
     /// The place of the group.
     pub(super) group: usize,
     /// The places of the rules in their group.
@@ -17,7 +17,7 @@ pub(super) struct Part {
 
 /// Orders the evaluated rules of groups. Groups stay whole and in the given order wherever nothing speaks against it. Of
 /// groups that read each other, rules go first that read none of the others.
-pub(super) fn order(groups: &[(&RuleGroup, &[usize])]) -> Vec<Part> {
+pub(super) fn order(groups: &[(&RuleGroup, &[usize])]) -> Vec<RuleBatch> {
     let places: Vec<(usize, usize)> = groups
         .iter()
         .enumerate()
@@ -49,7 +49,7 @@ pub(super) fn order(groups: &[(&RuleGroup, &[usize])]) -> Vec<Part> {
         let Some((group, rules, in_circle)) = next.or(first) else { break };
         left.retain(|at| !rules.contains(at));
         let rules = rules.iter().filter_map(|at| places.get(*at).map(|(_, rule)| *rule)).collect();
-        parts.push(Part { group, rules, in_circle });
+        parts.push(RuleBatch { group, rules, in_circle });
     }
     parts
 }
@@ -101,7 +101,7 @@ mod tests {
         let groups: Vec<RuleGroup> = groups.iter().map(group).collect();
         let all: Vec<Vec<usize>> = groups.iter().map(|group| (0..group.rules.len()).collect()).collect();
         let found = order(&groups.iter().zip(&all).map(|(group, all)| (group, &all[..])).collect::<Vec<_>>());
-        let part = |(group, rules, in_circle): &(usize, &[usize], bool)| Part {
+        let part = |(group, rules, in_circle): &(usize, &[usize], bool)| RuleBatch {
             group: *group,
             rules: rules.to_vec(),
             in_circle: *in_circle,

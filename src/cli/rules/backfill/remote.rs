@@ -9,7 +9,7 @@ use tricord_promql::value::{Grid, QueryValue};
 
 use super::progress::Progress;
 use super::remote_write;
-use super::response::{self, Found};
+use super::response::{self, EvaluationResult};
 use crate::cli::client::Server;
 
 /// How long one request may take.
@@ -29,18 +29,18 @@ const LACKS: [&str; 2] = ["x-tricord-missing-shards", "x-tricord-behind-shards"]
 
 /// Why there is no answer.
 #[derive(Debug)]
-pub(super) enum Trouble {
+pub(super) enum RequestError {
     /// The query fails for these times. Over fewer of them it may not.
     Query(String),
     /// Nothing goes on.
-    Lasting(Error),
+    Permanent(Error),
 }
 
-impl From<Trouble> for Error {
-    fn from(trouble: Trouble) -> Self {
+impl From<RequestError> for Error {
+    fn from(trouble: RequestError) -> Self {
         match trouble {
-            Trouble::Query(why) => Self::msg(why),
-            Trouble::Lasting(error) => error,
+            RequestError::Query(why) => Self::msg(why),
+            RequestError::Permanent(error) => error,
         }
     }
 }
@@ -56,7 +56,7 @@ pub(super) struct Remote<'a> {
 }
 
 /// What came back.
-struct Received {
+struct HttpResponse {
     status: StatusCode,
     wait: Option<Duration>,
     lacks: bool,
@@ -65,7 +65,7 @@ struct Received {
 }
 
 #[derive(Debug, PartialEq)]
-enum Verdict {
+enum RetryDecision {
     Good,
     /// The same may succeed later.
     Later,
@@ -78,7 +78,11 @@ enum Verdict {
 
 impl Remote<'_> {
     /// The value of an expression in PromQL at each time of a grid.
-    pub(super) async fn metrics(&self, text: &str, grid: Grid) -> Result<Vec<Found>, Trouble> {
+    pub(super) async fn metrics(
+        &self,
+        text: &str,
+        grid: Grid,
+    ) -> Result<Vec<EvaluationResult>, RequestError> {
         let (start, end, step) =
             (moment(grid.start_ms), moment(grid.end_ms), format!("{}ms", grid.step_ms.max(1)));
         let form = [
@@ -89,11 +93,11 @@ impl Remote<'_> {
             ("partial_response", "deny"),
         ];
         let body = self.ask(grid.steps() > 1, || self.reader.metrics("query_range", &form)).await?;
-        response::of_range(&body, grid).map_err(|why| Trouble::Lasting(Error::msg(why)))
+        response::of_range(&body, grid).map_err(|why| RequestError::Permanent(Error::msg(why)))
     }
 
     /// The value of a metric query in LogQL at one time. A range of them would lie at multiples of its step.
-    pub(super) async fn logs(&self, text: &str, time_ms: i64) -> Result<Found, Trouble> {
+    pub(super) async fn logs(&self, text: &str, time_ms: i64) -> Result<EvaluationResult, RequestError> {
         let time = moment(time_ms);
         let form = [("query", text), ("time", &time), ("partial_response", "deny")];
         let body = self.ask(false, || self.reader.logs("query", &form)).await?;
@@ -101,7 +105,12 @@ impl Remote<'_> {
     }
 
     /// The value of a metric query in TraceQL at one time, for the spans of a step that ends there.
-    pub(super) async fn spans(&self, text: &str, time_ms: i64, step_ms: i64) -> Result<Found, Trouble> {
+    pub(super) async fn spans(
+        &self,
+        text: &str,
+        time_ms: i64,
+        step_ms: i64,
+    ) -> Result<EvaluationResult, RequestError> {
         let nanos = |ms: i64| ms.saturating_mul(1_000_000).to_string();
         let (start, end) = (nanos(time_ms.saturating_sub(step_ms)), nanos(time_ms));
         let parameters = [("q", text), ("start", &start), ("end", &end), ("partial_response", "deny")];
@@ -110,11 +119,11 @@ impl Remote<'_> {
     }
 
     /// The samples that a selector with a range finds at a time.
-    pub(super) async fn samples(&self, selector: &str, time_ms: i64) -> Result<QueryValue, Trouble> {
+    pub(super) async fn samples(&self, selector: &str, time_ms: i64) -> Result<QueryValue, RequestError> {
         let time = moment(time_ms);
         let form = [("query", selector), ("time", &time), ("partial_response", "deny")];
         let body = self.ask(false, || self.own.metrics("query", &form)).await?;
-        response::of_samples(&body).map_err(|why| Trouble::Lasting(Error::msg(why)))
+        response::of_samples(&body).map_err(|why| RequestError::Permanent(Error::msg(why)))
     }
 
     /// Writes samples.
@@ -125,8 +134,8 @@ impl Remote<'_> {
         let body = remote_write::body(samples)?;
         match self.ask(false, || self.writer.write(body.clone())).await {
             Ok(_) => {}
-            Err(Trouble::Query(why)) => bail!("results are refused: {why}"),
-            Err(Trouble::Lasting(error)) => return Err(error.context("results cannot be written")),
+            Err(RequestError::Query(why)) => bail!("results are refused: {why}"),
+            Err(RequestError::Permanent(error)) => return Err(error.context("results cannot be written")),
         }
         self.progress.add_samples(samples.len());
         Ok(())
@@ -137,27 +146,29 @@ impl Remote<'_> {
         &self,
         may_be_fewer: bool,
         send: impl AsyncFn() -> Result<Response>,
-    ) -> Result<Vec<u8>, Trouble> {
+    ) -> Result<Vec<u8>, RequestError> {
         let (began, mut pause, mut told) = (Instant::now(), FIRST_PAUSE, false);
         loop {
             let received = async { receive(send().await?).await };
             let (verdict, why, wait) = match tokio::time::timeout(REQUEST_LIMIT, received).await {
-                Err(_) => (Verdict::Fewer, format!("no answer in {} s", REQUEST_LIMIT.as_secs()), None),
-                Ok(Err(error)) => (Verdict::Later, format!("{error:#}"), None),
+                Err(_) => (RetryDecision::Fewer, format!("no answer in {} s", REQUEST_LIMIT.as_secs()), None),
+                Ok(Err(error)) => (RetryDecision::Later, format!("{error:#}"), None),
                 Ok(Ok(received)) => match (received.verdict(), received) {
-                    (Verdict::Good, Received { body: Some(body), .. }) => return Ok(body),
+                    (RetryDecision::Good, HttpResponse { body: Some(body), .. }) => return Ok(body),
                     (verdict, received) => (verdict, received.why(), received.wait),
                 },
             };
             match verdict {
-                Verdict::Query => return Err(Trouble::Query(why)),
-                Verdict::Fewer if may_be_fewer => return Err(Trouble::Query(why)),
-                Verdict::Never => return Err(Trouble::Lasting(Error::msg(why))),
-                Verdict::Good | Verdict::Later | Verdict::Fewer => {}
+                RetryDecision::Query => return Err(RequestError::Query(why)),
+                RetryDecision::Fewer if may_be_fewer => return Err(RequestError::Query(why)),
+                RetryDecision::Never => return Err(RequestError::Permanent(Error::msg(why))),
+                RetryDecision::Good | RetryDecision::Later | RetryDecision::Fewer => {}
             }
             if began.elapsed() > PATIENCE {
                 let minutes = PATIENCE.as_secs() / 60;
-                return Err(Trouble::Lasting(anyhow!("{why}; that has been so for {minutes} minutes")));
+                return Err(RequestError::Permanent(anyhow!(
+                    "{why}; that has been so for {minutes} minutes"
+                )));
             }
             if !std::mem::replace(&mut told, true) {
                 self.progress.say(&format!("it waits, and tries again: {why}"));
@@ -182,7 +193,7 @@ pub(super) async fn check_writes(writer: &Server) -> Result<()> {
     }
 }
 
-async fn receive(mut response: Response) -> Result<Received> {
+async fn receive(mut response: Response) -> Result<HttpResponse> {
     let headers = response.headers();
     let wait = headers.get("retry-after").and_then(|wait| wait.to_str().ok()?.trim().parse().ok());
     let wait = wait.map(|seconds| Duration::from_secs(seconds).min(MAX_WAIT));
@@ -196,24 +207,24 @@ async fn receive(mut response: Response) -> Result<Received> {
             body = None;
         }
     }
-    Ok(Received { status, wait, lacks, body })
+    Ok(HttpResponse { status, wait, lacks, body })
 }
 
-impl Received {
+impl HttpResponse {
     fn error(&self) -> serde_json::Value {
         serde_json::from_slice(self.body.as_deref().unwrap_or_default()).unwrap_or_default()
     }
 
-    fn verdict(&self) -> Verdict {
+    fn verdict(&self) -> RetryDecision {
         match self.status.as_u16() {
-            _ if self.body.is_none() => Verdict::Fewer,
-            200..=299 if self.lacks => Verdict::Later,
-            200..=299 => Verdict::Good,
-            400 | 422 => Verdict::Query,
-            503 if self.error()["errorType"] == "timeout" => Verdict::Fewer,
-            500 | 504 => Verdict::Fewer,
-            408 | 425 | 429 | 499 | 501.. => Verdict::Later,
-            _ => Verdict::Never,
+            _ if self.body.is_none() => RetryDecision::Fewer,
+            200..=299 if self.lacks => RetryDecision::Later,
+            200..=299 => RetryDecision::Good,
+            400 | 422 => RetryDecision::Query,
+            503 if self.error()["errorType"] == "timeout" => RetryDecision::Fewer,
+            500 | 504 => RetryDecision::Fewer,
+            408 | 425 | 429 | 499 | 501.. => RetryDecision::Later,
+            _ => RetryDecision::Never,
         }
     }
 
@@ -240,19 +251,19 @@ mod tests {
         let timeout = r#"{"status":"error","errorType":"timeout","error":"query timed out"}"#;
         let missing = r#"{"status":"error","errorType":"unavailable","error":"shard 3 is missing"}"#;
         for (status, lacks, body, expected) in [
-            (200, false, Some("{}"), Verdict::Good),
-            (204, false, Some(""), Verdict::Good),
-            (200, true, Some("{}"), Verdict::Later),
-            (200, false, None, Verdict::Fewer),
-            (422, false, Some("{}"), Verdict::Query),
-            (503, false, Some(timeout), Verdict::Fewer),
-            (503, false, Some(missing), Verdict::Later),
-            (429, false, Some("slow down"), Verdict::Later),
-            (401, false, Some(""), Verdict::Never),
-            (404, false, Some(""), Verdict::Never),
+            (200, false, Some("{}"), RetryDecision::Good),
+            (204, false, Some(""), RetryDecision::Good),
+            (200, true, Some("{}"), RetryDecision::Later),
+            (200, false, None, RetryDecision::Fewer),
+            (422, false, Some("{}"), RetryDecision::Query),
+            (503, false, Some(timeout), RetryDecision::Fewer),
+            (503, false, Some(missing), RetryDecision::Later),
+            (429, false, Some("slow down"), RetryDecision::Later),
+            (401, false, Some(""), RetryDecision::Never),
+            (404, false, Some(""), RetryDecision::Never),
         ] {
             let (status, body) = (StatusCode::from_u16(status).unwrap(), body.map(|body| body.into()));
-            let received = Received { status, wait: None, lacks, body };
+            let received = HttpResponse { status, wait: None, lacks, body };
             assert_eq!(received.verdict(), expected, "{status} {}", received.why());
         }
     }

@@ -9,7 +9,7 @@ use tricord_promql::value::{Grid, QueryValue};
 use tricord_rules::Element;
 
 /// What a rule's expression yields in a round, or why it yields nothing.
-pub(super) type Found = Result<Vec<Element>, String>;
+pub(super) type EvaluationResult = Result<Vec<Element>, String>;
 
 /// The format of answers tells of native histograms only what people read of them.
 const NATIVE: &str = "it yields native histograms, which cannot be written by this command";
@@ -43,11 +43,11 @@ struct Single {
 }
 
 /// The results at each time of a grid, out of the answer of a range query.
-pub(super) fn of_range(body: &[u8], grid: Grid) -> Result<Vec<Found>, String> {
+pub(super) fn of_range(body: &[u8], grid: Grid) -> Result<Vec<EvaluationResult>, String> {
     let Data::Matrix(matrix) = read(body)? else {
         return Err("the answer of a range query is no matrix".to_owned());
     };
-    let mut results: Vec<Found> = vec![Ok(Vec::new()); grid.steps()];
+    let mut results: Vec<EvaluationResult> = vec![Ok(Vec::new()); grid.steps()];
     for series in matrix {
         let labels = labels(&series.metric);
         for (seconds, text) in &series.values {
@@ -64,7 +64,7 @@ pub(super) fn of_range(body: &[u8], grid: Grid) -> Result<Vec<Found>, String> {
 }
 
 /// The result of an instant query.
-pub(super) fn of_instant(body: &[u8]) -> Found {
+pub(super) fn of_instant(body: &[u8]) -> EvaluationResult {
     match read(body)? {
         Data::Scalar((_, text)) => Ok(vec![Element::float(Labels::empty(), number(&text)?)]),
         Data::Vector(vector) => {
@@ -79,7 +79,7 @@ pub(super) fn of_instant(body: &[u8]) -> Found {
 }
 
 /// The result of an instant query over spans, with labels as the ruler writes them.
-pub(super) fn of_spans(body: &[u8]) -> Found {
+pub(super) fn of_spans(body: &[u8]) -> EvaluationResult {
     #[derive(Deserialize)]
     struct Answer {
         #[serde(default)]
@@ -142,7 +142,11 @@ fn millis(seconds: f64) -> i64 {
     (seconds * 1000.0).round() as i64
 }
 
-fn result_at(results: &mut [Found], grid: Grid, seconds: f64) -> Result<&mut Found, String> {
+fn result_at(
+    results: &mut [EvaluationResult],
+    grid: Grid,
+    seconds: f64,
+) -> Result<&mut EvaluationResult, String> {
     let behind_ms = millis(seconds).saturating_sub(grid.start_ms);
     let step = usize::try_from(behind_ms / grid.step_ms.max(1)).ok();
     let found = step.filter(|_| behind_ms % grid.step_ms.max(1) == 0).and_then(|step| results.get_mut(step));

@@ -13,7 +13,7 @@ const MARGIN_MS: i64 = 10 * 60_000;
 /// A group that the server evaluates.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Known {
+pub(super) struct ServerGroup {
     pub(super) name: String,
     /// The path of its file as the server has it, or its namespace.
     pub(super) file: String,
@@ -23,7 +23,7 @@ pub(super) struct Known {
     query_offset: Option<f64>,
 }
 
-impl Known {
+impl ServerGroup {
     pub(super) fn interval_ms(&self) -> i64 {
         millis(self.interval)
     }
@@ -42,10 +42,10 @@ fn millis(seconds: f64) -> i64 {
 }
 
 /// The groups with recording rules.
-pub(super) async fn groups(server: &Server) -> Result<Vec<Known>> {
+pub(super) async fn groups(server: &Server) -> Result<Vec<ServerGroup>> {
     #[derive(Deserialize)]
     struct Groups {
-        groups: Vec<Known>,
+        groups: Vec<ServerGroup>,
     }
     let read: Groups = ask(server, "rules", &[("type", "record"), ("schedule", "true")]).await?;
     Ok(read.groups)
@@ -81,12 +81,12 @@ async fn ask<T: DeserializeOwned>(server: &Server, endpoint: &str, parameters: &
 
 /// The group of a file among those of the server, which may have the file under another path.
 pub(super) fn find<'a>(
-    known: &'a [Known],
+    known: &'a [ServerGroup],
     path: &str,
     group: &str,
     namespace: Option<&str>,
-) -> Result<Option<&'a Known>> {
-    let named: Vec<&Known> = known.iter().filter(|known| known.name == group).collect();
+) -> Result<Option<&'a ServerGroup>> {
+    let named: Vec<&ServerGroup> = known.iter().filter(|known| known.name == group).collect();
     let files = || named.iter().map(|known| known.file.as_str()).collect::<Vec<_>>().join(", ");
     if let Some(namespace) = namespace {
         let found = named.iter().copied().find(|known| known.file == namespace);
@@ -101,12 +101,12 @@ pub(super) fn find<'a>(
         return Ok(Some(same));
     }
     // Copies of a folder are alike in the ends of their paths.
-    let alike = |known: &Known| {
+    let alike = |known: &ServerGroup| {
         let parts = known.file.rsplit('/').zip(absolute.rsplit('/'));
         parts.take_while(|(theirs, ours)| theirs == ours).count()
     };
     let most = named.iter().copied().map(&alike).max().unwrap_or_default().max(1);
-    let alike: Vec<&Known> = named.iter().copied().filter(|known| alike(known) == most).collect();
+    let alike: Vec<&ServerGroup> = named.iter().copied().filter(|known| alike(known) == most).collect();
     match (alike.as_slice(), named.as_slice()) {
         ([one], _) | ([], [one]) => Ok(Some(one)),
         ([], []) => Ok(None),
@@ -124,7 +124,7 @@ mod tests {
             let text = format!(
                 r#"{{"name":"{name}","file":"{file}","interval":30,"phase":1.234,"queryOffset":5,"rules":[]}}"#
             );
-            serde_json::from_str::<Known>(&text).unwrap()
+            serde_json::from_str::<ServerGroup>(&text).unwrap()
         };
         let all = [known("/etc/a.yaml", "g"), known("/etc/b.yaml", "g"), known("shop", "h")];
         let found = |path: &str, group: &str, namespace: Option<&str>| {

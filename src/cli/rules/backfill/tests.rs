@@ -77,7 +77,7 @@ async fn start(server: Arc<Server>) -> String {
 async fn backfill(line: &[&str]) -> Result<ExitCode> {
     let command = Arguments::augment_args(clap::Command::new("backfill").no_binary_name(true));
     let arguments = Arguments::from_arg_matches(&command.try_get_matches_from(line)?)?;
-    run(&arguments, &Given::default(), Shutdown::new()).await
+    run(&arguments, &CliOverrides::default(), Shutdown::new()).await
 }
 
 #[tokio::test]

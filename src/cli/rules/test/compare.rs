@@ -14,13 +14,13 @@ pub(super) type Alerts = Vec<(BTreeMap<String, String>, BTreeMap<String, String>
 
 /// A value as it is compared.
 #[derive(Clone, Debug)]
-pub(super) enum Shown {
+pub(super) enum ComparableValue {
     Float(f64),
     /// A histogram in the notation of test files.
     Histogram(String),
 }
 
-impl Shown {
+impl ComparableValue {
     pub(super) fn of(value: &Value) -> Self {
         match value {
             Value::Float(value) => Self::Float(*value),
@@ -40,7 +40,7 @@ impl Shown {
     }
 }
 
-impl fmt::Display for Shown {
+impl fmt::Display for ComparableValue {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Float(value) => out.write_str(&float_g(*value)),
@@ -82,17 +82,18 @@ impl Comparison<'_> {
     pub(super) fn samples(
         &self,
         when: &str,
-        mut expected: Vec<(Labels, Shown)>,
-        mut found: Vec<(Labels, Shown)>,
+        mut expected: Vec<(Labels, ComparableValue)>,
+        mut found: Vec<(Labels, ComparableValue)>,
     ) -> Option<String> {
         expected.sort_by(|a, b| a.0.cmp(&b.0));
         found.sort_by(|a, b| a.0.cmp(&b.0));
-        let is_equal =
-            |((a, x), (b, y)): (&(Labels, Shown), &(Labels, Shown))| a == b && x.is(y, self.is_fuzzy);
+        let is_equal = |((a, x), (b, y)): (&(Labels, ComparableValue), &(Labels, ComparableValue))| {
+            a == b && x.is(y, self.is_fuzzy)
+        };
         if expected.len() == found.len() && expected.iter().zip(&found).all(is_equal) {
             return None;
         }
-        let listed = |samples: &[(Labels, Shown)]| match samples {
+        let listed = |samples: &[(Labels, ComparableValue)]| match samples {
             [] => "nothing".to_owned(),
             samples => samples
                 .iter()
@@ -162,7 +163,7 @@ pub(super) fn dump(engine: &Engine) -> String {
     let mut text = String::new();
     for (labels, points) in engine.series() {
         let point = |sample: tricord_model::Sample| {
-            format!("{}@{}", Shown::of(&sample.value), float_g(sample.t_ms as f64 / 1000.0))
+            format!("{}@{}", ComparableValue::of(&sample.value), float_g(sample.t_ms as f64 / 1000.0))
         };
         text.push_str(&format!("{labels} {}\n", points.iter().map(point).collect::<Vec<_>>().join(" ")));
     }
@@ -182,7 +183,8 @@ mod tests {
 
     #[test]
     fn floats_may_differ_by_a_bit_where_the_file_says_so() {
-        let is = |a: f64, b: f64, is_fuzzy| Shown::Float(a).is(&Shown::Float(b), is_fuzzy);
+        let is =
+            |a: f64, b: f64, is_fuzzy| ComparableValue::Float(a).is(&ComparableValue::Float(b), is_fuzzy);
         assert!(is(0.1 + 0.2, 0.3, true) && !is(0.1 + 0.2, 0.3, false));
         assert!(!is(0.3, 0.31, true) && !is(f64::NAN, f64::NAN, true));
     }

@@ -9,7 +9,7 @@ use tricord_promql::parser::parse_selector;
 use tricord_promqltest::{Command, parse_script};
 use tricord_rules::{AlertState, GroupState, Health, RuleGroup, Settings};
 
-use super::compare::{Alerts, Comparison, Shown};
+use super::compare::{Alerts, ComparableValue, Comparison};
 use super::engine::Engine;
 use super::file::{AlertTest, ExpectedSample, QueryTest, TestFile, TestGroup};
 
@@ -150,7 +150,8 @@ impl Run<'_> {
             Ok(found) => found,
             Err(error) => return Some(format!("    {when}: {error}")),
         };
-        let found = found.into_iter().map(|element| (element.labels, Shown::of(&element.value))).collect();
+        let found =
+            found.into_iter().map(|element| (element.labels, ComparableValue::of(&element.value))).collect();
         match test.expected.iter().map(expected).collect() {
             Ok(expected) => self.comparison.samples(&when, expected, found),
             Err(error) => Some(format!("    {when}: {error}")),
@@ -158,10 +159,10 @@ impl Run<'_> {
     }
 }
 
-fn expected(sample: &ExpectedSample) -> Result<(Labels, Shown), String> {
+fn expected(sample: &ExpectedSample) -> Result<(Labels, ComparableValue), String> {
     let labels = labels(&sample.labels).map_err(|error| format!("labels {}: {error}", sample.labels))?;
     if sample.histogram.is_empty() {
-        return Ok((labels, Shown::Float(sample.value)));
+        return Ok((labels, ComparableValue::Float(sample.value)));
     }
     let wrong = |error: &str| format!("histogram {}: {error}", sample.histogram);
     let script = format!("load 1s\n  {{}} {}", sample.histogram.replace('\n', " "));
@@ -175,7 +176,7 @@ fn expected(sample: &ExpectedSample) -> Result<(Labels, Shown), String> {
         .and_then(|points| points.get(0))
         .map(|sample| sample.value)
     {
-        Some(value @ Value::Histogram(_)) => Ok((labels, Shown::of(&value))),
+        Some(value @ Value::Histogram(_)) => Ok((labels, ComparableValue::of(&value))),
         _ => Err(wrong("write one histogram, as {{count:1 sum:2 buckets:[1]}}")),
     }
 }
