@@ -1,4 +1,5 @@
-//! The command line: argument parsing, dispatch, and one module per command. [`flags`] adds a flag for each setting.
+//! The command line: argument parsing, dispatch, and one module per command. [`flags`] adds a flag for each
+//! setting.
 
 mod backup;
 mod check;
@@ -101,7 +102,8 @@ pub(crate) struct Parent {
     pub(crate) pid: Option<i32>,
 }
 
-// Shared by the `cluster` and `tenant` commands. Not a doc comment: that would become the help of the commands.
+// Shared by the `cluster` and `tenant` commands. Not a doc comment: that would become the help of the
+// commands.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct TimeoutArguments {
     /// How long to wait for the metadata group

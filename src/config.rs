@@ -1,6 +1,7 @@
 //! Settings, and the configuration files that they name.
 //!
-//! This module reads and validates. The `server` module applies the results to a running process and reloads files that change.
+//! This module reads and validates. The `server` module applies the results to a running process and reloads
+//! files that change.
 
 pub(crate) mod file;
 pub(crate) mod glob;

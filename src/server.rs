@@ -1,7 +1,7 @@
 //! Starts one role or all roles: binds the listeners and connects the roles to each other.
 //!
-//! A single process calls its metadata member and its data node directly. In a cluster the same calls use gRPC. There is no other
-//! difference.
+//! A single process calls its metadata member and its data node directly. In a cluster the same calls use
+//! gRPC. There is no other difference.
 
 pub(crate) mod auth;
 mod banner;

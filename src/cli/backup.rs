@@ -1,58 +1,61 @@
-//! Backups of a cluster, or of a single process: `tricord cluster backup` takes a copy of every shard, `tricord cluster
-//! restore` fills an empty cluster with them, `tricord check` looks at them. A backup is a folder with a manifest, which is
-//! written last, and files with checksums, some of which lie in folders of earlier ones.
+//! The commands for backups: their arguments and output. The work is done by `tricord_backup`.
 
-mod check;
-mod consistent_point;
-mod cut;
-mod folders;
-mod list;
-mod manifest;
-mod parts;
-mod place;
-mod progress;
-mod restore;
-mod retry;
-mod schedule;
-mod take;
+pub(super) mod create;
+pub(super) mod list;
+pub(super) mod restore;
+pub(super) mod schedule;
 
-pub(crate) use check::{is_backup, look};
-pub(crate) use list::{ListArguments, list};
-#[cfg(test)]
-pub(crate) use manifest::read_under_checksum;
-pub(crate) use restore::{RestoreArguments, restore};
-pub(crate) use schedule::follow;
-pub(crate) use take::{TakeArguments, backup, without_metadata};
-
+use std::path::Path;
 use std::time::Duration;
 
+use anyhow::Result;
 use clap::Args;
+use tricord_backup::{BackupLocation, Event, Phase, ProgressReport, Reporter};
 use tricord_model::ByteSize;
-use tricord_runtime::Throttle;
 
-use crate::cli;
+use crate::cli::{self, stderr, table};
 
-/// Shards that are copied at once; each takes a few MiB of memory.
-const AT_ONCE: usize = 4;
-/// How often a shard is tried again while its replicas change, and after which wait.
-const ATTEMPTS: usize = 20;
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
-/// Bytes in one message.
-const CHUNK_BYTES: usize = 1 << 20;
+/// The lowest rate limit. Below it, data nodes would time out between two chunks.
+const MIN_BYTES_PER_S: ByteSize = ByteSize::kib(128);
 
-/// The least pace: nodes do not wait for ever until a piece of a copy is taken, or the next one of a restore comes.
-const LEAST_PACE: ByteSize = ByteSize::kib(128);
+/// Prints progress and notices of an interactive command to stderr.
+pub(super) const REPORTER: Reporter =
+    Reporter { progress_interval: Duration::from_secs(2), on_event: print_event };
 
-// How fast copies are read or sent. Not a doc comment: that would become the help of the commands.
+// The rate limit of a backup or a restore. Not a doc comment: that would become the help of the commands.
 #[derive(Clone, Copy, Debug, Args)]
-struct Pace {
+struct ThrottleArguments {
     /// Read or send no more per second [default: without bound]
-    #[arg(long, value_name = "BYTES", value_parser = cli::at_least(LEAST_PACE))]
+    #[arg(long, value_name = "BYTES", value_parser = cli::at_least(MIN_BYTES_PER_S))]
     max_bytes_per_s: Option<ByteSize>,
 }
 
-impl Pace {
-    fn throttle(self) -> Throttle {
-        Throttle::new(self.max_bytes_per_s.map_or(0, ByteSize::as_u64))
+impl ThrottleArguments {
+    /// Returns the limit, or 0 for none.
+    fn bytes_per_s(self) -> u64 {
+        self.max_bytes_per_s.map_or(0, ByteSize::as_u64)
     }
+}
+
+/// Opens a directory or URL with the object storage configuration from the environment.
+pub(super) fn open_location(named: &Path) -> Result<BackupLocation> {
+    BackupLocation::open(named, std::env::vars_os())
+}
+
+fn print_event(event: Event) {
+    let message = match event {
+        Event::Notice(message) => message,
+        Event::Progress(ProgressReport { phase, shards, total_shards, bytes, total_bytes }) => {
+            let verb = match phase {
+                Phase::Copy => "copied",
+                Phase::Check => "looked at",
+                Phase::Verify => "checked",
+                Phase::Restore => "restored",
+                Phase::Replicate => "ready are",
+            };
+            let of = total_bytes.map(|total| format!(" of {}", table::bytes(total))).unwrap_or_default();
+            format!("{verb} {shards} of {total_shards} shards, {}{of}", table::bytes(bytes))
+        }
+    };
+    stderr::print(&format!("tricord: {message}\n"));
 }

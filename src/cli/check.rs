@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde_json::json;
+use tricord_backup::{BackupFinding, CheckSummary, check_backups, is_backup};
 use tricord_querier::{CheckProgress, CheckReport, Finding};
 use tricord_wire::ErrorKind;
 
@@ -45,8 +46,8 @@ pub(crate) struct Arguments {
 /// Runs the command: 0 where all is well, 1 where something is damaged, 2 where the directory cannot be looked at.
 pub(crate) async fn run(arguments: &Arguments) -> ExitCode {
     let dir = &arguments.dir;
-    let looked = match backup::is_backup(dir).await {
-        true => backup::look(dir).await,
+    let looked = match is_backup(dir).await {
+        true => verify_backups(dir).await,
         false => look(dir).map(|report| {
             let looked = what_was(&report);
             (report, looked)
@@ -65,6 +66,28 @@ pub(crate) async fn run(arguments: &Arguments) -> ExitCode {
             ExitCode::from(FAILED)
         }
     }
+}
+
+/// Checks backups. Returns the findings and a description of the checked data.
+async fn verify_backups(named: &Path) -> Result<(CheckReport, String)> {
+    let CheckSummary { backups, shards, created, files, bytes, findings } =
+        check_backups(&backup::open_location(named)?, backup::REPORTER).await?;
+    let bytes = table::bytes(bytes);
+    let checked = match backups {
+        1 => format!("a backup of {shards} shards from {created}, with {files} files and {bytes}"),
+        count => format!(
+            "{count} backups, the newest of {shards} shards from {created}, with {files} files and {bytes} together"
+        ),
+    };
+    let findings = findings.into_iter().map(|BackupFinding { file, problem, shard, lost, advice }| Finding {
+        place: file,
+        what: problem,
+        shard,
+        lost,
+        advice,
+        ..Finding::default()
+    });
+    Ok((CheckReport { findings: findings.collect(), ..CheckReport::default() }, checked))
 }
 
 fn look(dir: &Path) -> Result<CheckReport> {

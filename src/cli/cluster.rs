@@ -34,9 +34,9 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     Init(init::Arguments),
     Status(status::Arguments),
-    Backup(backup::TakeArguments),
-    Backups(backup::ListArguments),
-    Restore(backup::RestoreArguments),
+    Backup(backup::create::BackupArguments),
+    Backups(backup::list::ListArguments),
+    Restore(backup::restore::RestoreArguments),
     Recover(recover::Arguments),
     Limits(limits::Arguments),
     Gone(gone::Arguments),
@@ -51,13 +51,13 @@ pub(crate) async fn run(command: Command, settings: &Settings) -> Result<()> {
     let addresses = addresses(settings);
     match &command {
         Command::Backup(arguments) if !arguments.data_nodes.is_empty() => {
-            return backup::without_metadata(arguments).await;
+            return backup::create::run_without_metadata(arguments).await;
         }
         // It waits for metadata again and again.
         Command::Backup(arguments) if arguments.schedule.every.is_some() => {
-            return backup::follow(&Cluster::connect(&addresses)?, arguments, settings).await;
+            return backup::schedule::run(&Cluster::connect(&addresses)?, arguments, settings).await;
         }
-        Command::Backups(arguments) => return backup::list(arguments).await,
+        Command::Backups(arguments) => return backup::list::run(arguments).await,
         // It waits for its members, which may be starting.
         Command::Init(_) => {}
         _ => anybody_there(&addresses).await?,
@@ -66,9 +66,9 @@ pub(crate) async fn run(command: Command, settings: &Settings) -> Result<()> {
     match command {
         Command::Init(arguments) => init::run(&cluster, settings, addresses, &arguments).await,
         Command::Status(arguments) => status::run(&cluster, &arguments).await,
-        Command::Backup(arguments) => backup::backup(&cluster, &arguments).await,
-        Command::Backups(arguments) => backup::list(&arguments).await,
-        Command::Restore(arguments) => backup::restore(&cluster, &arguments).await,
+        Command::Backup(arguments) => backup::create::run(&cluster, &arguments).await,
+        Command::Backups(arguments) => backup::list::run(&arguments).await,
+        Command::Restore(arguments) => backup::restore::run(&cluster, &arguments).await,
         Command::Recover(arguments) => recover::run(&cluster, addresses, &arguments).await,
         Command::Limits(arguments) => limits::run(&cluster, &arguments).await,
         Command::Gone(arguments) => gone::run(&cluster, &arguments).await,

@@ -9,22 +9,24 @@ use tricord_runtime::Shutdown;
 
 use crate::cli::stderr;
 
-/// Disables transparent huge pages for this process. The allocator requests them, so a short-lived buffer makes the kernel
-/// clear 2 MiB. With them, creating a series took three times as long and a process used three times the memory.
+/// Disables transparent huge pages for this process. The allocator requests them, so a short-lived buffer
+/// makes the kernel clear 2 MiB. With them, creating a series took three times as long and a process used
+/// three times the memory.
 pub(super) fn disable_huge_pages() {
     // A kernel without this switch has no transparent huge pages.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
-/// Raises the soft limit on open files to the hard limit. With the usual default of 1024, idle connections could keep the store
-/// from opening its files.
+/// Raises the soft limit on open files to the hard limit. With the usual default of 1024, idle connections
+/// could keep the store from opening its files.
 pub(super) fn raise_open_file_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     // The process also works with the lower limit.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
-/// Kills this process when the `parent` process exits for any reason. Used by the children of `local-cluster`.
+/// Kills this process when the `parent` process exits for any reason. Used by the children of
+/// `local-cluster`.
 pub(super) fn exit_with_parent(parent: Option<i32>) -> Result<()> {
     let Some(parent) = parent else { return Ok(()) };
     set_parent_process_death_signal(Some(Signal::KILL)).context("cannot follow the parent process")?;

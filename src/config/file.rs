@@ -10,7 +10,8 @@ const MAX_BYTES: u64 = 1 << 20;
 /// The limit for files with recording and alerting rules, and for their tests.
 const MAX_RULE_FILE_BYTES: u64 = 16 << 20;
 
-/// The unparsed content of a configuration file and of the files that it names. A reload compares it to detect changes.
+/// The unparsed content of a configuration file and of the files that it names. A reload compares it to
+/// detect changes.
 pub trait Content: Clone + PartialEq + Send + 'static {
     /// The parsed form.
     type Rules: Send + 'static;

@@ -1,4 +1,5 @@
-//! Keeps the client ports up to date with the tokens in the metadata group and the keys of identity providers.
+//! Keeps the client ports up to date with the tokens in the metadata group and the keys of identity
+//! providers.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Repairs request paths that clients build incorrectly: from a base URL that ends in a slash or in a part of the API path, or
-//! from a name with unescaped slashes.
+//! Repairs request paths that clients build incorrectly: from a base URL that ends in a slash or in a part of
+//! the API path, or from a name with unescaped slashes.
 
 use axum::http::Uri;
 use axum::http::uri::PathAndQuery;

@@ -1,4 +1,5 @@
-//! State shared by the roles of a process (settings, metrics, health, memory budget) and their shutdown order.
+//! State shared by the roles of a process (settings, metrics, health, memory budget) and their shutdown
+//! order.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};

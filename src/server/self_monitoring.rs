@@ -1,5 +1,5 @@
-//! Writes Tricord's own metrics, traces and logs to a dedicated tenant through the ordinary write path. A process without the
-//! ingester role creates a stateless ingester for this purpose.
+//! Writes Tricord's own metrics, traces and logs to a dedicated tenant through the ordinary write path. A
+//! process without the ingester role creates a stateless ingester for this purpose.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Publishes the trace rules to the data node, and to OpenTelemetry SDKs through Jaeger's remote sampling API.
+//! Publishes the trace rules to the data node, and to OpenTelemetry SDKs through Jaeger's remote sampling
+//! API.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Reloads configuration files while the process runs. An invalid file is reported and the previous rules stay in effect.
+//! Reloads configuration files while the process runs. An invalid file is reported and the previous rules
+//! stay in effect.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,13 +9,15 @@ use anyhow::Result;
 use crate::config::{Content, RulesFile};
 use crate::server::process::Process;
 
-/// Poll interval for file changes. Contents are compared, not timestamps, because a mounted ConfigMap changes through a symlink.
+/// Poll interval for file changes. Contents are compared, not timestamps, because a mounted ConfigMap changes
+/// through a symlink.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay before a changed file is read, because it may still be being written.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
 impl<C: Content> RulesFile<C> {
-    /// Calls `apply` with the rules now and after each change, until shutdown. `gauge` reports whether the last reload succeeded.
+    /// Calls `apply` with the rules now and after each change, until shutdown. `gauge` reports whether the
+    /// last reload succeeded.
     pub(crate) fn follow(
         self,
         process: &mut Process,

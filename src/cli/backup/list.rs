@@ -1,14 +1,13 @@
-//! `tricord cluster backups`: what backups there are in a place.
+//! `tricord cluster backups`: lists the backups in a location.
 
 use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
+use tricord_backup::{Manifest, list_backups};
 
-use super::folders;
-use super::manifest::Manifest;
-use super::place::Place;
+use super::open_location;
 use crate::cli::table;
 
 const HELP: &str = "\
@@ -50,7 +49,7 @@ impl Row {
         Self {
             name: name.to_owned(),
             state,
-            shards: of.map(|manifest| manifest.copies.len()),
+            shards: of.map(Manifest::copied_shards),
             bytes: of.map(Manifest::bytes),
             new_bytes: of.map(Manifest::new_bytes),
             created: of.map(|manifest| manifest.created.clone()),
@@ -73,13 +72,13 @@ impl Row {
 }
 
 /// Runs the command.
-pub(crate) async fn list(arguments: &ListArguments) -> Result<()> {
-    let place = Place::open(&arguments.place)?;
+pub(crate) async fn run(arguments: &ListArguments) -> Result<()> {
+    let location = open_location(&arguments.place)?;
     let mut rows = Vec::new();
-    for folder in folders::list(&place).await? {
-        let (state, manifest) = match Manifest::find(&place, &folder.name).await {
+    for folder in list_backups(&location).await? {
+        let (state, manifest) = match Manifest::find(&location, &folder.name).await {
             Ok(Some(manifest)) => (state(&manifest), Some(manifest)),
-            Ok(None) if folder.is_marked() => {
+            Ok(None) if folder.is_in_progress() => {
                 ("being written, or marks that backups are read".to_owned(), None)
             }
             // It was removed or interrupted, and may have files that others use.
@@ -90,13 +89,13 @@ pub(crate) async fn list(arguments: &ListArguments) -> Result<()> {
     }
     // One of an older build lies alone in its directory.
     if rows.is_empty()
-        && let Some(manifest) = Manifest::find(&place, "").await?
+        && let Some(manifest) = Manifest::find(&location, "").await?
     {
         rows.push(Row::new(".", state(&manifest), Some(manifest)));
     }
     table::print(&match rows.as_slice() {
         _ if arguments.json => format!("{}\n", serde_json::to_string_pretty(&rows)?),
-        [] => format!("there are no backups in {}\n", place.shown()),
+        [] => format!("there are no backups in {}\n", location.shown()),
         rows => {
             let cells: Vec<_> = rows.iter().map(Row::cells).collect();
             table::render(&["NAME", "CLUSTER", "SHARDS", "SIZE", "NEW", "STATE"], &cells)

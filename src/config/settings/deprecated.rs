@@ -1,5 +1,5 @@
-//! Deprecated setting names, and durations given as plain numbers. Both keep working, but the help and the documentation show
-//! only the current names.
+//! Deprecated setting names, and durations given as plain numbers. Both keep working, but the help and the
+//! documentation show only the current names.
 
 /// A name under which a duration may be a plain number.
 struct Numeric {

@@ -8,6 +8,7 @@ use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBuilder};
 use object_store::client::HttpError;
 use tokio::time::{sleep, timeout};
 
@@ -24,7 +25,7 @@ const MAX_EXPECTED_BYTES: u64 = 8 << 20;
 
 /// Repeats the requests to one object store after transient errors.
 #[derive(Debug)]
-pub(super) struct Retrier {
+pub(crate) struct Retrier {
     retry_timeout: Duration,
     /// Set when a request has exhausted its retries, cleared by the next success. Meanwhile requests get one attempt, so
     /// that a lasting outage does not cost the retry timeout again for each remaining file.
@@ -40,7 +41,7 @@ impl Default for Retrier {
 impl Retrier {
     /// Runs `request` until it succeeds, fails permanently or has exhausted its retries. It transfers at most `bytes` of
     /// file data. `url` names its target in the log.
-    pub(super) async fn run<T, F>(
+    pub(crate) async fn run<T, F>(
         &self,
         url: &str,
         bytes: u64,
@@ -51,7 +52,12 @@ impl Retrier {
     {
         let mut attempt_timeout =
             MIN_ATTEMPT_TIMEOUT + Duration::from_secs(bytes.min(MAX_EXPECTED_BYTES) / MIN_BYTES_PER_S);
-        let (mut backoff, mut first_failure) = (MIN_BACKOFF, None::<Instant>);
+        let mut backoff = ExponentialBuilder::new()
+            .with_min_delay(MIN_BACKOFF)
+            .with_max_delay(MAX_BACKOFF)
+            .without_max_times()
+            .build();
+        let mut first_failure = None::<Instant>;
         loop {
             let error = match timeout(attempt_timeout, request()).await {
                 Ok(Ok(value)) => {
@@ -72,8 +78,7 @@ impl Retrier {
                 return Err(error);
             }
             tracing::warn!(url, %error, "object storage request failed; retrying");
-            sleep(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            sleep(backoff.next().unwrap_or(MAX_BACKOFF)).await;
         }
     }
 }

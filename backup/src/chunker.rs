@@ -1,9 +1,11 @@
-//! Cuts a shard's stream so that its pieces stay the same as long as the data in them does.
+//! Splits a shard's snapshot stream into chunks that stay identical between backups as long as their data
+//! does not change.
 //!
-//! The stream has items, see `docs/internals/format.md`. A generation of a window never changes, so each begins a piece of
-//! its own, and so do ranges of series' rows and of entries. What changes from one backup to the next all over the stream (the shard's own
-//! row, manifest records, running totals) is put together and comes first; the order of items means nothing otherwise, but
-//! that classes come before windows, and entries last.
+//! The stream is a sequence of items; see `docs/internals/format.md`. A generation of a window is immutable,
+//! so each generation starts a new chunk, as does each range of series rows and of WAL entries. Items that
+//! change with every backup (the shard's own row, manifest records, running totals) are collected into chunks
+//! that come first. The order of items is otherwise irrelevant, except that retention classes must precede
+//! windows and WAL entries must come last.
 
 use anyhow::{Context, Result};
 use tricord_model::codec::{CodecError, Reader, split_varint};
@@ -39,14 +41,14 @@ enum Group {
 
 /// A part of the stream.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Piece {
-    pub(super) data: Vec<u8>,
+pub(crate) struct StreamChunk {
+    pub(crate) data: Vec<u8>,
     /// Whether it comes before all that are not first.
-    pub(super) is_first: bool,
+    pub(crate) is_first: bool,
 }
 
 /// Takes a stream in chunks and gives pieces.
-pub(super) struct Cutter {
+pub(crate) struct Chunker {
     /// Longer ones are cut; an item is never.
     most: usize,
     /// The begin of an item that is not whole yet.
@@ -56,8 +58,8 @@ pub(super) struct Cutter {
     open: Vec<u8>,
 }
 
-impl Cutter {
-    pub(super) fn new(most: usize) -> Self {
+impl Chunker {
+    pub(crate) fn new(most: usize) -> Self {
         Self { most, rest: Vec::new(), changing: Vec::new(), group: Group::Changing, open: Vec::new() }
     }
 
@@ -65,7 +67,7 @@ impl Cutter {
     ///
     /// # Errors
     /// Where this is no such stream.
-    pub(super) fn push(&mut self, chunk: &[u8]) -> Result<Vec<Piece>> {
+    pub(crate) fn push(&mut self, chunk: &[u8]) -> Result<Vec<StreamChunk>> {
         let mut pieces = Vec::new();
         let mut buffer = std::mem::take(&mut self.rest);
         buffer.extend_from_slice(chunk);
@@ -81,7 +83,7 @@ impl Cutter {
         Ok(pieces)
     }
 
-    fn take(&mut self, group: Group, item: &[u8], pieces: &mut Vec<Piece>) {
+    fn take(&mut self, group: Group, item: &[u8], pieces: &mut Vec<StreamChunk>) {
         let is_first = group == Group::Changing;
         if !is_first && group != self.group {
             pieces.extend(piece(&mut self.open, false));
@@ -98,16 +100,16 @@ impl Cutter {
     ///
     /// # Errors
     /// Where the stream has ended within an item.
-    pub(super) fn finish(mut self) -> Result<Vec<Piece>> {
+    pub(crate) fn finish(mut self) -> Result<Vec<StreamChunk>> {
         anyhow::ensure!(self.rest.is_empty(), "the node sent a copy that is cut off");
         let last = [piece(&mut self.changing, true), piece(&mut self.open, false)];
         Ok(last.into_iter().flatten().collect())
     }
 }
 
-fn piece(buffer: &mut Vec<u8>, is_first: bool) -> Option<Piece> {
+fn piece(buffer: &mut Vec<u8>, is_first: bool) -> Option<StreamChunk> {
     let data = std::mem::take(buffer);
-    (!data.is_empty()).then_some(Piece { data, is_first })
+    (!data.is_empty()).then_some(StreamChunk { data, is_first })
 }
 
 /// The group and the length of the item at the start of a buffer; `None` where it is not whole.
@@ -157,11 +159,11 @@ mod tests {
         item(DATA, &[&[0; GENERATION_BYTES - 1][..], &[number, kind, 1, 2]].concat(), &[value; 300])
     }
 
-    fn cut(stream: &[u8], most: usize, chunk: usize) -> Vec<Piece> {
-        let mut cutter = Cutter::new(most);
-        let mut pieces: Vec<Piece> =
-            stream.chunks(chunk).flat_map(|data| cutter.push(data).unwrap()).collect();
-        pieces.extend(cutter.finish().unwrap());
+    fn cut(stream: &[u8], most: usize, chunk: usize) -> Vec<StreamChunk> {
+        let mut chunker = Chunker::new(most);
+        let mut pieces: Vec<StreamChunk> =
+            stream.chunks(chunk).flat_map(|data| chunker.push(data).unwrap()).collect();
+        pieces.extend(chunker.finish().unwrap());
         pieces
     }
 
@@ -204,8 +206,8 @@ mod tests {
         let stream: Vec<u8> = (0..100).flat_map(|_| window(1, 1, 3)).collect();
         let pieces = cut(&stream, 1_000, 512);
         assert!(pieces.len() > 30 && pieces.iter().all(|piece| piece.data.len() <= 1_000));
-        let mut cutter = Cutter::new(1_000);
-        cutter.push(&stream[..stream.len() - 1]).unwrap();
-        assert!(cutter.finish().is_err());
+        let mut chunker = Chunker::new(1_000);
+        chunker.push(&stream[..stream.len() - 1]).unwrap();
+        assert!(chunker.finish().is_err());
     }
 }

@@ -1,6 +1,7 @@
-//! Where backups lie: a directory, or a prefix in object storage. What is written there is there as a whole or not at
-//! all; what it means is for others.
+//! File access for backups, in a directory or under a prefix in object storage. Every write is atomic and
+//! durable.
 
+use std::ffi::OsString;
 use std::fs::{DirBuilder, File};
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -16,9 +17,10 @@ use object_store::path::Path as Key;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt};
 use reqwest::Url;
 
-use super::CHUNK_BYTES;
-use super::retry::Retrier;
+use crate::retry::Retrier;
 
+/// Bytes per read from a file, and per message to a data node.
+pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 /// A backup has all tenants' data: only its owner may read it.
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
@@ -27,46 +29,47 @@ const SCHEMES: [&str; 3] = ["s3", "gs", "az"];
 /// Variables with credentials, endpoints and the like, as each storage's own programs know them.
 const VARIABLES: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
 /// How long a request for a file may take.
-const REQUEST_LIMIT: &str = "300s";
+const REQUEST_TIMEOUT: &str = "300s";
 
-/// A directory or a prefix.
+/// A directory, or a prefix in object storage, that holds backups.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub struct BackupLocation {
     shown: String,
-    at: At,
+    backend: Backend,
 }
 
 #[derive(Clone, Debug)]
-enum At {
+enum Backend {
     Dir(PathBuf),
     Storage { store: Arc<dyn ObjectStore>, prefix: Key, retrier: Arc<Retrier> },
 }
 
-/// A file that lies there.
+/// The metadata of a stored file.
 #[derive(Clone, Debug)]
-pub(super) struct Found {
-    pub(super) name: String,
-    pub(super) bytes: u64,
+pub(crate) struct ObjectInfo {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
     /// When it was written, by the clock of whoever keeps it.
-    pub(super) written: Duration,
+    pub(crate) written: Duration,
 }
 
 /// A file's content as it comes.
-pub(super) type Content = BoxStream<'static, Result<Bytes>>;
+pub(crate) type Content = BoxStream<'static, Result<Bytes>>;
 
 /// Whether an argument is a URL and not a directory.
-pub(super) fn is_url(text: &Path) -> bool {
+pub(crate) fn is_url(text: &Path) -> bool {
     text.to_str().is_some_and(|text| text.contains("://"))
 }
 
-impl Place {
-    /// The place that an argument names. Nothing is looked at yet.
+impl BackupLocation {
+    /// Parses a directory or a URL, without accessing it. `variables` are the environment variables that
+    /// configure object storage.
     ///
     /// # Errors
-    /// Where the URL is none of a storage, or the variables for that storage are wrong.
-    pub(super) fn open(named: &Path) -> Result<Self> {
+    /// If the URL is not that of a supported object storage, or the variables for that storage are invalid.
+    pub fn open(named: &Path, variables: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Self> {
         let Some(text) = named.to_str().filter(|_| is_url(named)) else {
-            return Ok(Self { shown: named.display().to_string(), at: At::Dir(named.to_owned()) });
+            return Ok(Self { shown: named.display().to_string(), backend: Backend::Dir(named.to_owned()) });
         };
         // A secret with a slash ends what a URL takes for its host.
         let hidden = text.split_once("://").map_or(text, |(_, rest)| rest.rsplit('@').next().unwrap_or(rest));
@@ -82,55 +85,58 @@ impl Place {
         let shown = text.trim_end_matches('/').to_owned();
         if url.scheme() == "file" {
             let Ok(dir) = url.to_file_path() else { bail!("{text} names no directory: write file:///DIR") };
-            return Ok(Self { shown: dir.display().to_string(), at: At::Dir(dir) });
+            return Ok(Self { shown: dir.display().to_string(), backend: Backend::Dir(dir) });
         }
         ensure!(
             SCHEMES.contains(&url.scheme()),
             "{text} is of no storage that is known: give a directory, or a URL that begins with s3://, gs://, az:// or \
              file://"
         );
-        let opened = object_store::parse_url_opts(&url, options(std::env::vars_os()));
+        let opened = object_store::parse_url_opts(&url, storage_options(variables.into_iter()));
         let (store, prefix) = opened.with_context(|| format!("cannot use {shown}"))?;
-        Ok(Self { shown, at: At::Storage { store: store.into(), prefix, retrier: Arc::default() } })
+        Ok(Self { shown, backend: Backend::Storage { store: store.into(), prefix, retrier: Arc::default() } })
     }
 
     /// The place that has this one, and the name of this one in it; `None` for a root.
-    pub(super) fn parent(&self) -> Option<(Self, String)> {
-        match &self.at {
-            At::Dir(dir) => {
+    pub(crate) fn parent(&self) -> Option<(Self, String)> {
+        match &self.backend {
+            Backend::Dir(dir) => {
                 // Of `.` as well.
                 let dir = std::fs::canonicalize(dir).ok()?;
                 let (parent, name) = (dir.parent()?, dir.file_name()?.to_str()?.to_owned());
                 let shown = parent.display().to_string();
-                Some((Self { shown, at: At::Dir(parent.to_owned()) }, name))
+                Some((Self { shown, backend: Backend::Dir(parent.to_owned()) }, name))
             }
-            At::Storage { store, prefix, retrier } => {
+            Backend::Storage { store, prefix, retrier } => {
                 let (shown, name) = self.shown.rsplit_once('/')?;
-                let at =
-                    At::Storage { store: store.clone(), prefix: prefix.parent()?, retrier: retrier.clone() };
-                Some((Self { shown: shown.to_owned(), at }, name.to_owned()))
+                let backend = Backend::Storage {
+                    store: store.clone(),
+                    prefix: prefix.parent()?,
+                    retrier: retrier.clone(),
+                };
+                Some((Self { shown: shown.to_owned(), backend }, name.to_owned()))
             }
         }
     }
 
-    /// As people write it.
-    pub(super) fn shown(&self) -> &str {
+    /// Returns the path or URL for messages.
+    pub fn shown(&self) -> &str {
         &self.shown
     }
 
-    /// A file in it, as people write it.
-    pub(super) fn shown_file(&self, name: &str) -> String {
+    /// Returns the path or URL of a file for messages.
+    pub(crate) fn shown_file(&self, name: &str) -> String {
         format!("{}/{name}", self.shown)
     }
 
     /// Names of what lies directly in it, files and folders; none where it is not there.
-    pub(super) async fn names(&self) -> Result<Vec<String>> {
-        let listed = match &self.at {
-            At::Dir(dir) => {
+    pub(crate) async fn names(&self) -> Result<Vec<String>> {
+        let listed = match &self.backend {
+            Backend::Dir(dir) => {
                 let dir = dir.clone();
                 blocking(move || names_in(&dir)).await
             }
-            At::Storage { store, prefix, retrier } => {
+            Backend::Storage { store, prefix, retrier } => {
                 let listed = retrier.run(&self.shown, 0, || store.list_with_delimiter(Some(prefix))).await;
                 listed.map_err(anyhow::Error::new).map(|listed| {
                     let objects = listed.objects.iter().filter(|object| !is_directory_marker(object, prefix));
@@ -144,17 +150,17 @@ impl Place {
     }
 
     /// The files in a folder.
-    pub(super) async fn files(&self, folder: &str) -> Result<Vec<Found>> {
-        let listed = match &self.at {
-            At::Dir(dir) => {
+    pub(crate) async fn files(&self, folder: &str) -> Result<Vec<ObjectInfo>> {
+        let listed = match &self.backend {
+            Backend::Dir(dir) => {
                 let dir = dir.join(folder);
                 blocking(move || files_in(&dir)).await
             }
-            At::Storage { store, prefix, retrier } => {
+            Backend::Storage { store, prefix, retrier } => {
                 let (prefix, shown) = (prefix.clone().join(folder), self.shown_file(folder));
                 let list = || store.list(Some(&prefix)).try_collect::<Vec<ObjectMeta>>();
                 let listed = retrier.run(&shown, 0, list).await;
-                let found = |object: ObjectMeta| Found {
+                let found = |object: ObjectMeta| ObjectInfo {
                     name: object.location.filename().unwrap_or_default().to_owned(),
                     bytes: object.size,
                     written: Duration::from_millis(
@@ -174,18 +180,19 @@ impl Place {
     }
 
     /// What a file has, or `None` where it is not there.
-    pub(super) async fn read(&self, name: &str) -> Result<Option<Content>> {
+    pub(crate) async fn read(&self, name: &str) -> Result<Option<Content>> {
         let shown = self.shown_file(name);
-        match &self.at {
-            At::Dir(dir) => match tokio::fs::File::open(dir.join(name)).await {
+        match &self.backend {
+            Backend::Dir(dir) => match tokio::fs::File::open(dir.join(name)).await {
                 Ok(file) => Ok(Some(chunks(file.into_std().await, shown))),
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
                 Err(error) => Err(error).with_context(|| format!("cannot read {shown}")),
             },
-            At::Storage { store, prefix, retrier } => {
+            Backend::Storage { store, prefix, retrier } => {
                 let key = key(prefix, name);
                 let found = retrier.run(&shown, 0, || store.get(&key)).await;
-                let Some(found) = if_found(found, &shown)? else { return Ok(None) };
+                let found = if_found(found).with_context(|| format!("cannot read {shown}"))?;
+                let Some(found) = found else { return Ok(None) };
                 let failed = move |error| anyhow::Error::new(error).context(format!("cannot read {shown}"));
                 Ok(Some(found.into_stream().map_err(failed).boxed()))
             }
@@ -193,16 +200,17 @@ impl Place {
     }
 
     /// All that a file has, as long as that is no more than `most` bytes; `None` where it is not there.
-    pub(super) async fn read_all(&self, name: &str, most: u64) -> Result<Option<Vec<u8>>> {
+    pub(crate) async fn read_all(&self, name: &str, most: u64) -> Result<Option<Vec<u8>>> {
         let shown = self.shown_file(name);
-        let all = match &self.at {
-            At::Dir(_) => match self.read(name).await? {
+        let all = match &self.backend {
+            Backend::Dir(_) => match self.read(name).await? {
                 Some(content) => Some(collect(content, most).await?),
                 None => None,
             },
-            At::Storage { store, prefix, retrier } => {
+            Backend::Storage { store, prefix, retrier } => {
                 let key = key(prefix, name);
-                if_found(retrier.run(&shown, most, || download(store, &key, most)).await, &shown)?
+                let found = retrier.run(&shown, most, || download(store, &key, most)).await;
+                if_found(found).with_context(|| format!("cannot read {shown}"))?
             }
         };
         ensure!(
@@ -213,13 +221,13 @@ impl Place {
     }
 
     /// Writes a file durably; one of the same name is replaced.
-    pub(super) async fn write(&self, name: &str, data: Bytes) -> Result<()> {
-        let written = match &self.at {
-            At::Dir(dir) => {
+    pub(crate) async fn write(&self, name: &str, data: Bytes) -> Result<()> {
+        let written = match &self.backend {
+            Backend::Dir(dir) => {
                 let (dir, name) = (dir.clone(), name.to_owned());
                 blocking(move || write_in(&dir, &name, &data)).await
             }
-            At::Storage { store, prefix, retrier } => {
+            Backend::Storage { store, prefix, retrier } => {
                 let (key, shown) = (key(prefix, name), self.shown_file(name));
                 let written =
                     retrier.run(&shown, data.len() as u64, || store.put(&key, data.clone().into())).await;
@@ -230,19 +238,16 @@ impl Place {
     }
 
     /// Removes a file, and its folder if that is empty then. One that is gone already is no error.
-    pub(super) async fn remove(&self, name: &str) -> Result<()> {
-        let removed = match &self.at {
-            At::Dir(dir) => {
+    pub(crate) async fn remove(&self, name: &str) -> Result<()> {
+        let removed = match &self.backend {
+            Backend::Dir(dir) => {
                 let path = dir.join(name);
                 blocking(move || remove_file(&path)).await
             }
-            At::Storage { store, prefix, retrier } => {
+            Backend::Storage { store, prefix, retrier } => {
                 let (key, shown) = (key(prefix, name), self.shown_file(name));
                 let deleted = retrier.run(&shown, 0, || store.delete(&key)).await;
-                match deleted {
-                    Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-                    Err(error) => Err(error.into()),
-                }
+                if_found(deleted).map(|_| ()).map_err(anyhow::Error::new)
             }
         };
         removed.with_context(|| format!("cannot remove {}", self.shown_file(name)))
@@ -250,9 +255,7 @@ impl Place {
 }
 
 /// What the variables say of object storage.
-fn options(
-    variables: impl Iterator<Item = (std::ffi::OsString, std::ffi::OsString)>,
-) -> Vec<(String, String)> {
+fn storage_options(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec<(String, String)> {
     let mut options: Vec<(String, String)> = variables
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(name, _)| VARIABLES.iter().any(|start| name.starts_with(start)))
@@ -264,7 +267,7 @@ fn options(
     if options.iter().any(is_plain) {
         options.push(("allow_http".to_owned(), "true".to_owned()));
     }
-    options.push(("timeout".to_owned(), REQUEST_LIMIT.to_owned()));
+    options.push(("timeout".to_owned(), REQUEST_TIMEOUT.to_owned()));
     options
 }
 
@@ -278,12 +281,11 @@ fn is_directory_marker(object: &ObjectMeta, prefix: &Key) -> bool {
     object.location == *prefix
 }
 
-/// Converts the result of a read, with `None` for a missing object.
-fn if_found<T>(result: object_store::Result<T>, shown: &str) -> Result<Option<T>> {
+/// Converts the error for a missing object to `None`.
+fn if_found<T>(result: object_store::Result<T>) -> object_store::Result<Option<T>> {
     match result {
-        Ok(found) => Ok(Some(found)),
         Err(object_store::Error::NotFound { .. }) => Ok(None),
-        Err(error) => Err(error).with_context(|| format!("cannot read {shown}")),
+        result => result.map(Some),
     }
 }
 
@@ -334,14 +336,14 @@ fn names_in(dir: &Path) -> std::io::Result<Vec<String>> {
     entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-fn files_in(dir: &Path) -> std::io::Result<Vec<Found>> {
+fn files_in(dir: &Path) -> std::io::Result<Vec<ObjectInfo>> {
     let mut files = Vec::new();
     for name in names_in(dir)? {
         // One that another process has just removed.
         let Ok(of) = dir.join(&name).metadata() else { continue };
         if of.is_file() {
             let written = of.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-            files.push(Found { name, bytes: of.len(), written });
+            files.push(ObjectInfo { name, bytes: of.len(), written });
         }
     }
     Ok(files)
@@ -355,7 +357,7 @@ fn write_in(dir: &Path, name: &str, data: &[u8]) -> std::io::Result<()> {
     // Another process may write the same one.
     let mut staged = path.clone().into_os_string();
     staged.push(format!(".{:08x}.new", rand::random::<u32>()));
-    let mut file = File::options().write(true).create_new(true).mode(FILE_MODE).open(&staged)?;
+    let mut file = File::storage_options().write(true).create_new(true).mode(FILE_MODE).open(&staged)?;
     file.write_all(data)?;
     file.sync_all()?;
     std::fs::rename(&staged, &path)?;
@@ -395,12 +397,12 @@ mod tests {
     #[tokio::test]
     async fn a_directory_keeps_files_that_only_their_owner_reads() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Place::open(&dir.path().join("a/b")).unwrap();
-        assert!(place.names().await.unwrap().is_empty());
-        place.write("one/file", Bytes::from_static(b"old")).await.unwrap();
-        place.write("one/file", Bytes::from_static(b"new one")).await.unwrap();
-        assert_eq!(place.names().await.unwrap(), ["one"]);
-        let files = place.files("one").await.unwrap();
+        let location = BackupLocation::open(&dir.path().join("a/b"), []).unwrap();
+        assert!(location.names().await.unwrap().is_empty());
+        location.write("one/file", Bytes::from_static(b"old")).await.unwrap();
+        location.write("one/file", Bytes::from_static(b"new one")).await.unwrap();
+        assert_eq!(location.names().await.unwrap(), ["one"]);
+        let files = location.files("one").await.unwrap();
         assert_eq!(
             files.iter().map(|file| (file.name.as_str(), file.bytes)).collect::<Vec<_>>(),
             [("file", 7)]
@@ -409,17 +411,17 @@ mod tests {
             let of = dir.path().join(path).metadata().unwrap();
             assert_eq!(of.permissions().mode() & 0o777, mode, "{path}");
         }
-        assert_eq!(place.read_all("one/file", 7).await.unwrap().unwrap(), b"new one");
-        assert!(place.read_all("one/file", 6).await.is_err());
-        assert!(place.read_all("one/other", 7).await.unwrap().is_none());
-        place.remove("one/file").await.unwrap();
-        place.remove("one/file").await.unwrap();
-        assert!(place.names().await.unwrap().is_empty(), "an empty folder goes with its last file");
+        assert_eq!(location.read_all("one/file", 7).await.unwrap().unwrap(), b"new one");
+        assert!(location.read_all("one/file", 6).await.is_err());
+        assert!(location.read_all("one/other", 7).await.unwrap().is_none());
+        location.remove("one/file").await.unwrap();
+        location.remove("one/file").await.unwrap();
+        assert!(location.names().await.unwrap().is_empty(), "an empty folder goes with its last file");
     }
 
     #[test]
     fn urls_have_no_credentials_and_are_of_a_storage() {
-        let why = |url: &str| format!("{:#}", Place::open(Path::new(url)).unwrap_err());
+        let why = |url: &str| format!("{:#}", BackupLocation::open(Path::new(url), []).unwrap_err());
         assert!(why("s3://key:secret@bucket/x").contains("credentials do not belong into a URL"));
         for url in [
             "s3://key:secret@bucket/x",
@@ -430,13 +432,13 @@ mod tests {
             assert!(!why(url).contains("key") && !why(url).contains("ret@"), "{}", why(url));
         }
         assert!(why("ftp://host/x").contains("of no storage that is known"));
-        assert_eq!(Place::open(Path::new("file:///srv/backup")).unwrap().shown(), "/srv/backup");
+        assert_eq!(BackupLocation::open(Path::new("file:///srv/backup"), []).unwrap().shown(), "/srv/backup");
     }
 
     #[test]
     fn variables_of_storages_count_and_an_endpoint_without_tls_is_taken() {
         let of = |pairs: &[(&str, &str)]| {
-            options(pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())))
+            storage_options(pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())))
         };
         let with = of(&[("AWS_ENDPOINT", "http://127.0.0.1:9000"), ("TOKEN", "x")]);
         assert!(with.contains(&("aws_endpoint".to_owned(), "http://127.0.0.1:9000".to_owned())));

@@ -1,4 +1,5 @@
-//! The files of a backup: pieces of shards' streams, each written once and used by all backups that have it.
+//! Writes and reads the part files of a backup. Each holds one chunk of a shard and is shared by all backups
+//! that contain that chunk.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,14 +18,18 @@ use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::CHUNK_BYTES;
-use super::cut::{Cutter, Piece};
-use super::manifest::{Content, PartFile, ShardCopy, part_name};
-use super::place::Place;
-use super::progress::Progress;
+use crate::chunker::{Chunker, StreamChunk};
+use crate::location::{BackupLocation, CHUNK_BYTES};
+use crate::manifest::{Content, PartFile, ShardBackup, part_name};
+use crate::progress::Progress;
 
+/// Shards that are copied, or files that are verified, concurrently. Each needs a few MiB of memory.
+pub(crate) const MAX_CONCURRENT_TRANSFERS: usize = 4;
+/// Attempts to transfer a shard while its replicas change, and the delay between them.
+pub(crate) const MAX_ATTEMPTS: usize = 20;
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Chunks read ahead.
-const AHEAD: usize = 4;
+const READ_AHEAD_CHUNKS: usize = 4;
 /// Interval of empty chunks while a read is retried. A data node aborts a restore after a minute without a chunk.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Blocks of data are compressed already, but keys and labels are not.
@@ -35,8 +40,8 @@ fn sha256(data: &[u8]) -> String {
 }
 
 /// What backups of a place have, and what is added to it for a new one.
-pub(super) struct Parts {
-    place: Place,
+pub(crate) struct Parts {
+    location: BackupLocation,
     /// The folder of the new backup.
     name: String,
     /// Files by the checksum of what is in them.
@@ -47,8 +52,8 @@ pub(super) struct Parts {
 
 impl Parts {
     /// `known` are files that are there, and stay while this backup is written.
-    pub(super) fn new(place: Place, name: String, known: HashMap<String, PartFile>) -> Self {
-        Self { place, name, known: Mutex::new(known), number: AtomicU64::new(0) }
+    pub(crate) fn new(location: BackupLocation, name: String, known: HashMap<String, PartFile>) -> Self {
+        Self { location, name, known: Mutex::new(known), number: AtomicU64::new(0) }
     }
 
     /// The file with this data, which is written unless it is there.
@@ -67,34 +72,34 @@ impl Parts {
             bytes: packed.len() as u64,
             content: Content::Packed { sha256: sha256.clone(), length },
         };
-        self.place.write(&file.name, packed).await?;
+        self.location.write(&file.name, packed).await?;
         self.known.lock().await.insert(sha256, file.clone());
         Ok(file)
     }
 }
 
 /// Writes a shard's stream.
-pub(super) struct ShardWriter<'a> {
+pub(crate) struct ShardWriter<'a> {
     parts: &'a Parts,
     shard: u32,
-    cutter: Cutter,
+    chunker: Chunker,
     first: Vec<PartFile>,
     others: Vec<PartFile>,
 }
 
 impl<'a> ShardWriter<'a> {
     /// Begins; `part_bytes` is the most that goes into a file.
-    pub(super) fn new(parts: &'a Parts, shard: u32, part_bytes: usize) -> Self {
-        Self { parts, shard, cutter: Cutter::new(part_bytes), first: Vec::new(), others: Vec::new() }
+    pub(crate) fn new(parts: &'a Parts, shard: u32, part_bytes: usize) -> Self {
+        Self { parts, shard, chunker: Chunker::new(part_bytes), first: Vec::new(), others: Vec::new() }
     }
 
-    pub(super) async fn write(&mut self, data: &[u8]) -> Result<()> {
-        let pieces = self.cutter.push(data)?;
+    pub(crate) async fn write(&mut self, data: &[u8]) -> Result<()> {
+        let pieces = self.chunker.push(data)?;
         self.keep(pieces).await
     }
 
-    async fn keep(&mut self, pieces: Vec<Piece>) -> Result<()> {
-        for Piece { data, is_first } in pieces {
+    async fn keep(&mut self, pieces: Vec<StreamChunk>) -> Result<()> {
+        for StreamChunk { data, is_first } in pieces {
             let file = self.parts.file(self.shard, data).await?;
             if is_first { self.first.push(file) } else { self.others.push(file) }
         }
@@ -102,8 +107,8 @@ impl<'a> ShardWriter<'a> {
     }
 
     /// Answers the files, in the order in which they are the stream.
-    pub(super) async fn finish(mut self) -> Result<Vec<PartFile>> {
-        let last = std::mem::replace(&mut self.cutter, Cutter::new(0)).finish()?;
+    pub(crate) async fn finish(mut self) -> Result<Vec<PartFile>> {
+        let last = std::mem::replace(&mut self.chunker, Chunker::new(0)).finish()?;
         self.keep(last).await?;
         let mut files = self.first;
         files.append(&mut self.others);
@@ -113,16 +118,16 @@ impl<'a> ShardWriter<'a> {
 
 /// Reads a file from its begin to its end, and hands out its part of the stream; fails where it is not what was written.
 async fn read_part<F: Future<Output = bool>>(
-    place: &Place,
+    location: &BackupLocation,
     part: &PartFile,
     mut take: impl FnMut(Bytes) -> F,
 ) -> Result<()> {
-    let shown = place.shown_file(&part.name);
+    let shown = location.shown_file(&part.name);
     let wanted = part.bytes;
     let gone = || format!("cannot read {shown}: it is not there");
     match &part.content {
         Content::Packed { sha256: written, length } => {
-            let packed = place.read_all(&part.name, wanted).await?.with_context(gone)?;
+            let packed = location.read_all(&part.name, wanted).await?.with_context(gone)?;
             let bytes = packed.len() as u64;
             ensure!(bytes == wanted, "{shown} is damaged: it has {bytes} bytes, {wanted} were written");
             let length = usize::try_from(*length)?;
@@ -141,7 +146,7 @@ async fn read_part<F: Future<Output = bool>>(
             }
         }
         Content::Plain { xxh3_128 } => {
-            let mut content = place.read(&part.name).await?.with_context(gone)?;
+            let mut content = location.read(&part.name).await?.with_context(gone)?;
             let (mut hash, mut bytes) = (Xxh3::new(), 0_u64);
             while let Some(data) = content.try_next().await? {
                 bytes += data.len() as u64;
@@ -162,8 +167,8 @@ async fn read_part<F: Future<Output = bool>>(
 }
 
 /// Reads a file without using it.
-pub(super) async fn verify(place: &Place, part: &PartFile, progress: &Progress) -> Result<()> {
-    read_part(place, part, |data| {
+pub(crate) async fn verify(location: &BackupLocation, part: &PartFile, progress: &Progress) -> Result<()> {
+    read_part(location, part, |data| {
         progress.add_bytes(data.len());
         std::future::ready(true)
     })
@@ -172,18 +177,18 @@ pub(super) async fn verify(place: &Place, part: &PartFile, progress: &Progress) 
 
 /// A shard's stream for a data node, with `header` in its first chunk. The last chunk comes only after all files were as
 /// they were written; else the handle has the reason.
-pub(super) fn read(
-    place: Place,
-    copy: ShardCopy,
+pub(crate) fn read(
+    location: BackupLocation,
+    copy: ShardBackup,
     header: pb::SnapshotHeader,
     throttle: Arc<Throttle>,
     progress: Arc<Progress>,
 ) -> (ResponseStream<pb::SnapshotChunk>, JoinHandle<Result<()>>) {
-    let (sender, receiver) = mpsc::channel(AHEAD);
+    let (sender, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
     let reading = tokio::spawn(async move {
         let mut sent = Ok(());
         for part in &copy.files {
-            sent = read_part(&place, part, |data| {
+            sent = read_part(&location, part, |data| {
                 let (sender, throttle, progress) = (&sender, &throttle, &progress);
                 async move {
                     tokio::time::sleep(throttle.take(Instant::now(), data.len())).await;
@@ -243,21 +248,21 @@ mod tests {
     #[tokio::test]
     async fn what_is_there_is_not_written_again_and_damage_is_found() {
         let dir = tempfile::tempdir().unwrap();
-        let place = Place::open(dir.path()).unwrap();
-        let first = Parts::new(place.clone(), "first".to_owned(), HashMap::new());
+        let location = BackupLocation::open(dir.path(), []).unwrap();
+        let first = Parts::new(location.clone(), "first".to_owned(), HashMap::new());
         let old = write(&first, 3, &[stream(1, b"one"), stream(2, b"two")].concat()).await;
         assert_eq!(old.len(), 2);
 
         let known = first.known.into_inner();
-        let second = Parts::new(place.clone(), "second".to_owned(), known);
+        let second = Parts::new(location.clone(), "second".to_owned(), known);
         let new = write(&second, 3, &[stream(1, b"one"), stream(2, b"three")].concat()).await;
         assert_eq!(new[0], old[0]);
         assert_eq!(new[1].name, "second/shard-00003-00000.part");
-        assert_eq!(place.files("second").await.unwrap().len(), 1);
+        assert_eq!(location.files("second").await.unwrap().len(), 1);
 
         let progress = Progress::default();
         for part in old.iter().chain(&new) {
-            verify(&place, part, &progress).await.unwrap();
+            verify(&location, part, &progress).await.unwrap();
         }
         let path = dir.path().join(&new[1].name);
         let good = std::fs::read(&path).unwrap();
@@ -266,17 +271,17 @@ mod tests {
             bad[at] ^= 0x10;
             std::fs::write(&path, bad).unwrap();
             // A bit of the fifth byte is not used by zstd.
-            let read = verify(&place, &new[1], &progress).await;
+            let read = verify(&location, &new[1], &progress).await;
             assert!(read.is_err() || at == 4, "byte {at}");
         }
         std::fs::remove_file(&path).unwrap();
-        let why = format!("{:#}", verify(&place, &new[1], &progress).await.unwrap_err());
+        let why = format!("{:#}", verify(&location, &new[1], &progress).await.unwrap_err());
         assert!(why.contains("shard-00003-00000.part") && why.contains("not there"), "{why}");
     }
 
     #[tokio::test]
     async fn files_of_a_backup_that_lies_alone_are_read_as_they_are() {
-        let place = Place::open(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
+        let location = BackupLocation::open(Path::new(env!("CARGO_MANIFEST_DIR")), []).unwrap();
         let data = std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml")).unwrap();
         let mut hash = Xxh3::new();
         hash.update(&data);
@@ -286,7 +291,7 @@ mod tests {
             content: Content::Plain { xxh3_128: format!("{digest:032x}") },
         };
         let progress = Progress::default();
-        verify(&place, &of(hash.digest128()), &progress).await.unwrap();
-        assert!(verify(&place, &of(1), &progress).await.is_err());
+        verify(&location, &of(hash.digest128()), &progress).await.unwrap();
+        assert!(verify(&location, &of(1), &progress).await.is_err());
     }
 }

@@ -12,6 +12,8 @@ use futures::future::join_all;
 use tricord_metadata_client::Cluster;
 use tricord_wire::proto::datanode as pb;
 
+use crate::node_status;
+
 /// A data node that takes longer to report its status is left out.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Attempts to find a moment at which no period ends, and the pause between them.
@@ -31,7 +33,7 @@ type ClusterProgress = BTreeMap<u32, ShardProgress>;
 ///
 /// Reading the positions is not atomic. They are consistent if no span metrics period ended while they were read,
 /// which the reads before and after establish. If periods end too often for that, the last positions are used.
-pub(super) async fn find(cluster: &Cluster) -> BTreeMap<u32, u64> {
+pub(crate) async fn find(cluster: &Cluster) -> BTreeMap<u32, u64> {
     let mut point = ClusterProgress::new();
     for _ in 0..MAX_ATTEMPTS {
         let before = read_progress(cluster).await;
@@ -56,14 +58,10 @@ fn is_consistent(before: &ClusterProgress, point: &ClusterProgress, after: &Clus
 
 async fn read_progress(cluster: &Cluster) -> ClusterProgress {
     let map = cluster.map();
-    let nodes =
-        map.nodes.iter().filter(|node| node.alive && map.shards.iter().any(|shard| shard.holds(node.id)));
-    let statuses = join_all(nodes.map(|node| async {
-        let service = cluster.data_node(node.id).ok()?;
-        tokio::time::timeout(STATUS_TIMEOUT, service.status(pb::NodeStatusRequest::default()))
-            .await
-            .ok()?
-            .ok()
+    let mut nodes = node_status::replica_nodes(&map);
+    nodes.retain(|node| map.node(*node).is_some_and(|info| info.alive));
+    let statuses = join_all(nodes.into_iter().map(|node| async move {
+        tokio::time::timeout(STATUS_TIMEOUT, node_status::request(cluster, node, false)).await.ok()?.ok()
     }));
     let mut progress = ClusterProgress::new();
     for status in statuses.await.into_iter().flatten() {

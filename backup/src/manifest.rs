@@ -1,5 +1,5 @@
-//! The manifest of a backup: what is in it, and in which files. It is JSON with a checksum, and written last, so that
-//! nothing without one is a backup.
+//! The manifest of a backup, which lists its shards and their files. It is JSON with a checksum. It is
+//! written last, so a directory without a manifest is not a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,97 +9,97 @@ use serde_json::Value;
 use tricord_model::{Credentials, TenantOverrides};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::place::Place;
+use crate::location::BackupLocation;
 
 /// The manifest's name.
-pub(super) const FILE: &str = "backup.json";
+pub(crate) const FILE: &str = "backup.json";
 /// What it says of itself.
 const KIND: &str = "tricord backup";
 /// The layout that this build writes.
 const VERSION: u64 = 2;
 /// A directory with one backup, whose files lie beside the manifest.
-const ALONE: u64 = 1;
+const SINGLE_BACKUP_VERSION: u64 = 1;
 /// No manifest is larger: a damaged file must not fill the memory.
 const MAX_BYTES: u64 = 1 << 30;
 /// Names of a shard's files.
 const PREFIX: &str = "shard-";
 const SUFFIX: &str = ".part";
 
-/// What a backup has.
+/// The contents of one backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Manifest {
-    /// Its folder in the place where it lies; empty for one that lies alone in a directory.
+pub struct Manifest {
+    /// The name of the backup's directory. Empty in the legacy layout with one backup per location.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(super) name: String,
-    /// When it was begun, as RFC 3339. Everything that was acknowledged before is in it.
-    pub(super) created: String,
+    pub name: String,
+    /// The start time as RFC 3339. The backup contains every write acknowledged before it.
+    pub created: String,
     /// The version of the program that made it.
-    pub(super) build: String,
-    /// The cluster that it is of.
-    pub(super) cluster_id: String,
+    pub(crate) build: String,
+    /// The cluster that was backed up.
+    pub cluster_id: String,
     /// How many shards that has.
-    pub(super) shards: u32,
+    pub(crate) shards: u32,
     /// How many copies of each it was created with.
-    pub(super) replicas: u32,
+    pub(crate) replicas: u32,
     /// How many of them must be in sync for a write.
-    pub(super) min_insync: u32,
+    pub(crate) min_insync: u32,
     /// Shards that could not be copied.
-    pub(super) missing: Vec<u32>,
+    pub missing: Vec<u32>,
     /// The copies, by shard.
-    pub(super) copies: Vec<ShardCopy>,
+    pub(crate) copies: Vec<ShardBackup>,
     /// Limits of single tenants.
     #[serde(default, skip_serializing_if = "TenantOverrides::is_empty")]
-    pub(super) limits: TenantOverrides,
+    pub(crate) limits: TenantOverrides,
     /// Tokens, of which only hashes are known.
     #[serde(default, skip_serializing_if = "Credentials::is_empty")]
-    pub(super) credentials: Credentials,
+    pub(crate) credentials: Credentials,
     /// Groups of rules that were set over HTTP.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) rules: Vec<KeptRules>,
+    pub(crate) rules: Vec<StoredRuleGroup>,
 }
 
 /// A group of rules, as the metadata group keeps it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KeptRules {
-    pub(super) tenant: String,
-    pub(super) namespace: String,
-    pub(super) group: String,
+pub(crate) struct StoredRuleGroup {
+    pub(crate) tenant: String,
+    pub(crate) namespace: String,
+    pub(crate) group: String,
     /// In YAML.
-    pub(super) text: String,
+    pub(crate) text: String,
 }
 
 /// The copy of one shard: what its files hold, one behind the other, is the stream of `docs/internals/format.md`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ShardCopy {
-    pub(super) shard: u32,
+pub(crate) struct ShardBackup {
+    pub(crate) shard: u32,
     /// The last entry that is in it, 0 for none, and its epoch.
-    pub(super) seq: u64,
-    pub(super) epoch: u64,
+    pub(crate) seq: u64,
+    pub(crate) epoch: u64,
     /// The node that it came from.
-    pub(super) node: u64,
+    pub(crate) node: u64,
     /// The version of its keys and values.
-    pub(super) store_format: u32,
+    pub(crate) store_format: u32,
     /// The length of its windows, in milliseconds.
-    pub(super) window_ms: i64,
+    pub(crate) window_ms: i64,
     /// Retention classes of which it has data, but the default one.
-    pub(super) retention_classes: Vec<String>,
-    pub(super) files: Vec<PartFile>,
+    pub(crate) retention_classes: Vec<String>,
+    pub(crate) files: Vec<PartFile>,
 }
 
 /// A file of a copy, which may have been written for an earlier backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct PartFile {
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct PartFile {
     /// Where it lies in the place.
-    pub(super) name: String,
-    pub(super) bytes: u64,
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
     #[serde(flatten)]
-    pub(super) content: Content,
+    pub(crate) content: Content,
 }
 
 /// How a file has its part of the stream.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
-pub(super) enum Content {
+pub(crate) enum Content {
     /// As a zstd frame; the checksum is of what is in it, SHA-256 in hex, as is the length.
     Packed { sha256: String, length: u64 },
     /// As it is; XXH3 with 128 bits, in hex, as `xxh128sum` prints it.
@@ -121,24 +121,24 @@ fn checksum(backup: &Value) -> Result<String> {
 }
 
 /// The name of a shard's file.
-pub(super) fn part_name(shard: u32, number: u64) -> String {
+pub(crate) fn part_name(shard: u32, number: u64) -> String {
     format!("{PREFIX}{shard:05}-{number:05}{SUFFIX}")
 }
 
 /// Whether a file may be one of a shard.
-pub(super) fn is_part(name: &str) -> bool {
+pub(crate) fn is_part(name: &str) -> bool {
     let middle = name.strip_prefix(PREFIX).and_then(|rest| rest.strip_suffix(SUFFIX));
     middle.is_some_and(|rest| rest.chars().all(|c| c.is_ascii_digit() || c == '-'))
 }
 
 /// The name of a backup that begins now: names sort as their backups do, and no two are equal.
-pub(super) fn new_name(begun: jiff::Timestamp) -> String {
+pub(crate) fn new_name(begun: jiff::Timestamp) -> String {
     let (second, millisecond) = (begun.strftime("%Y%m%dT%H%M%SZ"), begun.subsec_millisecond());
     format!("{second}-{millisecond:03x}{:03x}", rand::random::<u16>() >> 4)
 }
 
 /// Whether a folder may be one of a backup.
-pub(super) fn is_name(name: &str) -> bool {
+pub(crate) fn is_name(name: &str) -> bool {
     let shape = "00000000T000000Z-xxxxxx";
     name.len() == shape.len()
         && name.chars().zip(shape.chars()).all(|(c, wanted)| match wanted {
@@ -150,7 +150,7 @@ pub(super) fn is_name(name: &str) -> bool {
 
 impl PartFile {
     /// How much of the stream it has.
-    pub(super) fn length(&self) -> u64 {
+    pub(crate) fn length(&self) -> u64 {
         match self.content {
             Content::Packed { length, .. } => length,
             Content::Plain { .. } => self.bytes,
@@ -166,62 +166,68 @@ impl Manifest {
         by_name.into_values()
     }
 
-    /// All bytes of its files.
-    pub(super) fn bytes(&self) -> u64 {
+    /// Returns the number of shards in the backup.
+    pub fn copied_shards(&self) -> usize {
+        self.copies.len()
+    }
+
+    /// Returns the total size of its files.
+    pub fn bytes(&self) -> u64 {
         self.distinct().map(|file| file.bytes).sum()
     }
 
-    /// The bytes of those that were written for it.
-    pub(super) fn new_bytes(&self) -> u64 {
+    /// Returns the size of the files that are not shared with earlier backups.
+    pub fn new_bytes(&self) -> u64 {
         let is_own =
             |file: &&PartFile| file.name.split_once('/').is_none_or(|(folder, _)| folder == self.name);
         self.distinct().filter(is_own).map(|file| file.bytes).sum()
     }
 
     /// How long all streams are.
-    pub(super) fn length(&self) -> u64 {
+    pub(crate) fn length(&self) -> u64 {
         self.files().map(PartFile::length).sum()
     }
 
     /// Its files.
-    pub(super) fn files(&self) -> impl Iterator<Item = &PartFile> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = &PartFile> {
         self.copies.iter().flat_map(|copy| &copy.files)
     }
 
     /// Where the manifest of a backup lies.
-    pub(super) fn file_of(name: &str) -> String {
+    pub(crate) fn file_of(name: &str) -> String {
         if name.is_empty() { FILE.to_owned() } else { format!("{name}/{FILE}") }
     }
 
     /// Writes it into its folder, which makes that a backup, and beside all folders as that of the newest one.
-    pub(super) async fn write(&self, place: &Place) -> Result<()> {
+    pub(crate) async fn write(&self, location: &BackupLocation) -> Result<()> {
         let backup = serde_json::to_value(self)?;
         let envelope =
             Envelope { kind: KIND.to_owned(), version: VERSION, checksum: checksum(&backup)?, backup };
         let mut text = serde_json::to_vec(&envelope)?;
         text.push(b'\n');
         let text = bytes::Bytes::from(text);
-        place.write(&Self::file_of(&self.name), text.clone()).await?;
-        place.write(FILE, text).await
+        location.write(&Self::file_of(&self.name), text.clone()).await?;
+        location.write(FILE, text).await
     }
 
     /// Reads and checks that of a backup, or with an empty name that which lies beside all; its files are not looked at.
     ///
     /// # Errors
     /// Where it is damaged, of a newer build, or not there.
-    pub(super) async fn read(place: &Place, name: &str) -> Result<Self> {
-        let Some(manifest) = Self::find(place, name).await? else {
-            let shown = if name.is_empty() { place.shown().to_owned() } else { place.shown_file(name) };
+    pub(crate) async fn read(location: &BackupLocation, name: &str) -> Result<Self> {
+        let Some(manifest) = Self::find(location, name).await? else {
+            let shown = if name.is_empty() { location.shown().to_owned() } else { location.shown_file(name) };
             bail!("{shown} is not a whole backup: {FILE}, which is written last, is not there")
         };
         Ok(manifest)
     }
 
-    /// As [`Manifest::read`], but `None` where it is not there.
-    pub(super) async fn find(place: &Place, name: &str) -> Result<Option<Self>> {
+    /// Reads and validates the manifest of the backup `name`, or the top-level one if `name` is empty.
+    /// Returns `None` if it is missing.
+    pub async fn find(location: &BackupLocation, name: &str) -> Result<Option<Self>> {
         let file = Self::file_of(name);
-        let shown = place.shown_file(&file);
-        let text = place.read_all(&file, MAX_BYTES).await?;
+        let shown = location.shown_file(&file);
+        let text = location.read_all(&file, MAX_BYTES).await?;
         text.map(|text| Self::decode(&text, &shown)).transpose()
     }
 
@@ -230,9 +236,9 @@ impl Manifest {
         let envelope: Envelope = serde_json::from_slice(text).with_context(damaged)?;
         ensure!(envelope.kind == KIND, "{shown} is not the manifest of a backup");
         let version = envelope.version;
-        if version != VERSION && version != ALONE {
+        if version != VERSION && version != SINGLE_BACKUP_VERSION {
             bail!(
-                "{shown} has version {version}, this build knows {ALONE} and {VERSION}: use the build that made it or a \
+                "{shown} has version {version}, this build knows {SINGLE_BACKUP_VERSION} and {VERSION}: use the build that made it or a \
                  newer one"
             );
         }
@@ -248,11 +254,11 @@ impl Manifest {
         shards.sort_unstable();
         ensure!(shards.iter().copied().eq(0..self.shards), "it does not name every shard once");
         let is_file = |name: &str| match version {
-            ALONE => is_part(name),
+            SINGLE_BACKUP_VERSION => is_part(name),
             _ => name.split_once('/').is_some_and(|(folder, file)| is_name(folder) && is_part(file)),
         };
         ensure!(self.files().all(|file| is_file(&file.name)), "it names a strange file");
-        if version == ALONE {
+        if version == SINGLE_BACKUP_VERSION {
             let names: BTreeSet<&str> = self.files().map(|file| file.name.as_str()).collect();
             ensure!(names.len() == self.files().count(), "it names a file twice");
         } else {
@@ -262,9 +268,8 @@ impl Manifest {
     }
 }
 
-/// Reads a manifest that says this, under a checksum that is right: for random input.
-#[cfg(test)]
-pub(crate) fn read_under_checksum(backup: &[u8]) -> Result<()> {
+/// Decodes `backup` as the body of a manifest with a valid checksum, so that fuzzers get past the checksum.
+pub fn read_under_checksum(backup: &[u8]) -> Result<()> {
     let backup: Value = serde_json::from_slice(backup)?;
     let envelope = Envelope { kind: KIND.to_owned(), version: VERSION, checksum: checksum(&backup)?, backup };
     Manifest::decode(&serde_json::to_vec(&envelope)?, "it").map(drop)

@@ -1,0 +1,33 @@
+//! Backup and restore of a cluster or a single process.
+//!
+//! [`create_backup`] copies every shard from one in-sync replica to a [`BackupLocation`], which is a
+//! directory or a prefix in object storage. [`restore_backup`] loads a backup into an empty cluster, and
+//! [`check_backups`] verifies backups without a cluster.
+//!
+//! A backup is a directory with checksummed files and a [`Manifest`], which is written last. Backups are
+//! incremental: a manifest may refer to files of earlier backups in the same location.
+//!
+//! This crate prints nothing. It passes progress and notices to the caller's [`Reporter`]. Its errors are
+//! `anyhow` chains, because callers only display them.
+
+mod check;
+mod chunker;
+mod consistent_point;
+mod create;
+mod location;
+mod manifest;
+mod manifest_cache;
+mod node_status;
+mod parts;
+mod progress;
+mod repository;
+mod restore;
+mod retry;
+
+pub use check::{BackupFinding, CheckSummary, check_backups, is_backup};
+pub use create::{BackupOptions, create_backup};
+pub use location::BackupLocation;
+pub use manifest::{Manifest, read_under_checksum};
+pub use progress::{Event, Phase, ProgressReport, Reporter};
+pub use repository::{BackupDirectory, list_backups, newest_backup_time};
+pub use restore::{RestoreOptions, restore_backup};

@@ -1,0 +1,58 @@
+//! Cache of the manifests in a location, so that one backup run downloads each of them once.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use anyhow::Result;
+
+use crate::location::BackupLocation;
+use crate::manifest::{Manifest, PartFile};
+
+/// The fields of a manifest that file reuse and cleanup need.
+pub(crate) struct ManifestSummary {
+    pub(crate) cluster_id: String,
+    pub(crate) has_all_shards: bool,
+    /// The node that each shard was copied from.
+    pub(crate) nodes: HashMap<u32, u64>,
+    pub(crate) files: Vec<Arc<PartFile>>,
+}
+
+/// Manifests by backup name. Entries never become outdated, because names are unique and manifests are
+/// immutable.
+#[derive(Default)]
+pub(crate) struct ManifestCache {
+    summaries: HashMap<String, Arc<ManifestSummary>>,
+    /// Interned files. Successive backups share most of their files.
+    files: HashSet<Arc<PartFile>>,
+}
+
+impl ManifestCache {
+    /// Like [`Manifest::find`]. Missing and unreadable manifests are not cached.
+    pub(crate) async fn find(
+        &mut self,
+        location: &BackupLocation,
+        name: &str,
+    ) -> Result<Option<Arc<ManifestSummary>>> {
+        if let Some(summary) = self.summaries.get(name) {
+            return Ok(Some(Arc::clone(summary)));
+        }
+        let Some(manifest) = Manifest::find(location, name).await? else { return Ok(None) };
+        let summary = Arc::new(ManifestSummary {
+            has_all_shards: manifest.missing.is_empty(),
+            nodes: manifest.copies.iter().map(|copy| (copy.shard, copy.node)).collect(),
+            files: manifest.files().map(|file| self.intern(file)).collect(),
+            cluster_id: manifest.cluster_id,
+        });
+        self.summaries.insert(name.to_owned(), Arc::clone(&summary));
+        Ok(Some(summary))
+    }
+
+    fn intern(&mut self, file: &PartFile) -> Arc<PartFile> {
+        if let Some(interned) = self.files.get(file) {
+            return Arc::clone(interned);
+        }
+        let interned = Arc::new(file.clone());
+        self.files.insert(Arc::clone(&interned));
+        interned
+    }
+}

@@ -1,0 +1,104 @@
+//! Progress reports and notices of long operations.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Receives the events of an operation.
+#[derive(Clone, Copy, Debug)]
+pub struct Reporter {
+    /// Time between progress reports. Must not be zero.
+    pub progress_interval: Duration,
+    /// Called for each event.
+    pub on_event: fn(Event),
+}
+
+/// Information for the user while an operation runs.
+#[derive(Debug)]
+pub enum Event {
+    /// A periodic progress report.
+    Progress(ProgressReport),
+    /// A message that does not stop the operation, for example about a skipped shard.
+    Notice(String),
+}
+
+/// The progress of one phase.
+#[derive(Debug)]
+pub struct ProgressReport {
+    /// The running phase.
+    pub phase: Phase,
+    /// Shards that have completed the phase.
+    pub shards: u64,
+    /// All shards of the phase.
+    pub total_shards: usize,
+    /// Uncompressed bytes processed.
+    pub bytes: u64,
+    /// All uncompressed bytes of the phase, if known.
+    pub total_bytes: Option<u64>,
+}
+
+/// A long step of an operation.
+#[derive(Clone, Copy, Debug)]
+pub enum Phase {
+    /// A backup copies shards from data nodes.
+    Copy,
+    /// A check reads the files of a backup.
+    Check,
+    /// A restore verifies all files before it changes the cluster.
+    Verify,
+    /// A restore sends shards to their primaries.
+    Restore,
+    /// A restore waits until the shards have enough in-sync replicas.
+    Replicate,
+}
+
+impl Reporter {
+    pub(crate) fn notice(self, message: String) {
+        (self.on_event)(Event::Notice(message));
+    }
+
+    /// Runs `work` and periodically reports the counters in `progress`.
+    pub(crate) async fn track<T>(
+        self,
+        phase: Phase,
+        progress: &Progress,
+        total_shards: usize,
+        total_bytes: Option<u64>,
+        work: impl Future<Output = T>,
+    ) -> T {
+        tokio::pin!(work);
+        let interval = self.progress_interval;
+        let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + interval, interval);
+        loop {
+            tokio::select! {
+                done = &mut work => return done,
+                _ = ticks.tick() => {}
+            }
+            let (shards, bytes) =
+                (progress.shards.load(Ordering::Relaxed), progress.bytes.load(Ordering::Relaxed));
+            (self.on_event)(Event::Progress(ProgressReport {
+                phase,
+                shards,
+                total_shards,
+                bytes,
+                total_bytes,
+            }));
+        }
+    }
+}
+
+/// Counters of the work completed in one phase.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    bytes: AtomicU64,
+    shards: AtomicU64,
+}
+
+impl Progress {
+    pub(crate) fn add_bytes(&self, bytes: usize) {
+        self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn add_shard(&self) {
+        self.shards.fetch_add(1, Ordering::Relaxed);
+    }
+}
