@@ -1,35 +1,38 @@
-//! When a process that ended is started again: soon, and less and less often while it keeps ending.
+//! Exponential backoff for restarting a process that keeps exiting.
 
 use std::time::{Duration, Instant};
 
-const FIRST_WAIT: Duration = Duration::from_millis(500);
-const LONGEST_WAIT: Duration = Duration::from_secs(30);
-/// A process that has run for so long is well again.
-const WELL_AFTER: Duration = Duration::from_secs(60);
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+const BACKOFF: ExponentialBuilder =
+    ExponentialBuilder::new().with_min_delay(INITIAL_BACKOFF).with_max_delay(MAX_BACKOFF).without_max_times();
+/// The uptime after which the backoff starts over.
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// The restarts of one process.
 #[derive(Debug)]
 pub(super) struct Restart {
     started: Instant,
-    wait: Duration,
+    backoff: ExponentialBackoff,
     due: Option<Instant>,
 }
 
 impl Restart {
-    /// The process starts for the first time.
+    /// Records the first start of the process.
     pub(super) fn new(now: Instant) -> Self {
-        Self { started: now, wait: FIRST_WAIT, due: None }
+        Self { started: now, backoff: BACKOFF.build(), due: None }
     }
 
-    /// It has ended. Tells when it is to start again.
+    /// Records an exit and returns the delay until the restart.
     pub(super) fn ended(&mut self, now: Instant) -> Duration {
-        if now.duration_since(self.started) >= WELL_AFTER {
-            self.wait = FIRST_WAIT;
+        if now.duration_since(self.started) >= BACKOFF_RESET_AFTER {
+            self.backoff = BACKOFF.build();
         }
-        let wait = self.wait;
-        self.due = Some(now + wait);
-        self.wait = (wait * 2).min(LONGEST_WAIT);
-        wait
+        let delay = self.backoff.next().unwrap_or(MAX_BACKOFF);
+        self.due = Some(now + delay);
+        delay
     }
 
     /// Whether it is to start now; it is then taken as started.
@@ -56,10 +59,10 @@ mod tests {
             let now = start + Duration::from_secs(second * 31);
             waits.push(restart.ended(now).as_millis());
             assert!(!restart.is_due(now));
-            assert!(restart.is_due(now + LONGEST_WAIT));
-            assert!(!restart.is_due(now + LONGEST_WAIT), "once");
+            assert!(restart.is_due(now + MAX_BACKOFF));
+            assert!(!restart.is_due(now + MAX_BACKOFF), "once");
         }
         assert_eq!(waits, [500, 1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000]);
-        assert_eq!(restart.ended(start + Duration::from_secs(600)), FIRST_WAIT);
+        assert_eq!(restart.ended(start + Duration::from_secs(600)), INITIAL_BACKOFF);
     }
 }

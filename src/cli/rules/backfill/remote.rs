@@ -1,8 +1,9 @@
-//! The server whose rules these are: queries and writes that come again where they may succeed later.
+//! Queries and writes of a backfill, with retries after transient errors.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Error, Result, anyhow, bail};
+use backon::{BackoffBuilder, ExponentialBuilder};
 use reqwest::{Response, StatusCode};
 use tricord_model::{Labels, Sample, moment};
 use tricord_promql::value::{Grid, QueryValue};
@@ -13,19 +14,19 @@ use super::response::{self, EvaluationResult};
 use crate::cli::client::Server;
 
 /// How long one request may take.
-const REQUEST_LIMIT: Duration = Duration::from_secs(300);
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const MAX_PAUSE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// The longest that a server may ask for.
 const MAX_WAIT: Duration = Duration::from_secs(300);
 /// How long a request is tried again.
-const PATIENCE: Duration = Duration::from_secs(900);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(900);
 /// The largest answer that is read.
-const MAX_ANSWER: usize = 128 << 20;
+const MAX_RESPONSE_BYTES: usize = 128 << 20;
 /// How much of an error is shown.
 const MAX_ERROR: usize = 1000;
 /// Where a server tells that an answer lacks a part.
-const LACKS: [&str; 2] = ["x-tricord-missing-shards", "x-tricord-behind-shards"];
+const PARTIAL_RESPONSE_HEADERS: [&str; 2] = ["x-tricord-missing-shards", "x-tricord-behind-shards"];
 
 /// Why there is no answer.
 #[derive(Debug)]
@@ -147,11 +148,18 @@ impl Remote<'_> {
         may_be_fewer: bool,
         send: impl AsyncFn() -> Result<Response>,
     ) -> Result<Vec<u8>, RequestError> {
-        let (began, mut pause, mut told) = (Instant::now(), FIRST_PAUSE, false);
+        let (began, mut told) = (Instant::now(), false);
+        let mut backoff = ExponentialBuilder::new()
+            .with_min_delay(INITIAL_BACKOFF)
+            .with_max_delay(MAX_BACKOFF)
+            .without_max_times()
+            .build();
         loop {
             let received = async { receive(send().await?).await };
-            let (verdict, why, wait) = match tokio::time::timeout(REQUEST_LIMIT, received).await {
-                Err(_) => (RetryDecision::Fewer, format!("no answer in {} s", REQUEST_LIMIT.as_secs()), None),
+            let (verdict, why, wait) = match tokio::time::timeout(REQUEST_TIMEOUT, received).await {
+                Err(_) => {
+                    (RetryDecision::Fewer, format!("no answer in {} s", REQUEST_TIMEOUT.as_secs()), None)
+                }
                 Ok(Err(error)) => (RetryDecision::Later, format!("{error:#}"), None),
                 Ok(Ok(received)) => match (received.verdict(), received) {
                     (RetryDecision::Good, HttpResponse { body: Some(body), .. }) => return Ok(body),
@@ -164,8 +172,8 @@ impl Remote<'_> {
                 RetryDecision::Never => return Err(RequestError::Permanent(Error::msg(why))),
                 RetryDecision::Good | RetryDecision::Later | RetryDecision::Fewer => {}
             }
-            if began.elapsed() > PATIENCE {
-                let minutes = PATIENCE.as_secs() / 60;
+            if began.elapsed() > RETRY_TIMEOUT {
+                let minutes = RETRY_TIMEOUT.as_secs() / 60;
                 return Err(RequestError::Permanent(anyhow!(
                     "{why}; that has been so for {minutes} minutes"
                 )));
@@ -173,8 +181,8 @@ impl Remote<'_> {
             if !std::mem::replace(&mut told, true) {
                 self.progress.say(&format!("it waits, and tries again: {why}"));
             }
-            tokio::time::sleep(wait.unwrap_or(pause)).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            let delay = backoff.next().unwrap_or(MAX_BACKOFF);
+            tokio::time::sleep(wait.unwrap_or(delay)).await;
         }
     }
 }
@@ -197,13 +205,14 @@ async fn receive(mut response: Response) -> Result<HttpResponse> {
     let headers = response.headers();
     let wait = headers.get("retry-after").and_then(|wait| wait.to_str().ok()?.trim().parse().ok());
     let wait = wait.map(|seconds| Duration::from_secs(seconds).min(MAX_WAIT));
-    let (status, lacks) = (response.status(), LACKS.iter().any(|name| headers.contains_key(*name)));
+    let (status, lacks) =
+        (response.status(), PARTIAL_RESPONSE_HEADERS.iter().any(|name| headers.contains_key(*name)));
     let mut body = Some(Vec::new());
     while let Some(bytes) = &mut body
         && let Some(chunk) = response.chunk().await?
     {
         bytes.extend_from_slice(&chunk);
-        if bytes.len() > MAX_ANSWER {
+        if bytes.len() > MAX_RESPONSE_BYTES {
             body = None;
         }
     }
@@ -231,7 +240,7 @@ impl HttpResponse {
     /// What the server says.
     fn why(&self) -> String {
         let Some(body) = &self.body else {
-            return format!("the answer has more than {} MiB", MAX_ANSWER >> 20);
+            return format!("the answer has more than {} MiB", MAX_RESPONSE_BYTES >> 20);
         };
         if self.status.is_success() {
             return "the answer lacks the data of some shards".to_owned();
