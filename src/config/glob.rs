@@ -1,4 +1,8 @@
-//! Names of files with `*`, `?` and `[…]`, each within one part of a path.
+//! Expands file name patterns with `*`, `?` and `[…]`, each matching within one path component.
+//!
+//! The `glob` crate is incompatible with released behavior. It drops a leading `./` from results, which would
+//! rename rule group namespaces. It negates with `[!…]` instead of Prometheus' `[^…]`, and treats `**` as
+//! recursive or invalid.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -74,6 +78,8 @@ mod tests {
         assert_eq!(find("*.yaml"), ["a1.yaml", "a2.yaml"]);
         assert_eq!(find("a[2-3].yaml"), ["a2.yaml"]);
         assert_eq!(find("*/?.yaml"), ["sub/c.yaml"]);
+        assert_eq!(find("a[^1].yaml"), ["a2.yaml"]);
+        assert_eq!(find("**.yml"), ["b.yml"]);
         assert_eq!(find("b.yml"), ["b.yml"]);
         assert_eq!(find("b_yml"), Vec::<String>::new());
     }
