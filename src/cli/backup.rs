@@ -1,0 +1,61 @@
+//! The commands for backups: their arguments and output. The work is done by `tricord_backup`.
+
+pub(super) mod create;
+pub(super) mod list;
+pub(super) mod restore;
+pub(super) mod schedule;
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::Args;
+use tricord_backup::{BackupLocation, Event, Phase, ProgressReport, Reporter};
+use tricord_model::ByteSize;
+
+use crate::cli::{self, stderr, table};
+
+/// The lowest rate limit. Below it, data nodes would time out between two chunks.
+const MIN_BYTES_PER_S: ByteSize = ByteSize::kib(128);
+
+/// Prints progress and notices of an interactive command to stderr.
+pub(super) const REPORTER: Reporter =
+    Reporter { progress_interval: Duration::from_secs(2), on_event: print_event };
+
+// The rate limit of a backup or a restore. Not a doc comment: that would become the help of the commands.
+#[derive(Clone, Copy, Debug, Args)]
+struct ThrottleArguments {
+    /// Read or send no more per second [default: without bound]
+    #[arg(long, value_name = "BYTES", value_parser = cli::at_least(MIN_BYTES_PER_S))]
+    max_bytes_per_s: Option<ByteSize>,
+}
+
+impl ThrottleArguments {
+    /// Returns the limit, or 0 for none.
+    fn bytes_per_s(self) -> u64 {
+        self.max_bytes_per_s.map_or(0, ByteSize::as_u64)
+    }
+}
+
+/// Opens a directory or URL with the object storage configuration from the environment.
+pub(super) fn open_location(named: &Path) -> Result<BackupLocation> {
+    BackupLocation::open(named, std::env::vars_os())
+}
+
+fn print_event(event: Event) {
+    let message = match event {
+        Event::Notice(message) => message,
+        Event::Progress(ProgressReport { phase, shards, total_shards, bytes, total_bytes }) => {
+            let verb = match phase {
+                Phase::Copy => "copied",
+                Phase::Check => "looked at",
+                Phase::Verify => "checked",
+                Phase::Restore => "restored",
+                Phase::Replicate => "ready are",
+            };
+            let of = total_bytes.map(|total| format!(" of {}", table::bytes(total))).unwrap_or_default();
+            format!("{verb} {shards} of {total_shards} shards, {}{of}", table::bytes(bytes))
+        }
+    };
+    stderr::print(&format!("tricord: {message}\n"));
+}

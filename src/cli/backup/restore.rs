@@ -1,0 +1,60 @@
+//! `tricord cluster restore`: restores a backup into an empty cluster.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::Args;
+use tricord_backup::{RestoreOptions, restore_backup};
+use tricord_metadata_client::Cluster;
+
+use super::{REPORTER, ThrottleArguments, open_location};
+use crate::cli::{self, TimeoutArguments, table};
+
+const HELP: &str = "\
+The cluster must be running, hold no data from clients, and have the same number of shards as the backup; nodes and \
+replicas may differ. Its own telemetry and rule results are replaced, so its processes do not need \
+--own-telemetry=false. Nothing is changed until all files are verified. The cluster then rejects writes and queries until the restore has finished. Run the command again to resume an \
+interrupted restore.
+
+Examples:
+  tricord cluster restore --from /backup --metadata 10.0.0.1:7301
+  tricord cluster restore --from s3://bucket/tricord/20260131T020000Z-1c24f0 --metadata 10.0.0.1:7301
+  tricord cluster restore --from /backup              (into a single process on this machine)";
+
+/// Fills an empty cluster, or an empty single process, with a backup
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+pub(crate) struct RestoreArguments {
+    /// Where backups are kept, for the newest one, or PLACE/NAME for that of a name; see `tricord cluster backups`
+    #[arg(long, value_name = "PLACE")]
+    from: PathBuf,
+    /// Restore a backup that lacks shards
+    #[arg(long)]
+    partial: bool,
+    #[command(flatten)]
+    throttle: ThrottleArguments,
+    /// How long to wait until enough copies are made [default: for ever]
+    #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = cli::seconds)]
+    wait: Option<Duration>,
+    #[command(flatten)]
+    patience: TimeoutArguments,
+}
+
+/// Runs the command.
+pub(crate) async fn run(cluster: &Cluster, arguments: &RestoreArguments) -> Result<()> {
+    let options = RestoreOptions {
+        allow_partial: arguments.partial,
+        max_bytes_per_s: arguments.throttle.bytes_per_s(),
+        replication_timeout: arguments.wait,
+        timeout: arguments.patience.timeout,
+    };
+    let manifest = restore_backup(cluster, &open_location(&arguments.from)?, options, REPORTER).await?;
+    table::print(&format!(
+        "cluster {} has the {} shards of the backup of cluster {} from {}\n",
+        cluster.map().cluster_id,
+        manifest.copied_shards(),
+        manifest.cluster_id,
+        manifest.created
+    ))
+}

@@ -1,0 +1,68 @@
+//! Exponential backoff for restarting a process that keeps exiting.
+
+use std::time::{Duration, Instant};
+
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
+
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+const BACKOFF: ExponentialBuilder =
+    ExponentialBuilder::new().with_min_delay(INITIAL_BACKOFF).with_max_delay(MAX_BACKOFF).without_max_times();
+/// The uptime after which the backoff starts over.
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
+
+/// The restarts of one process.
+#[derive(Debug)]
+pub(super) struct Restart {
+    started: Instant,
+    backoff: ExponentialBackoff,
+    due: Option<Instant>,
+}
+
+impl Restart {
+    /// Records the first start of the process.
+    pub(super) fn new(now: Instant) -> Self {
+        Self { started: now, backoff: BACKOFF.build(), due: None }
+    }
+
+    /// Records an exit and returns the delay until the restart.
+    pub(super) fn ended(&mut self, now: Instant) -> Duration {
+        if now.duration_since(self.started) >= BACKOFF_RESET_AFTER {
+            self.backoff = BACKOFF.build();
+        }
+        let delay = self.backoff.next().unwrap_or(MAX_BACKOFF);
+        self.due = Some(now + delay);
+        delay
+    }
+
+    /// Whether it is to start now; it is then taken as started.
+    pub(super) fn is_due(&mut self, now: Instant) -> bool {
+        let due = self.due.is_some_and(|due| due <= now);
+        if due {
+            self.due = None;
+            self.started = now;
+        }
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_grows_until_the_process_has_run_for_a_while() {
+        let start = Instant::now();
+        let mut restart = Restart::new(start);
+        let mut waits = Vec::new();
+        for second in 0..8 {
+            let now = start + Duration::from_secs(second * 31);
+            waits.push(restart.ended(now).as_millis());
+            assert!(!restart.is_due(now));
+            assert!(restart.is_due(now + MAX_BACKOFF));
+            assert!(!restart.is_due(now + MAX_BACKOFF), "once");
+        }
+        assert_eq!(waits, [500, 1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000]);
+        assert_eq!(restart.ended(start + Duration::from_secs(600)), INITIAL_BACKOFF);
+    }
+}
