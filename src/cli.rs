@@ -31,9 +31,6 @@ use crate::config::{CliOverrides, settings, web_config};
 use crate::server::process::Process;
 use crate::server::{self, Role};
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord";
-
 const EXAMPLES: &str = "\
 Examples:
   tricord                                   everything in one process, data in ./tricord-data
@@ -168,7 +165,6 @@ async fn dispatch(command: Command, overrides: &CliOverrides) -> Result<ExitCode
             warn_of_unknown_variables();
             if settings.redact_passwords() {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     "passwords in URLs are redacted; restore them before you use this output as a settings file"
                 );
             }
@@ -220,7 +216,6 @@ fn warn_of_unknown_variables() {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     for variable in settings::unknown_variables(names) {
         tracing::warn!(
-            target: LOG_TARGET,
             variable,
             "no setting has this variable, so it has no effect; `tricord --help` lists all"
         );

@@ -36,9 +36,6 @@ use self::process::Process;
 pub(crate) use self::role::Role;
 use crate::config::{AccessFile, LogRulesFile, Settings, TraceRulesFile, WebConfigFile, web_config};
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::roles";
-
 /// The sockets of a process, bound before anything else starts: a taken port must not cost a log replay.
 struct Sockets {
     http: TcpListener,
@@ -83,7 +80,6 @@ impl Sockets {
             }
             if !open.is_empty() {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     "anybody who reaches {} can read, write and delete all data: say with --web-config who may, or let \
                      nobody else into that network",
                     open.join(", ")
@@ -94,7 +90,6 @@ impl Sockets {
             && is_far(rpc)?
         {
             tracing::warn!(
-                target: LOG_TARGET,
                 "calls between roles are not encrypted, and nobody is asked who he is: say so with --rpc-tls, or let only \
                  Tricord's own processes reach --rpc-listen {}",
                 rpc.local_addr()?
@@ -170,15 +165,11 @@ pub(crate) async fn run(role: Role, mut process: Process, shutdown: Shutdown) ->
     let address = sockets.address(role, &process.settings)?;
     if process.settings.zone.is_empty() && std::env::var_os("TRICORD_ZONE").is_some() {
         tracing::warn!(
-            target: LOG_TARGET,
             "TRICORD_ZONE is empty: copies of the same data may lie in one zone. Kubernetes tells pods their zone from version \
              1.35 on; before, use the overlay `zones`"
         );
     }
-    tracing::info!(
-        target: LOG_TARGET,
-        role = role.as_str(), version = address.version, http = address.http, "starting"
-    );
+    tracing::info!(role = role.as_str(), version = address.version, http = address.http, "starting");
     let Sockets { http, rpc, otlp } = sockets;
     process.serve_http(http);
     // A stop during a long log replay must not wait for its end.
@@ -346,7 +337,7 @@ fn start_proxy(process: &Process, cluster: &Cluster) -> Result<Proxy> {
 /// Prints the startup banner after all shards have a primary.
 async fn print_banner(process: &Process, cluster: &Cluster, address: &NodeAddress) {
     if let Err(error) = cluster.wait_ready(Duration::from_secs(30)).await {
-        tracing::warn!(target: LOG_TARGET, %error, "shards have no primary yet; see /health/ready");
+        tracing::warn!(%error, "shards have no primary yet; see /health/ready");
     }
     let settings = &process.settings;
     banner::print(

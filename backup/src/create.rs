@@ -23,9 +23,6 @@ use crate::parts::{MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, Parts, RETRY_DELAY, S
 use crate::progress::{Phase, Progress, Reporter};
 use crate::repository::{self, InProgressMarker};
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::backup::take";
-
 /// How long a node that has begun may take for the next chunk; it may be throttled.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
 /// Files are no longer, whatever is asked for: each is in memory while it is written.
@@ -237,7 +234,7 @@ impl Job<'_> {
                     return Ok(true);
                 }
                 Err(CopyError::Remote(error)) => {
-                    tracing::debug!(target: LOG_TARGET, %node, %error, "cannot read the WAL for a backup")
+                    tracing::debug!(%node, %error, "cannot read the WAL for a backup")
                 }
                 Err(CopyError::Local(error)) => return Err(error),
             }

@@ -12,9 +12,6 @@ use backon::{BackoffBuilder, ExponentialBuilder};
 use object_store::client::HttpError;
 use tokio::time::{sleep, timeout};
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::backup::retry";
-
 /// A request is retried for this long after its first failure. Data nodes wait 10 minutes for a backup to continue.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 const MIN_BACKOFF: Duration = Duration::from_millis(500);
@@ -80,7 +77,7 @@ impl Retrier {
                 self.is_exhausted.store(true, Ordering::Relaxed);
                 return Err(error);
             }
-            tracing::warn!(target: LOG_TARGET, url, %error, "object storage request failed; retrying");
+            tracing::warn!(url, %error, "object storage request failed; retrying");
             sleep(backoff.next().unwrap_or(MAX_BACKOFF)).await;
         }
     }

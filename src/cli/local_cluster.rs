@@ -30,9 +30,6 @@ use crate::config::Settings;
 use crate::config::web_config;
 use crate::server::data_dir;
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::local_cluster";
-
 const EXAMPLES: &str = "\
 Examples:
   tricord local-cluster
@@ -128,7 +125,7 @@ pub(crate) async fn run(arguments: &Arguments, shutdown: Shutdown) -> Result<()>
     write_list(&list, children.processes())?;
     table::print(&describe(children.processes(), &topology, &settings))?;
     look_after(&mut children, topology, drained, &list, !arguments.no_restart, &shutdown).await?;
-    tracing::info!(target: LOG_TARGET, "stopping the cluster's processes");
+    tracing::info!("stopping the cluster's processes");
     children.stop().await;
     remove_stale(&list)
 }
@@ -160,10 +157,7 @@ async fn look_after(
                 () = shutdown.cancelled() => return Ok(()),
                 added = add::one_node(children, &mut topology) => match added {
                     Ok(()) => write_list(list, children.processes())?,
-                    Err(error) => tracing::error!(
-                        target: LOG_TARGET,
-                        error = format!("{error:#}"), "cannot add a data node"
-                    ),
+                    Err(error) => tracing::error!(error = format!("{error:#}"), "cannot add a data node"),
                 },
             },
         }
@@ -217,10 +211,7 @@ async fn bring_up(
     drained.refresh(&cluster, &others, left().min(FIRST_ANSWER_LIMIT)).await?;
     for process in others {
         if drained.contains(&process) {
-            tracing::info!(
-                target: LOG_TARGET,
-                process = process.name, node = process.id, "it is drained, and stays off"
-            );
+            tracing::info!(process = process.name, node = process.id, "it is drained, and stays off");
         } else {
             children.add(process)?;
         }
@@ -251,7 +242,7 @@ async fn create(
         let limit = Duration::from_secs(2).min(deadline.saturating_duration_since(Instant::now()));
         match cluster.init(request.clone(), limit).await {
             Ok(created) => {
-                tracing::info!(target: LOG_TARGET, cluster = created.cluster_id, "cluster created");
+                tracing::info!(cluster = created.cluster_id, "cluster created");
                 return Ok(());
             }
             Err(error) if error.kind == ErrorKind::Conflict => return Ok(()),
@@ -259,7 +250,7 @@ async fn create(
                 return Err(error).context("the metadata members did not come up in time; see their logs");
             }
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, "the metadata members are not there yet");
+                tracing::debug!(%error, "the metadata members are not there yet");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }

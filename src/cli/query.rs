@@ -16,9 +16,6 @@ use crate::cli::logs::lines;
 use crate::cli::{self, table};
 use crate::config::CliOverrides;
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::query";
-
 const EXAMPLES: &str = "\
 Examples:
   tricord query 'sum by (job) (up)'
@@ -212,11 +209,11 @@ pub(crate) async fn run(arguments: &Arguments, overrides: &CliOverrides) -> Resu
         table::print(&text)?;
     }
     if guessed_wrong(arguments, language, &read) {
-        tracing::warn!(target: LOG_TARGET, "no metric matches; for logs, add --language logql");
+        tracing::warn!("no metric matches; for logs, add --language logql");
     }
     for kind in ["warnings", "infos"] {
         for note in read[kind].as_array().into_iter().flatten() {
-            tracing::warn!(target: LOG_TARGET, "{}", note.as_str().unwrap_or_default());
+            tracing::warn!("{}", note.as_str().unwrap_or_default());
         }
     }
     answer.whole(arguments.allow_partial)

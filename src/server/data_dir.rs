@@ -9,9 +9,6 @@ use anyhow::{Context, Result, bail};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::data_dir";
-
 /// The file that a process locks.
 pub(crate) const LOCK: &str = "LOCK";
 /// The subdirectories in which the roles store data.
@@ -92,10 +89,7 @@ fn deny_others(dir: &Path) {
         if mode & OTHERS_MODE != 0
             && let Err(error) = std::fs::set_permissions(&path, Permissions::from_mode(mode & !OTHERS_MODE))
         {
-            tracing::warn!(
-                target: LOG_TARGET,
-                path = %path.display(), %error, "cannot restrict access to stored data; run chmod o-rwx on it"
-            );
+            tracing::warn!(path = %path.display(), %error, "cannot restrict access to stored data; run chmod o-rwx on it");
         }
     }
 }

@@ -18,9 +18,6 @@ use crate::config::Settings;
 use crate::server::role::Role;
 use crate::server::{normalize_path, not_found, rpc_authorization};
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::process";
-
 /// Own spans that may wait to be written, at the default interval some 270 a second, and as many log lines.
 const OWN_ITEMS: usize = 4_096;
 
@@ -127,23 +124,17 @@ impl Process {
             Some(failed) = first_failure(&mut self.front_tasks) => Err(failed),
             Some(failed) = first_failure(&mut self.back_tasks) => Err(failed),
         };
-        tracing::info!(
-            target: LOG_TARGET,
-            "stopping: requests in flight are finished, data in memory is written out"
-        );
+        tracing::info!("stopping: requests in flight are finished, data in memory is written out");
         self.front.trigger();
         drain(&mut self.front_tasks, "front").await;
         for (name, step) in self.closing {
             if let Err(error) = step.await {
-                tracing::error!(
-                    target: LOG_TARGET,
-                    step = name, error = format!("{error:#}"), "a step of stopping failed"
-                );
+                tracing::error!(step = name, error = format!("{error:#}"), "a step of stopping failed");
             }
         }
         self.back.trigger();
         drain(&mut self.back_tasks, "back").await;
-        tracing::info!(target: LOG_TARGET, "stopped");
+        tracing::info!("stopped");
         result
     }
 }
@@ -166,11 +157,11 @@ async fn drain(tasks: &mut JoinSet<Result<()>>, part: &str) {
     let all = async {
         while let Some(ended) = tasks.join_next().await {
             if let Err(error) = ended.map_err(anyhow::Error::from).and_then(|ended| ended) {
-                tracing::error!(target: LOG_TARGET, error = format!("{error:#}"), "ended badly");
+                tracing::error!(error = format!("{error:#}"), "ended badly");
             }
         }
     };
     if tokio::time::timeout(LIMIT, all).await.is_err() {
-        tracing::warn!(target: LOG_TARGET, part, "did not end in time");
+        tracing::warn!(part, "did not end in time");
     }
 }

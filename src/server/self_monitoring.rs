@@ -14,9 +14,6 @@ use tricord_runtime::{Metrics, OwnTelemetrySink};
 
 use crate::server::process::Process;
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::own_telemetry";
-
 struct Sink {
     ingester: Arc<Ingester>,
     tenant: Tenant,
@@ -27,20 +24,20 @@ impl OwnTelemetrySink for Sink {
     async fn write_metrics(&self, exposition: String) {
         if let Err(error) = self.ingester.import_text(&self.tenant, &exposition).await {
             // The next snapshot has the same counters: nothing is lost but a point of the line.
-            tracing::debug!(target: LOG_TARGET, %error, "own metrics were not written");
+            tracing::debug!(%error, "own metrics were not written");
         }
     }
 
     async fn write_spans(&self, request: ExportTraceServiceRequest) {
         if let Err(error) = self.ingester.export_traces(&self.tenant, request.encode_to_vec().into()).await {
-            tracing::debug!(target: LOG_TARGET, %error, "own spans were not written");
+            tracing::debug!(%error, "own spans were not written");
         }
     }
 
     async fn write_lines(&self, request: ExportLogsServiceRequest) -> bool {
         let written = self.ingester.export_logs(&self.tenant, request.encode_to_vec().into()).await;
         let Err(error) = written else { return true };
-        tracing::debug!(target: LOG_TARGET, %error, "own log lines were not written");
+        tracing::debug!(%error, "own log lines were not written");
         !error.retryable()
     }
 }

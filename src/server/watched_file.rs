@@ -9,9 +9,6 @@ use anyhow::Result;
 use crate::config::{Content, RulesFile};
 use crate::server::process::Process;
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::rules_file";
-
 /// Poll interval for file changes. Contents are compared, not timestamps, because a mounted ConfigMap changes
 /// through a symlink.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -43,17 +40,13 @@ impl<C: Content> RulesFile<C> {
                     Ok(None) => {
                         if last_error.is_some() {
                             tracing::info!(
-                                target: LOG_TARGET,
                                 file = %path.display(), "the file with {} says again what is in force", C::NAME
                             );
                         }
                         None
                     }
                     Ok(Some((content, rules))) => {
-                        tracing::info!(
-                            target: LOG_TARGET,
-                            file = %path.display(), "the file with {} has changed, and is in force", C::NAME
-                        );
+                        tracing::info!(file = %path.display(), "the file with {} has changed, and is in force", C::NAME);
                         apply(rules);
                         current = content;
                         None
@@ -62,7 +55,6 @@ impl<C: Content> RulesFile<C> {
                 };
                 if let Some(error) = error.as_ref().filter(|error| last_error.as_ref() != Some(*error)) {
                     tracing::error!(
-                        target: LOG_TARGET,
                         file = %path.display(), error, "the file with {} is wrong: the former ones stay in force", C::NAME
                     );
                 }

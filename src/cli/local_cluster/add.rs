@@ -17,9 +17,6 @@ use super::{refuse_taken_ports, take_ids, wait_ready};
 use crate::cli::table;
 use crate::server::data_dir;
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::local_cluster::add";
-
 /// How long a new node may take to become ready.
 const READY_LIMIT: Duration = Duration::from_secs(60);
 /// How long the running cluster may take to answer.
@@ -37,7 +34,7 @@ pub(super) async fn one_node(children: &mut Children, topology: &mut Topology) -
     // Before it starts: a node that has once registered must be there again after a restart of the whole.
     plan::write_added(&topology.dir, topology.added + 1)?;
     topology.added += 1;
-    tracing::info!(target: LOG_TARGET, process = process.name, "a data node is added");
+    tracing::info!(process = process.name, "a data node is added");
     let (http, cluster) = (process.http.clone(), Cluster::connect(&children.addresses("metadata"))?);
     children.add(process)?;
     wait_ready(vec![(http.clone(), http)], Instant::now() + READY_LIMIT, || Ok(())).await?;

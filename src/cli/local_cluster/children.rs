@@ -15,9 +15,6 @@ use super::nodes::DrainedNodes;
 use super::plan::{self, Process};
 use super::restart::Restart;
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::local_cluster::children";
-
 /// How long a process may take to drain before it is killed.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 /// The processes of a cluster, each with its row of the table.
@@ -92,24 +89,15 @@ impl Children {
         for ((process, running), restarts) in rows {
             if let Some(status) = ended(running) {
                 let log = plan::log_file(&self.dir, &process.name);
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    process = process.name, %status, log = %log.display(), "a process ended"
-                );
+                tracing::warn!(process = process.name, %status, log = %log.display(), "a process ended");
                 if restart {
                     let seconds = restarts.ended(now).as_secs_f64();
-                    tracing::info!(
-                        target: LOG_TARGET,
-                        process = process.name, seconds, "it is started again"
-                    );
+                    tracing::info!(process = process.name, seconds, "it is started again");
                 }
             }
             if running.is_none() && drained.contains(process) {
                 if process.pid.take().is_some() {
-                    tracing::info!(
-                        target: LOG_TARGET,
-                        process = process.name, "it is drained, and stays off"
-                    );
+                    tracing::info!(process = process.name, "it is drained, and stays off");
                     changed = true;
                 }
                 continue;
@@ -125,10 +113,7 @@ impl Children {
                 }
                 Err(error) => {
                     restarts.ended(now);
-                    tracing::error!(
-                        target: LOG_TARGET,
-                        process = process.name, error = format!("{error:#}"), "cannot start it"
-                    );
+                    tracing::error!(process = process.name, error = format!("{error:#}"), "cannot start it");
                 }
             }
         }
@@ -153,10 +138,7 @@ impl Children {
                 }
                 let Some(mut child) = running.take() else { continue };
                 if tokio::time::timeout(STOP_LIMIT, child.wait()).await.is_err() {
-                    tracing::warn!(
-                        target: LOG_TARGET,
-                        process = process.name, "did not stop in time and is killed"
-                    );
+                    tracing::warn!(process = process.name, "did not stop in time and is killed");
                     let _ = child.kill().await;
                 }
             }

@@ -11,9 +11,6 @@ use tricord_wire::proto::metadata::MetadataStatusResponse;
 
 use super::plan::{self, Process};
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::local_cluster::nodes";
-
 /// Says which data nodes stay off: metadata forgets a node that holds nothing after a while.
 const FILE: &str = "drained-nodes";
 /// How often it is asked while a data node is off.
@@ -108,7 +105,7 @@ impl DrainedNodes {
         match cluster.status(limit).await {
             Ok(status) => self.learn(&status, processes),
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, "metadata does not say which nodes are drained");
+                tracing::debug!(%error, "metadata does not say which nodes are drained");
                 Ok(())
             }
         }

@@ -10,9 +10,6 @@ use super::follow::Failure;
 use super::lines::Exported;
 use crate::cli::client::Server;
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::logs::export";
-
 /// How long it waits before it goes on, and how often without a further line.
 const PAUSE: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -34,7 +31,7 @@ pub(super) async fn all(arguments: &Arguments, server: &Server, query: &str) -> 
         let has_moved = cursor != last;
         match &cursor {
             Some(_) if has_moved => {
-                tracing::warn!(target: LOG_TARGET, "{error:#}; going on behind the last line");
+                tracing::warn!("{error:#}; going on behind the last line");
                 (last, moved) = (cursor.clone(), Instant::now());
             }
             Some(_) if moved.elapsed() < PATIENCE => {}
@@ -89,7 +86,7 @@ async fn part(
         match last {
             Some(Exported { error: Some(error), .. }) => return Err(Failure::Passing(anyhow!(error))),
             Some(Exported { warning, .. }) => {
-                warning.iter().for_each(|warning| tracing::warn!(target: LOG_TARGET, "{warning}"));
+                warning.iter().for_each(|warning| tracing::warn!("{warning}"));
                 return Ok(());
             }
             None => {}

@@ -11,9 +11,6 @@ use super::dedup::LineDeduplicator;
 use super::lines::{self, Line};
 use crate::cli::client::{HttpResponse, Server};
 
-/// Appears in log lines and `--log` filters, so it does not follow the module path.
-const LOG_TARGET: &str = "tricord::logs::follow";
-
 /// The least time between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How late a line may come and still be shown.
@@ -96,7 +93,7 @@ impl<'a> Follow<'a> {
     /// Tells what is wrong once, and not in every round.
     fn complain(&mut self, why: &str) {
         if std::mem::take(&mut self.is_well) {
-            tracing::warn!(target: LOG_TARGET, "{why}");
+            tracing::warn!("{why}");
         }
     }
 
