@@ -9,7 +9,7 @@ use tricord_wire::ErrorKind as WireKind;
 pub(crate) const TOO_MANY_SAMPLES: &str =
     "query processing would load too many samples into memory in query execution";
 /// What helps then.
-pub(crate) const HOLD_FEWER_SAMPLES: &str = "ask for fewer series, a shorter range or a longer step, or raise the proxy's max_samples (a tenant's own limit: max-query-samples)";
+pub(crate) const TOO_MANY_SAMPLES_HINT: &str = "ask for fewer series, a shorter range or a longer step, or raise the proxy's max_samples (a tenant's own limit: max-query-samples)";
 
 /// A query or request that failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -124,7 +124,7 @@ impl Error {
 impl From<EvalError> for Error {
     fn from(error: EvalError) -> Self {
         let text = match error {
-            EvalError::TooManySamples(_) => format!("{error}: {HOLD_FEWER_SAMPLES}"),
+            EvalError::TooManySamples(_) => format!("{error}: {TOO_MANY_SAMPLES_HINT}"),
             _ => error.to_string(),
         };
         match error.kind() {

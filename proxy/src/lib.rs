@@ -173,7 +173,7 @@ impl Proxy {
     ///
     /// # Errors
     /// [`Error::Overloaded`] where there is none.
-    pub(crate) fn room_to_tail(&self) -> Result<OwnedSemaphorePermit, Error> {
+    pub(crate) fn acquire_tail_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
         self.0.tails.clone().try_acquire_owned().map_err(|_| Error::Overloaded {
             message: format!("{MAX_TAILS} clients follow logs already: come back later"),
             retry_after: Duration::from_secs(10),

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use crate::error::Error;
-use crate::query::Held;
+use crate::query::QueryResources;
 
 /// Text that is written part by part: appends the next part, and says whether there was one.
 pub(crate) type Parts = Box<dyn FnMut(&mut Vec<u8>) -> Result<bool, Error> + Send>;
@@ -131,11 +131,11 @@ fn fill(parts: &mut Parts, out: &mut Vec<u8>) -> Result<bool, Error> {
 ///
 /// # Errors
 /// What the first piece fails with; what fails later breaks the body off.
-pub(crate) fn body(parts: Parts, held: Held) -> Result<Body, Error> {
+pub(crate) fn body(parts: Parts, held: QueryResources) -> Result<Body, Error> {
     body_within(parts, held, PATIENCE)
 }
 
-fn body_within(mut parts: Parts, held: Held, patience: Duration) -> Result<Body, Error> {
+fn body_within(mut parts: Parts, held: QueryResources, patience: Duration) -> Result<Body, Error> {
     let mut first = Vec::new();
     if !fill(&mut parts, &mut first)? {
         return Ok(Body::from(first));
@@ -164,7 +164,7 @@ struct State {
     /// What was written before the body began.
     first: Vec<u8>,
     source: Source,
-    held: Held,
+    held: QueryResources,
     /// When the reader last took something.
     taken: Instant,
 }
@@ -190,13 +190,13 @@ async fn watch(shared: Weak<Shared>, patience: Duration) {
         tokio::time::sleep(next).await;
         let Some(shared) = shared.upgrade() else { return };
         let mut state = shared.state.lock();
-        state.held.end_turn();
+        state.held.release_permit();
         next = patience.saturating_sub(state.taken.elapsed());
         if next.is_zero() {
             tracing::info!("a client took nothing of its answer for {patience:?}, and is given up");
             state.source = Source::GivenUp;
             state.first = Vec::new();
-            state.held = Held::default();
+            state.held = QueryResources::default();
             return;
         }
     }
@@ -257,9 +257,9 @@ mod tests {
     use crate::metrics::Metrics;
     use crate::query::AdmissionLimit;
 
-    async fn held(admission: &AdmissionLimit, budget: &MemoryBudget) -> Held {
+    async fn held(admission: &AdmissionLimit, budget: &MemoryBudget) -> QueryResources {
         let permit = admission.enter("a", 9, Instant::now() + Duration::from_secs(30)).await.unwrap();
-        let mut held = Held::new(permit);
+        let mut held = QueryResources::new(permit);
         held.resize(1 << 20, budget).unwrap();
         held
     }
@@ -272,7 +272,7 @@ mod tests {
     async fn lists_are_written_whole_whatever_their_length() {
         for count in [0, 1, 2, 50_000] {
             let text = chain(whole(b"{\"a\":".to_vec()), chain(numbers(count), whole(b"}".to_vec())));
-            let body = body(text, Held::default()).unwrap();
+            let body = body(text, QueryResources::default()).unwrap();
             let bytes = axum::body::to_bytes(body, usize::MAX).await.unwrap();
             let expected = serde_json::json!({ "a": (0..count).collect::<Vec<_>>() });
             assert_eq!(serde_json::from_slice::<serde_json::Value>(&bytes).unwrap(), expected);

@@ -20,21 +20,23 @@ use tricord_promql::value::{Annotations, Column, Grid, QueryValue};
 use tricord_runtime::{MemoryBudget, fair};
 
 use crate::config::Settings;
-use crate::error::{Error, HOLD_FEWER_SAMPLES, TOO_MANY_SAMPLES};
+use crate::error::{Error, TOO_MANY_SAMPLES, TOO_MANY_SAMPLES_HINT};
 use crate::merge;
-use crate::merge::promql::{Columns, Merged};
+use crate::merge::promql::{Columns, MergedColumns};
 use crate::metrics::Metrics;
 use crate::outgoing::drop_aside;
-use crate::plan::promql::{Part, Plan, plan, plan_for_several};
+use crate::plan::promql::{Plan, Subplan, plan, plan_for_several};
 use crate::plan::pushdown;
 use crate::plan::tree::{Read, Step, tree};
-use crate::scatter::{CallReport, MissingShard, Scatter, Scattered, Shards, Spread};
+use crate::scatter::{CallReport, MissingShard, ReplicaSelection, Scatter, ScatterResult, Shards};
 use crate::tenants::Tenants;
 
 pub(crate) use admission::{AdmissionLimit, Permit};
 pub(crate) use ask::Asking;
-use fetched::{Fetched, Wanted};
-pub(crate) use held::{Growing, Held, LINE_BYTES, SERIES_BYTES, partial_bytes, value_bytes};
+use fetched::{PendingSelection, RawSampleCache};
+pub(crate) use held::{
+    GrowingReservation, LINE_BYTES, QueryResources, SERIES_BYTES, partial_bytes, value_bytes,
+};
 
 /// A query to answer.
 #[derive(Clone, Debug)]
@@ -70,7 +72,7 @@ pub struct PartReport {
 
 impl PartReport {
     /// What all nodes took at the steps of the part's grid, where it was counted.
-    fn steps(&self, part: &Part) -> Option<StepSamples> {
+    fn steps(&self, part: &Subplan) -> Option<StepSamples> {
         let fragment = &part.fragment;
         let mut sum = fragment.count_steps.then(|| StepSamples::new(fragment.grid.steps()))?;
         self.calls.iter().filter_map(|call| call.stats.steps.as_ref()).for_each(|steps| sum.add(steps));
@@ -93,7 +95,7 @@ pub struct Timings {
 
 /// An answered query.
 #[derive(Debug)]
-pub struct Answer {
+pub struct QueryResult {
     /// The value.
     pub value: QueryValue,
     /// Notes of data nodes and of the evaluation here, each with its place in the query's text.
@@ -113,7 +115,7 @@ pub struct Answer {
     /// Where the time went.
     pub timings: Timings,
     /// The query's permit and memory: they belong to whoever has the value.
-    pub(crate) held: Held,
+    pub(crate) held: QueryResources,
 }
 
 /// Up to so many bytes of partials are merged on the async threads, which takes less than handing them over.
@@ -145,7 +147,7 @@ impl Drop for CancelOnDrop {
 
 impl Engine {
     /// Answers a query. Dropping the future cancels it everywhere.
-    pub(crate) async fn answer(&self, request: &QueryRequest) -> Result<Answer, Error> {
+    pub(crate) async fn answer(&self, request: &QueryRequest) -> Result<QueryResult, Error> {
         let arrived = Instant::now();
         let permit = self.enter(&request.tenants, request.deadline).await?;
         let entered = Instant::now();
@@ -158,7 +160,7 @@ impl Engine {
             self.run(request, shards, FragmentBody::Promql(part.fragment.clone()))
         });
         let mut scattered = try_join_all(runs).await?;
-        let mut answer = Answer {
+        let mut answer = QueryResult {
             value: QueryValue::Vector(vec![]),
             annotations: Annotations::default(),
             missing: vec![],
@@ -172,7 +174,7 @@ impl Engine {
                 ..Timings::default()
             },
             plan,
-            held: Held::new(permit),
+            held: QueryResources::new(permit),
         };
         for one in &mut scattered {
             answer.take_costs(one);
@@ -233,14 +235,14 @@ impl Engine {
         request: &QueryRequest,
         shards: Shards,
         body: FragmentBody,
-    ) -> Result<Scattered, Error> {
+    ) -> Result<ScatterResult, Error> {
         if matches!(&body, FragmentBody::Promql(promql) if promql.grid.steps() == 0) {
-            return Ok(Scattered::default());
+            return Ok(ScatterResult::default());
         }
         let asking = Asking {
             limits: self.bounds(&request.tenants).limits,
             shards,
-            spread: Spread::Even,
+            spread: ReplicaSelection::Even,
             now_ms: request.now_ms,
             deadline: request.deadline,
         };
@@ -250,8 +252,8 @@ impl Engine {
     /// The parts' columns, merged off the async threads.
     async fn merge(
         &self,
-        answer: &mut Answer,
-        scattered: Vec<Scattered>,
+        answer: &mut QueryResult,
+        scattered: Vec<ScatterResult>,
         max_samples: u64,
     ) -> Result<Columns, Error> {
         if answer.stats.samples > max_samples {
@@ -266,7 +268,7 @@ impl Engine {
             let mut columns = Columns::default();
             for ((part, steps), scattered) in parts.iter().zip(steps).zip(scattered) {
                 let (merged, notes) = merge::promql::columns(part, scattered.partials)?;
-                columns.push(Merged { columns: merged, notes, steps });
+                columns.push(MergedColumns { columns: merged, notes, steps });
             }
             Ok::<_, Error>(columns)
         });
@@ -283,7 +285,7 @@ impl Engine {
         request: &QueryRequest,
         options: EvalOptions,
         columns: Vec<Column>,
-        answer: &mut Answer,
+        answer: &mut QueryResult,
     ) -> Result<(), Error> {
         let (rest, grid) = (answer.plan.rest.clone(), request.grid);
         let is_heavy = columns.len() * grid.steps() > LIGHT_CELLS;
@@ -302,11 +304,11 @@ impl Engine {
         request: &QueryRequest,
         options: EvalOptions,
         columns: Arc<Columns>,
-        answer: &mut Answer,
+        answer: &mut QueryResult,
     ) -> Result<(), Error> {
         let (rest, grid) = (Arc::new(answer.plan.rest.clone()), request.grid);
         let (options, is_ordered) = (Arc::new(options), has_order(&request.expr));
-        let mut fetched = Arc::new(Fetched::default());
+        let mut fetched = Arc::new(RawSampleCache::default());
         for _ in 0..MAX_ROUNDS {
             let work = (rest.clone(), options.clone(), columns.clone(), fetched.clone());
             let is_heavy = !fetched.is_empty() || is_heavy(&rest, columns.sizes().sum::<usize>(), grid);
@@ -329,7 +331,7 @@ impl Engine {
                 }
                 return Ok(());
             }
-            let mut more = Fetched::clone(&fetched);
+            let mut more = RawSampleCache::clone(&fetched);
             self.fetch(request, wanted, &mut more, answer).await?;
             fetched = Arc::new(more);
         }
@@ -340,9 +342,9 @@ impl Engine {
     async fn fetch(
         &self,
         request: &QueryRequest,
-        wanted: Vec<Wanted>,
-        fetched: &mut Fetched,
-        answer: &mut Answer,
+        wanted: Vec<PendingSelection>,
+        fetched: &mut RawSampleCache,
+        answer: &mut QueryResult,
     ) -> Result<(), Error> {
         // A range selector by itself is answered with its series as they are.
         let is_bare = matches!(&answer.plan.rest.without_parens().kind, ExprKind::MatrixSelector(matrix)
@@ -371,9 +373,9 @@ impl Engine {
     }
 }
 
-impl Answer {
+impl QueryResult {
     /// Takes costs and missing shards of a scattered fragment.
-    fn take_costs(&mut self, scattered: &mut Scattered) {
+    fn take_costs(&mut self, scattered: &mut ScatterResult) {
         for call in &scattered.calls {
             self.stats.add(&call.stats);
         }
@@ -385,7 +387,7 @@ impl Answer {
 
     /// With shards missing, absence cannot be told: better no answer than an alert because a node is down.
     fn refuse_absence(&self, expr: &Expr) -> Result<(), Error> {
-        if self.missing.is_empty() || !pushdown::tells_absence(expr) {
+        if self.missing.is_empty() || !pushdown::uses_absent(expr) {
             return Ok(());
         }
         let text = format!("absence cannot be told: {}", crate::api::missing_text(&self.missing));
@@ -420,5 +422,5 @@ fn in_order(value: QueryValue, is_ordered: bool) -> QueryValue {
 }
 
 pub(crate) fn too_many_samples(limit: u64) -> Error {
-    Error::Execution(format!("{TOO_MANY_SAMPLES}: more than {limit}; {HOLD_FEWER_SAMPLES}"))
+    Error::Execution(format!("{TOO_MANY_SAMPLES}: more than {limit}; {TOO_MANY_SAMPLES_HINT}"))
 }

@@ -25,8 +25,8 @@ use crate::api::{guard_task, missing_text};
 use crate::error::Error;
 use crate::merge::lists;
 use crate::outgoing::{self, TURN_ENDS_AFTER};
-use crate::query::{Asking, Held, too_many_samples};
-use crate::scatter::{Shards, Spread};
+use crate::query::{Asking, QueryResources, too_many_samples};
+use crate::scatter::{ReplicaSelection, Shards};
 use crate::tenants::Tenants;
 use frames::Frames;
 use wire::{Selection, pb};
@@ -120,9 +120,9 @@ struct Reading {
     samples_left: u64,
     started: Instant,
     /// The permit, and the memory of what is written already.
-    held: Held,
+    held: QueryResources,
     /// The memory of the series at hand.
-    series: Held,
+    series: QueryResources,
 }
 
 impl Reading {
@@ -136,22 +136,22 @@ impl Reading {
             selections: request.selections.into_iter().enumerate(),
             samples_left: bounds.limits.max_samples,
             started,
-            held: Held::new(permit),
-            series: Held::default(),
+            held: QueryResources::new(permit),
+            series: QueryResources::default(),
         })
     }
 
     /// The next query's place and its series, sorted by labels; `None` behind the last.
     async fn next(&mut self) -> Result<Option<(usize, Vec<(Labels, Points)>)>, Error> {
-        self.series = Held::default();
+        self.series = QueryResources::default();
         let Some((at, selection)) = self.selections.next() else { return Ok(None) };
         if selection.is_empty() {
             return Ok(Some((at, vec![])));
         }
         let bounds = self.proxy.engine().bounds(&self.tenants);
-        if !self.held.has_turn() {
+        if !self.held.has_permit() {
             let permit = self.proxy.engine().enter(&self.tenants, Instant::now() + bounds.timeout).await?;
-            self.held.join(Held::new(permit));
+            self.held.join(QueryResources::new(permit));
         }
         let mut limits = bounds.limits;
         limits.max_samples = self.samples_left;
@@ -162,7 +162,7 @@ impl Reading {
         let asking = Asking {
             limits,
             shards: Shards::All,
-            spread: Spread::Even,
+            spread: ReplicaSelection::Even,
             now_ms: now_ms(),
             deadline: Instant::now() + bounds.timeout,
         };
@@ -294,7 +294,7 @@ async fn send_all(
             let mut sending = pin!(sender.send(Ok(batch.into())));
             let mut sent = tokio::time::timeout_at(turn_ends, &mut sending).await;
             if sent.is_err() {
-                reading.held.end_turn();
+                reading.held.release_permit();
                 sent = tokio::time::timeout(patience, sending).await;
             }
             match sent {

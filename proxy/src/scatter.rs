@@ -29,11 +29,11 @@ use tricord_wire::ErrorKind as WireKind;
 use crate::error::Error;
 use crate::metrics::Metrics;
 use crate::plan::target::Target;
-use crate::query::Held;
+use crate::query::QueryResources;
 
-pub use assign::Spread;
-use call::Answered;
-pub use missing::{Lack, MissingShard};
+pub use assign::ReplicaSelection;
+use call::NodeResponse;
+pub use missing::{MissingReason, MissingShard};
 use progress::Progress;
 
 /// Which shards a fragment runs over.
@@ -59,7 +59,7 @@ pub struct Job {
     /// What.
     pub fragment: Fragment,
     /// How it is spread over replicas.
-    pub spread: Spread,
+    pub spread: ReplicaSelection,
     /// When the asker gives up.
     pub deadline: Instant,
 }
@@ -81,7 +81,7 @@ pub struct CallReport {
 
 /// The answers to a fragment.
 #[derive(Debug, Default)]
-pub struct Scattered {
+pub struct ScatterResult {
     /// One per node that was asked, in no order that means anything.
     pub partials: Vec<Partial>,
     /// Shards for which no live replica answered, none with undamaged data, or none that is sure to have the newest writes.
@@ -89,10 +89,10 @@ pub struct Scattered {
     /// Who did what.
     pub calls: Vec<CallReport>,
     /// The memory that the partials take.
-    pub(crate) held: Held,
+    pub(crate) held: QueryResources,
 }
 
-impl Scattered {
+impl ScatterResult {
     /// Adds what was answered for another tenant.
     pub(crate) fn add(&mut self, other: Self) {
         self.partials.extend(other.partials);
@@ -127,7 +127,7 @@ impl Default for ScatterConfig {
 }
 
 /// How often the log says that answers are partial.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sends fragments to data nodes.
 pub struct Scatter {
@@ -139,8 +139,8 @@ pub struct Scatter {
     /// What partials may take.
     memory: MemoryBudget,
     turn: AtomicU64,
-    hedges: hedge::Allowance,
-    recent: hedge::Recent,
+    hedges: hedge::HedgeBudget,
+    recent: hedge::LatencyTracker,
     told_missing: Seldom,
 }
 
@@ -157,9 +157,9 @@ impl Scatter {
             metrics,
             memory,
             turn: AtomicU64::new(0),
-            hedges: hedge::Allowance::default(),
-            recent: hedge::Recent::default(),
-            told_missing: Seldom::every(TELL_EVERY),
+            hedges: hedge::HedgeBudget::default(),
+            recent: hedge::LatencyTracker::default(),
+            told_missing: Seldom::every(LOG_INTERVAL),
         }
     }
 
@@ -174,8 +174,8 @@ impl Scatter {
     /// # Errors
     /// [`Error::Unavailable`] before the cluster has shards, [`Error::Timeout`] at the deadline, and what data nodes
     /// answer where another replica would answer the same. A shard without a live replica is no error: it is named in
-    /// [`Scattered::missing`].
-    pub async fn run(&self, job: &Job) -> Result<Scattered, Error> {
+    /// [`ScatterResult::missing`].
+    pub async fn run(&self, job: &Job) -> Result<ScatterResult, Error> {
         if let Some(done) = self.at_once(job) {
             return Ok(done);
         }
@@ -188,12 +188,12 @@ impl Scatter {
         }
     }
 
-    async fn run_to_end(&self, job: &Job) -> Result<Scattered, Error> {
+    async fn run_to_end(&self, job: &Job) -> Result<ScatterResult, Error> {
         let waiting = self.shards(job).await?;
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let encoded: bytes::Bytes = job.fragment.encode()?.into();
         let mut progress = Progress::new(waiting, Instant::now());
-        let mut done = Scattered::default();
+        let mut done = ScatterResult::default();
         let mut in_flight = FuturesUnordered::new();
         loop {
             let map = self.cluster.map();
@@ -208,7 +208,7 @@ impl Scatter {
             progress.waiting = assigned.nobody;
             match in_flight.next().await {
                 Some(Ok(answers)) => {
-                    for Answered { partial, report, held } in answers {
+                    for NodeResponse { partial, report, held } in answers {
                         done.partials.push(partial);
                         done.calls.push(report);
                         done.held.join(held);
@@ -265,7 +265,7 @@ impl Scatter {
         Ok(shards_of(job, &map))
     }
 
-    fn refused(&self, refused: call::Refused, progress: &mut Progress) -> Result<(), Error> {
+    fn refused(&self, refused: call::NodeFailure, progress: &mut Progress) -> Result<(), Error> {
         if refused.is_own {
             return Err(refused.error.into());
         }

@@ -9,7 +9,7 @@ use tricord_model::Tenant;
 use crate::error::Error;
 
 /// How many tenants one request may read.
-const MOST: usize = 16;
+const MAX_TENANTS: usize = 16;
 /// What stands between the names of several.
 const SEPARATOR: char = '|';
 
@@ -48,9 +48,9 @@ impl Tenants {
         tenants.sort_unstable();
         tenants.dedup();
         match tenants.len() {
-            ..=MOST => Ok(Self(tenants.into())),
+            ..=MAX_TENANTS => Ok(Self(tenants.into())),
             count => Err(Error::BadData(format!(
-                "X-Scope-OrgID names {count} tenants: at most {MOST} are allowed"
+                "X-Scope-OrgID names {count} tenants: at most {MAX_TENANTS} are allowed"
             ))),
         }
     }
@@ -117,9 +117,9 @@ mod tests {
             assert!(error.to_string().contains("is not valid"), "{wrong}: {error}");
         }
         let many = |count: usize| (0..count).map(|name| name.to_string()).collect::<Vec<_>>().join("|");
-        assert_eq!(Tenants::read(&many(MOST)).unwrap().all().len(), MOST);
-        assert_eq!(Tenants::read(&format!("{}|0|1", many(MOST))).unwrap().all().len(), MOST);
-        assert!(Tenants::read(&many(MOST + 1)).unwrap_err().to_string().contains("17 tenants"));
+        assert_eq!(Tenants::read(&many(MAX_TENANTS)).unwrap().all().len(), MAX_TENANTS);
+        assert_eq!(Tenants::read(&format!("{}|0|1", many(MAX_TENANTS))).unwrap().all().len(), MAX_TENANTS);
+        assert!(Tenants::read(&many(MAX_TENANTS + 1)).unwrap_err().to_string().contains("17 tenants"));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use crate::Proxy;
 use crate::analysis::{Analysis, BYTES_PER_SPAN, Limit, Reading, ServiceCalls};
 use crate::error::Error;
 use crate::outgoing::whole;
-use crate::query::Held;
+use crate::query::QueryResources;
 
 /// How many entries each list has where a request does not say.
 const DEFAULT_LIMIT: usize = 100;
@@ -56,12 +56,12 @@ pub(super) async fn analysis(
     let answer = async {
         let (id, view, limit) = (trace_id(&id)?, View::read(&context)?, limit(&context)?);
         let queries = proxy.span_queries(&context).await?;
-        let (trace, held) = queries.trace_for_now(id).await?;
+        let (trace, held) = queries.trace_with_memory(id).await?;
         let (warning, spans) = (trace.warning(), trace.spans);
         if spans.is_empty() {
             return Err(queries.no_trace(&id, || format!("there is no trace {id} in what is kept")));
         }
-        let mut reading_takes = Held::default();
+        let mut reading_takes = QueryResources::default();
         reading_takes.resize(spans.len() as u64 * BYTES_PER_SPAN, &proxy.engine().memory)?;
         let is_heavy = spans.len() > LIGHT_SPANS;
         let work = move || {
@@ -75,7 +75,7 @@ pub(super) async fn analysis(
             Ok::<_, Error>((text?, limit.has_cut()))
         };
         let (text, has_cut) = tricord_runtime::blocking_when(is_heavy, work).await?;
-        let lacks = queries.lacks(vec![]);
+        let lacks = queries.missing_shards(vec![]);
         let reply = Reply::parts(whole(text), queries.into()).truncated(has_cut).warned(warning);
         reply.missing(lacks, context.denies_partial())
     };

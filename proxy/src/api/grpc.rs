@@ -85,7 +85,7 @@ pub(super) fn status(error: &Error) -> Status {
 }
 
 /// Metadata that name the shards which an answer lacks, and how many spans it has no room for.
-fn lacking(missing: &[MissingShard], left_out: u64) -> MetadataMap {
+fn partial_metadata(missing: &[MissingShard], left_out: u64) -> MetadataMap {
     let mut headers = HeaderMap::new();
     name_missing(&mut headers, missing);
     name_left_out(&mut headers, left_out);
@@ -140,9 +140,11 @@ where
         proxy.count("trace", outcome(result.as_deref()), started);
         let end = match result {
             // A status is told behind the last message, whatever it is; this one has room for metadata.
-            Ok(missing) => {
-                Status::with_metadata(Code::Ok, "", lacking(&missing, left_out.load(Ordering::Relaxed)))
-            }
+            Ok(missing) => Status::with_metadata(
+                Code::Ok,
+                "",
+                partial_metadata(&missing, left_out.load(Ordering::Relaxed)),
+            ),
             Err(error) => status(&error),
         };
         let _ = tokio::time::timeout(PATIENCE, sender.send(Err(end))).await;
@@ -173,7 +175,7 @@ pub(super) async fn answer_once<M>(
     proxy.count("trace", outcome(result.as_ref().map(|(_, missing)| missing.as_slice())), started);
     let (message, missing) = result.map_err(|error| status(&error))?;
     let mut response = tonic::Response::new(message);
-    *response.metadata_mut() = lacking(&missing, 0);
+    *response.metadata_mut() = partial_metadata(&missing, 0);
     Ok(response)
 }
 

@@ -22,8 +22,8 @@ use tricord_model::TraceId;
 
 use super::RequestContext;
 use super::reply::{missing_text, respond_trace};
-use super::traces::{SpanQueries, trace_id};
-use super::turn::Answer;
+use super::traces::{TraceQueryExecutor, trace_id};
+use super::turn::ApiResponse;
 use crate::Proxy;
 use crate::error::Error;
 use crate::outgoing::{Parts, chain, lists, whole};
@@ -33,7 +33,7 @@ use convert::Trace;
 /// How spans without `service.name` are called, as Jaeger does.
 pub(super) const NO_SERVICE: &str = "OTLPResourceNoServiceName";
 /// How many traces are loaded at once.
-const AT_ONCE: usize = 16;
+const MAX_CONCURRENT_LOADS: usize = 16;
 
 /// The routes, relative to `/jaeger`.
 pub(super) fn routes() -> Router<Proxy> {
@@ -69,7 +69,7 @@ impl From<Error> for Failure {
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         respond_trace(&self.0, |status| {
-            Answer::json(&json!({
+            ApiResponse::json(&json!({
                 "data": null, "total": 0, "limit": 0, "offset": 0,
                 "errors": [{ "code": status.as_u16(), "msg": self.0.to_string() }],
             }))
@@ -78,25 +78,25 @@ impl IntoResponse for Failure {
 }
 
 /// Data in Jaeger's envelope; what an answer lacks is an error beside the data there.
-fn enveloped(data: &[Value], limit: u64, missing: Vec<MissingShard>) -> Answer {
+fn enveloped(data: &[Value], limit: u64, missing: Vec<MissingShard>) -> ApiResponse {
     let text = Value::from(data).to_string().into_bytes();
     in_envelope(whole(text), data.len(), limit, missing)
 }
 
 /// Traces in Jaeger's envelope.
-fn enveloped_traces(traces: Vec<Trace>, limit: u64, missing: Vec<MissingShard>) -> Answer {
+fn enveloped_traces(traces: Vec<Trace>, limit: u64, missing: Vec<MissingShard>) -> ApiResponse {
     let total = traces.len();
     in_envelope(lists(traces.into_iter().map(Trace::into_parts).collect()), total, limit, missing)
 }
 
-fn in_envelope(data: Parts, total: usize, limit: u64, missing: Vec<MissingShard>) -> Answer {
+fn in_envelope(data: Parts, total: usize, limit: u64, missing: Vec<MissingShard>) -> ApiResponse {
     let errors = match missing.is_empty() {
         true => Value::Null,
         false => json!([{ "code": 503, "msg": missing_text(&missing) }]),
     };
     let end = format!(",\"total\":{total},\"limit\":{limit},\"offset\":0,\"errors\":{errors}}}");
     let text = chain(whole(b"{\"data\":".to_vec()), chain(data, whole(end.into_bytes())));
-    Answer::parts("application/json", text).lacking(missing)
+    ApiResponse::parts("application/json", text).with_missing_shards(missing)
 }
 
 fn shown_service(name: &str) -> &str {
@@ -113,7 +113,7 @@ fn asked_service(name: &str) -> &str {
 }
 
 /// `GET /api/services`
-async fn services(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+async fn services(State(proxy): State<Proxy>, context: RequestContext) -> Result<ApiResponse, Failure> {
     let answer = async {
         let found = proxy.span_queries(&context).await?.services().await?;
         let names: Vec<Value> = service_names(&found.items).into_iter().map(Value::from).collect();
@@ -132,7 +132,7 @@ async fn operation_names(
     State(proxy): State<Proxy>,
     Path(service): Path<String>,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let service = asked_service(&service);
         let found = proxy.span_queries(&context).await?.operations(service).await?;
@@ -145,7 +145,7 @@ async fn operation_names(
 }
 
 /// `GET /api/operations?service=…&spanKind=…`
-async fn operations(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+async fn operations(State(proxy): State<Proxy>, context: RequestContext) -> Result<ApiResponse, Failure> {
     let answer = async {
         let service = context.params.get("service");
         if service.is_empty() {
@@ -168,12 +168,12 @@ async fn trace(
     State(proxy): State<Proxy>,
     Path(id): Path<String>,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let id = trace_id(&id)?;
         let queries = proxy.span_queries(&context).await?;
         match load(&queries, id).await? {
-            Some(trace) => Ok(enveloped_traces(vec![trace], 0, queries.lacks(vec![]))
+            Some(trace) => Ok(enveloped_traces(vec![trace], 0, queries.missing_shards(vec![]))
                 .leaving_out(queries.left_out())
                 .holding(queries)),
             None => Err(queries.no_trace(&id, || "trace not found".to_owned())),
@@ -183,7 +183,7 @@ async fn trace(
 }
 
 /// A trace in Jaeger's form; `None` where there is none.
-async fn load(queries: &SpanQueries<'_>, id: TraceId) -> Result<Option<Trace>, Error> {
+async fn load(queries: &TraceQueryExecutor<'_>, id: TraceId) -> Result<Option<Trace>, Error> {
     let found = queries.trace(id).await?;
     if found.spans.is_empty() {
         return Ok(None);

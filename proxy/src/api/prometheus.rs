@@ -21,8 +21,8 @@ use tricord_promql::parser::{ParserOptions, parse_selector};
 use super::{RequestContext, RuleRoutes};
 use crate::Proxy;
 use crate::error::Error;
-use crate::query::{Asking, Held};
-use crate::scatter::{Scattered, Shards, Spread};
+use crate::query::{Asking, QueryResources};
+use crate::scatter::{ReplicaSelection, ScatterResult, Shards};
 
 /// The routes under a base such as `/api/v1`. They are not nested: that would make a new URI for each request.
 pub(super) fn routes(base: &str, rules: Option<&RuleRoutes>) -> Router<Proxy> {
@@ -89,18 +89,18 @@ async fn unknown(uri: OriginalUri) -> Response {
 
 impl Proxy {
     /// Runs a fragment over all shards for a lookup. Its turn ends with what the answer holds.
-    async fn look_up(&self, context: &RequestContext, body: FragmentBody) -> Result<Scattered, Error> {
+    async fn look_up(&self, context: &RequestContext, body: FragmentBody) -> Result<ScatterResult, Error> {
         let bounds = self.engine().bounds(&context.tenants);
         let asking = Asking {
             limits: bounds.limits,
             shards: Shards::All,
-            spread: Spread::Few,
+            spread: ReplicaSelection::Few,
             now_ms: context.now_ms,
             deadline: std::time::Instant::now() + bounds.timeout,
         };
         let permit = self.engine().enter(&context.tenants, asking.deadline).await?;
         let mut scattered = self.engine().ask(&context.tenants, body, &asking).await?;
-        scattered.held.join(Held::new(permit));
+        scattered.held.join(QueryResources::new(permit));
         Ok(scattered)
     }
 

@@ -12,14 +12,14 @@ use crate::scatter::CallReport;
 
 /// What data nodes did for the parts of a query's plan so far.
 #[derive(Debug, Default)]
-pub(super) struct Ran {
+pub(super) struct ExecutionRecorder {
     /// Who did what, by the part's place.
     parts: Vec<Vec<CallReport>>,
     /// When the last of them had answered.
     answered: Option<Instant>,
 }
 
-impl Ran {
+impl ExecutionRecorder {
     /// Takes note of what was done for a part.
     pub(super) fn add(&mut self, part: usize, mut calls: Vec<CallReport>) {
         if self.parts.len() <= part {
@@ -30,10 +30,10 @@ impl Ran {
     }
 
     /// What all of it took, when the answer is there.
-    pub(super) fn measured(self, started: Instant) -> Measured {
+    pub(super) fn measured(self, started: Instant) -> ExecutionStats {
         let mut stats = FragmentStats::default();
         self.parts.iter().flatten().for_each(|call| stats.add(&call.stats));
-        Measured {
+        ExecutionStats {
             parts: self.parts,
             stats,
             scattered_micros: self.answered.map_or(0, |answered| (answered - started).as_micros() as u64),
@@ -44,14 +44,14 @@ impl Ran {
 
 /// What running a query took.
 #[derive(Debug)]
-pub(super) struct Measured {
+pub(super) struct ExecutionStats {
     parts: Vec<Vec<CallReport>>,
     stats: FragmentStats,
     scattered_micros: u64,
     micros: u64,
 }
 
-impl Measured {
+impl ExecutionStats {
     /// The same for a tree of text.
     pub(super) fn shown(&self) -> RanParts<'_> {
         let Self { parts, stats, scattered_micros, micros } = self;

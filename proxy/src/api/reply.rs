@@ -8,9 +8,9 @@ use tricord_promql::value::Annotations;
 
 use crate::error::Error;
 use crate::outgoing::{self, Parts, chain, whole};
-use crate::query::Held;
+use crate::query::QueryResources;
 use crate::render::{Envelope, error_envelope};
-use crate::scatter::{Lack, MissingShard};
+use crate::scatter::{MissingReason, MissingShard};
 
 /// Names the shards that an answer lacks.
 const MISSING_HEADER: &str = "x-tricord-missing-shards";
@@ -29,7 +29,7 @@ pub(crate) struct Reply {
     /// left out.
     pub(crate) is_bare: bool,
     /// What the answer holds until it has gone out.
-    pub(crate) held: Held,
+    pub(crate) held: QueryResources,
     /// Notes.
     pub(crate) annotations: Annotations,
     /// Shards that had no live replica, are damaged, or may lack the newest writes.
@@ -38,18 +38,18 @@ pub(crate) struct Reply {
 
 impl Default for Reply {
     fn default() -> Self {
-        Self::parts(whole(Vec::new()), Held::default())
+        Self::parts(whole(Vec::new()), QueryResources::default())
     }
 }
 
 impl Reply {
     /// An answer without notes.
     pub(crate) fn new(data: Vec<u8>) -> Self {
-        Self::parts(whole(data), Held::default())
+        Self::parts(whole(data), QueryResources::default())
     }
 
     /// An answer that is written as it is sent.
-    pub(crate) fn parts(data: Parts, held: Held) -> Self {
+    pub(crate) fn parts(data: Parts, held: QueryResources) -> Self {
         Self { data, is_bare: false, held, annotations: Annotations::default(), missing: vec![] }
     }
 
@@ -97,7 +97,7 @@ impl Reply {
 
 /// How missing shards are named in warnings and errors.
 pub(crate) fn missing_text(missing: &[MissingShard]) -> String {
-    let of = |why: Lack, one: &str, many: &str| {
+    let of = |why: MissingReason, one: &str, many: &str| {
         let mut these: Vec<ShardId> =
             missing.iter().filter(|missing| missing.why == why).map(|missing| missing.shard).collect();
         these.sort_unstable();
@@ -108,10 +108,11 @@ pub(crate) fn missing_text(missing: &[MissingShard]) -> String {
             _ => Some(format!("shards {} {many}", numbers(&these, ", "))),
         }
     };
-    let absent = of(Lack::NoReplica, "has no live replica", "have no live replica");
-    let damaged = of(Lack::Damaged, "is damaged on its live replicas", "are damaged on their live replicas");
+    let absent = of(MissingReason::NoReplica, "has no live replica", "have no live replica");
+    let damaged =
+        of(MissingReason::Damaged, "is damaged on its live replicas", "are damaged on their live replicas");
     let lacks = "may lack the newest writes, as too few replicas are left";
-    let behind = of(Lack::MayBeBehind, lacks, lacks);
+    let behind = of(MissingReason::PossiblyStale, lacks, lacks);
     let texts: Vec<String> = absent.into_iter().chain(damaged).chain(behind).collect();
     format!("partial answer: {}", texts.join(", "))
 }
@@ -211,10 +212,10 @@ mod tests {
         assert_eq!((error.kind().status(), error.to_string()), (503, text.to_owned()));
         let missing = |shard| MissingShard::from(ShardId(shard));
         assert_eq!(missing_text(&[missing(1)]), "partial answer: shard 1 has no live replica");
-        let damaged = MissingShard { why: Lack::Damaged, ..missing(0) };
+        let damaged = MissingShard { why: MissingReason::Damaged, ..missing(0) };
         let text = "partial answer: shard 1 has no live replica, shard 0 is damaged on its live replicas";
         assert_eq!(missing_text(&[missing(1), damaged]), text);
-        let behind = MissingShard { why: Lack::MayBeBehind, ..missing(7) };
+        let behind = MissingShard { why: MissingReason::PossiblyStale, ..missing(7) };
         let mut headers = HeaderMap::new();
         name_missing(&mut headers, &[missing(1), damaged, behind]);
         assert_eq!([MISSING_HEADER, BEHIND_HEADER].map(|name| headers[name].to_str().unwrap()), ["0-1", "7"]);

@@ -22,7 +22,7 @@ use serde_json::json;
 use super::RequestContext;
 use super::reply::respond_trace;
 use super::traces::trace_id;
-use super::turn::Answer;
+use super::turn::ApiResponse;
 use crate::Proxy;
 use crate::error::Error;
 use crate::merge::trace::grouped;
@@ -53,9 +53,9 @@ async fn unknown(uri: Uri) -> Failure {
     Failure(Error::NotFound(format!("there is no {}", uri.path())))
 }
 
-async fn buildinfo() -> Answer {
+async fn buildinfo() -> ApiResponse {
     let version = env!("CARGO_PKG_VERSION");
-    Answer::json(&json!({
+    ApiResponse::json(&json!({
         "version": version, "revision": "", "branch": "", "buildUser": "", "buildDate": "", "goVersion": ""
     }))
 }
@@ -81,8 +81,8 @@ async fn trace_v1(
     id: Path<String>,
     headers: HeaderMap,
     context: RequestContext,
-) -> Result<Answer, Failure> {
-    trace(state, id, &headers, &context, otlp::Form::Bare).await
+) -> Result<ApiResponse, Failure> {
+    trace(state, id, &headers, &context, otlp::TraceEnvelope::Bare).await
 }
 
 /// `GET /api/v2/traces/{id}`: the trace within an envelope.
@@ -91,8 +91,8 @@ async fn trace_v2(
     id: Path<String>,
     headers: HeaderMap,
     context: RequestContext,
-) -> Result<Answer, Failure> {
-    trace(state, id, &headers, &context, otlp::Form::Enveloped).await
+) -> Result<ApiResponse, Failure> {
+    trace(state, id, &headers, &context, otlp::TraceEnvelope::Enveloped).await
 }
 
 async fn trace(
@@ -100,8 +100,8 @@ async fn trace(
     Path(id): Path<String>,
     headers: &HeaderMap,
     context: &RequestContext,
-    form: otlp::Form,
-) -> Result<Answer, Failure> {
+    form: otlp::TraceEnvelope,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let id = trace_id(&id)?;
         // A range says where Tempo looks first; a trace that is found is whole.
@@ -114,10 +114,13 @@ async fn trace(
         let (mut groups, lack) = (grouped(&trace.spans), trace.warning());
         groups.iter_mut().for_each(otlp::fill_empty_resource);
         let answer = match wants_protobuf(headers) {
-            true => Answer::parts("application/protobuf", otlp::protobuf(groups, form, lack)),
-            false => Answer::parts("application/json", otlp::json(groups, form, lack)),
+            true => ApiResponse::parts("application/protobuf", otlp::protobuf(groups, form, lack)),
+            false => ApiResponse::parts("application/json", otlp::json(groups, form, lack)),
         };
-        Ok(answer.lacking(queries.lacks(vec![])).leaving_out(trace.left_out).holding(queries))
+        Ok(answer
+            .with_missing_shards(queries.missing_shards(vec![]))
+            .leaving_out(trace.left_out)
+            .holding(queries))
     };
     Ok(proxy.observe_traces(answer).await?)
 }

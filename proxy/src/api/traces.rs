@@ -14,13 +14,13 @@ use tricord_traceql::ast::Series;
 use tricord_traceql::metric::{Fold, Folded, Grid, Line, evaluate, finish};
 
 use super::RequestContext;
-use super::ran::Ran;
-use super::turn::{Answer, Turn};
+use super::ran::ExecutionRecorder;
+use super::turn::{ApiResponse, Turn};
 use crate::Proxy;
 use crate::error::Error;
 use crate::merge;
-use crate::query::Held;
-use crate::scatter::{Lack, MissingShard, Shards, Spread};
+use crate::query::QueryResources;
+use crate::scatter::{MissingReason, MissingShard, ReplicaSelection, Shards};
 
 /// The most traces that one search may ask for.
 pub(super) const MAX_TRACES: u64 = 10_000;
@@ -34,7 +34,7 @@ const EXEMPLAR_SAMPLE_SPANS: u64 = 10_000;
 pub(super) const SERVICE_NAME: &str = "service.name";
 
 /// A list, and the shards it lacks.
-pub(super) struct Listed<T> {
+pub(super) struct PartialList<T> {
     pub(super) items: Vec<T>,
     pub(super) missing: Vec<MissingShard>,
 }
@@ -49,7 +49,10 @@ pub(super) enum Search {
 
 impl Search {
     /// The traces that are found, newest first.
-    pub(super) async fn run(self, queries: &SpanQueries<'_>) -> Result<Listed<TraceSummary>, Error> {
+    pub(super) async fn run(
+        self,
+        queries: &TraceQueryExecutor<'_>,
+    ) -> Result<PartialList<TraceSummary>, Error> {
         match self {
             Self::Traceql(query) => queries.traceql(query).await,
             Self::Older(query) => queries.search(query).await,
@@ -81,7 +84,7 @@ impl Trace {
 }
 
 /// A request's turn to ask data nodes for spans.
-pub(super) struct SpanQueries<'a> {
+pub(super) struct TraceQueryExecutor<'a> {
     turn: Turn<'a>,
     behind: Mutex<Vec<MissingShard>>,
     /// Spans of traces that were found and have no room in the answer.
@@ -90,11 +93,11 @@ pub(super) struct SpanQueries<'a> {
     is_sampled_out: AtomicBool,
     /// Whether series count spans for others that sampling has left out.
     is_estimated: AtomicBool,
-    ran: Mutex<Ran>,
+    ran: Mutex<ExecutionRecorder>,
 }
 
-impl From<SpanQueries<'_>> for Held {
-    fn from(queries: SpanQueries<'_>) -> Self {
+impl From<TraceQueryExecutor<'_>> for QueryResources {
+    fn from(queries: TraceQueryExecutor<'_>) -> Self {
         queries.turn.into()
     }
 }
@@ -104,8 +107,8 @@ impl Proxy {
     pub(super) async fn span_queries<'a>(
         &'a self,
         context: &'a RequestContext,
-    ) -> Result<SpanQueries<'a>, Error> {
-        Ok(SpanQueries {
+    ) -> Result<TraceQueryExecutor<'a>, Error> {
+        Ok(TraceQueryExecutor {
             turn: self.turn(context).await?,
             behind: Mutex::default(),
             left_out: AtomicU64::new(0),
@@ -118,17 +121,17 @@ impl Proxy {
     /// Counts a request for traces and its time by what came of it.
     pub(super) async fn observe_traces(
         &self,
-        answer: impl Future<Output = Result<Answer, Error>>,
-    ) -> Result<Answer, Error> {
+        answer: impl Future<Output = Result<ApiResponse, Error>>,
+    ) -> Result<ApiResponse, Error> {
         self.observe_answer("trace", answer).await
     }
 }
 
-impl SpanQueries<'_> {
+impl TraceQueryExecutor<'_> {
     /// What the answer takes of memory, once all is asked: others need not wait until it has gone out.
-    pub(super) fn into_memory(self) -> Held {
-        let mut held = Held::from(self);
-        held.end_turn();
+    pub(super) fn into_memory(self) -> QueryResources {
+        let mut held = QueryResources::from(self);
+        held.release_permit();
         held
     }
 
@@ -138,30 +141,32 @@ impl SpanQueries<'_> {
     /// [`Error::Unavailable`] where the trace's shard cannot be reached, or none is found and it may lack the newest ones:
     /// then nobody knows whether the trace exists.
     pub(super) async fn trace(&self, id: TraceId) -> Result<Trace, Error> {
-        let (trace, held) = self.trace_for_now(id).await?;
+        let (trace, held) = self.trace_with_memory(id).await?;
         self.turn.hold(held);
         Ok(trace)
     }
 
-    /// As [`SpanQueries::trace`], for spans that are dropped before the answer is made, with the memory that they take.
-    pub(super) async fn trace_for_now(&self, id: TraceId) -> Result<(Trace, Held), Error> {
+    /// As [`TraceQueryExecutor::trace`], for spans that are dropped before the answer is made, with the memory that they take.
+    pub(super) async fn trace_with_memory(&self, id: TraceId) -> Result<(Trace, QueryResources), Error> {
         let body = FragmentBody::TraceById(TraceById { trace_id: id.0, start_ns: 0, end_ns: 0 });
         // What is made of it needs room beside it, and so do other answers.
         let mut limits = self.turn.proxy.engine().bounds(&self.turn.context.tenants).limits;
         limits.max_bytes = limits.max_bytes.min(self.turn.proxy.engine().memory.limit() / MEMORY_SHARE);
-        let scattered = self.turn.run_within(limits, Shards::OfTrace(id), Spread::Few, body).await?;
+        let scattered =
+            self.turn.run_within(limits, Shards::OfTrace(id), ReplicaSelection::Few, body).await?;
         let is_cut = scattered.partials.iter().any(|partial| partial.truncated);
         let all: u64 = scattered.calls.iter().map(|call| call.stats.spans).sum();
         let spans = merge::trace::spans(scattered.partials)?;
         if spans.is_empty() && scattered.calls.iter().any(|call| call.stats.left_out) {
             self.is_sampled_out.store(true, Ordering::Relaxed);
         }
-        let unknown = |missing: &&MissingShard| spans.is_empty() || missing.why != Lack::MayBeBehind;
+        let unknown =
+            |missing: &&MissingShard| spans.is_empty() || missing.why != MissingReason::PossiblyStale;
         if let Some(MissingShard { shard, why }) = scattered.missing.iter().find(unknown) {
             let why = match why {
-                Lack::NoReplica => "has no live replica",
-                Lack::Damaged => "is damaged on its live replicas",
-                Lack::MayBeBehind => "may lack the newest writes, as too few replicas are left",
+                MissingReason::NoReplica => "has no live replica",
+                MissingReason::Damaged => "is damaged on its live replicas",
+                MissingReason::PossiblyStale => "may lack the newest writes, as too few replicas are left",
             };
             return Err(Error::Unavailable(format!(
                 "shard {shard}, where trace {id} would be, {why}: try again later"
@@ -179,7 +184,7 @@ impl SpanQueries<'_> {
 
     /// What an answer lacks: what its search did, and shards of which the traces that were found may lack the newest
     /// spans.
-    pub(super) fn lacks(&self, mut missing: Vec<MissingShard>) -> Vec<MissingShard> {
+    pub(super) fn missing_shards(&self, mut missing: Vec<MissingShard>) -> Vec<MissingShard> {
         missing.extend(self.behind.lock().iter());
         missing.sort_unstable();
         missing.dedup();
@@ -207,22 +212,24 @@ impl SpanQueries<'_> {
     }
 
     /// Traces by conditions, newest first.
-    pub(super) async fn search(&self, query: SearchQuery) -> Result<Listed<TraceSummary>, Error> {
+    pub(super) async fn search(&self, query: SearchQuery) -> Result<PartialList<TraceSummary>, Error> {
         let limit = query.limit as usize;
-        let scattered = self.turn.run(Shards::All, Spread::Even, FragmentBody::TraceSearch(query)).await?;
+        let scattered =
+            self.turn.run(Shards::All, ReplicaSelection::Even, FragmentBody::TraceSearch(query)).await?;
         self.turn.hold(scattered.held);
         let items = merge::trace::traces(scattered.partials, limit)?;
-        Ok(Listed { items, missing: self.turn.allow(scattered.missing)? })
+        Ok(PartialList { items, missing: self.turn.allow(scattered.missing)? })
     }
 
     /// Traces by TraceQL, newest first.
-    pub(super) async fn traceql(&self, query: TraceqlSearch) -> Result<Listed<TraceSummary>, Error> {
+    pub(super) async fn traceql(&self, query: TraceqlSearch) -> Result<PartialList<TraceSummary>, Error> {
         let limit = query.limit as usize;
-        let scattered = self.turn.run(Shards::All, Spread::Even, FragmentBody::Traceql(query)).await?;
+        let scattered =
+            self.turn.run(Shards::All, ReplicaSelection::Even, FragmentBody::Traceql(query)).await?;
         self.ran.lock().add(0, scattered.calls);
         self.turn.hold(scattered.held);
         let items = merge::trace::traces(scattered.partials, limit)?;
-        Ok(Listed { items, missing: self.turn.allow(scattered.missing)? })
+        Ok(PartialList { items, missing: self.turn.allow(scattered.missing)? })
     }
 
     /// Series made of spans. These count for those that samplers left out, if `is_weighed`.
@@ -234,7 +241,7 @@ impl SpanQueries<'_> {
         grid: Grid,
         exemplars: Option<u32>,
         is_weighed: bool,
-    ) -> Result<Listed<Line>, Error> {
+    ) -> Result<PartialList<Line>, Error> {
         let (may_sample, exemplars) = (exemplars.is_none(), exemplars.unwrap_or(DEFAULT_EXEMPLARS));
         let (mut lines, mut missing) = (Vec::new(), Vec::new());
         for (part, metric) in series.metrics().into_iter().enumerate() {
@@ -252,8 +259,10 @@ impl SpanQueries<'_> {
             let exemplar_query = has_separate_exemplars.then(|| query.clone());
             let query =
                 TraceqlSeries { exemplars: if has_separate_exemplars { 0 } else { exemplars }, ..query };
-            let scattered =
-                self.turn.run(Shards::All, Spread::Even, FragmentBody::TraceqlSeries(query)).await?;
+            let scattered = self
+                .turn
+                .run(Shards::All, ReplicaSelection::Even, FragmentBody::TraceqlSeries(query))
+                .await?;
             if scattered.calls.iter().any(|call| call.stats.standing_spans > 0) {
                 self.is_estimated.store(true, Ordering::Relaxed);
             }
@@ -270,7 +279,7 @@ impl SpanQueries<'_> {
         let items = evaluate(series, &mut |_| Ok::<_, Error>(lines.next().unwrap_or_default()))?;
         missing.sort_unstable();
         missing.dedup();
-        Ok(Listed { items, missing })
+        Ok(PartialList { items, missing })
     }
 
     /// Adds exemplars to `counts` by running `query` on just enough shards to cover [`EXEMPLAR_SAMPLE_SPANS`]. The counts
@@ -280,7 +289,7 @@ impl SpanQueries<'_> {
             usize::try_from(counts.span_count().div_ceil(EXEMPLAR_SAMPLE_SPANS)).unwrap_or(usize::MAX);
         let Some(stride) = NonZeroUsize::new(stride) else { return };
         let body = FragmentBody::TraceqlSeries(query);
-        let scattered = self.turn.run(Shards::EveryNth(stride), Spread::Even, body).await;
+        let scattered = self.turn.run(Shards::EveryNth(stride), ReplicaSelection::Even, body).await;
         match scattered.and_then(|scattered| merge::trace::series(scattered.partials)) {
             Ok(sample) => counts.merge_exemplars(sample),
             Err(error) => tracing::debug!(%error, "omitting exemplars from TraceQL metrics response"),
@@ -288,12 +297,12 @@ impl SpanQueries<'_> {
     }
 
     /// What data nodes did for a query of TraceQL so far.
-    pub(super) fn take_ran(&self) -> Ran {
+    pub(super) fn take_ran(&self) -> ExecutionRecorder {
         std::mem::take(&mut self.ran.lock())
     }
 
     /// The names of all services; empty where spans have none.
-    pub(super) async fn services(&self) -> Result<Listed<String>, Error> {
+    pub(super) async fn services(&self) -> Result<PartialList<String>, Error> {
         let values = TraceqlValues {
             attribute: format!("resource.{SERVICE_NAME}"),
             query: "{}".to_owned(),
@@ -303,15 +312,15 @@ impl SpanQueries<'_> {
         };
         let found = self.pairs(FragmentBody::TraceqlValues(values), 0).await?;
         let names = found.items.into_iter().filter(|(kind, _)| kind == "string").map(|(_, name)| name);
-        Ok(Listed { items: names.collect(), missing: found.missing })
+        Ok(PartialList { items: names.collect(), missing: found.missing })
     }
 
     /// Operations of one service or (empty) of all.
-    pub(super) async fn operations(&self, service: &str) -> Result<Listed<Operation>, Error> {
+    pub(super) async fn operations(&self, service: &str) -> Result<PartialList<Operation>, Error> {
         let body = FragmentBody::Operations { service: service.to_owned(), start_ns: 0, end_ns: u64::MAX };
-        let scattered = self.turn.run(Shards::All, Spread::Even, body).await?;
+        let scattered = self.turn.run(Shards::All, ReplicaSelection::Even, body).await?;
         let items = merge::trace::operations(scattered.partials)?;
-        Ok(Listed { items, missing: self.turn.allow(scattered.missing)? })
+        Ok(PartialList { items, missing: self.turn.allow(scattered.missing)? })
     }
 
     /// Pairs of two texts: scope and tag, or type and value.
@@ -319,12 +328,12 @@ impl SpanQueries<'_> {
         &self,
         body: FragmentBody,
         limit: u64,
-    ) -> Result<Listed<(String, String)>, Error> {
-        let scattered = self.turn.run(Shards::All, Spread::Even, body).await?;
+    ) -> Result<PartialList<(String, String)>, Error> {
+        let scattered = self.turn.run(Shards::All, ReplicaSelection::Even, body).await?;
         let names = merge::lists::names(scattered.partials, limit)?;
         let pairs = names.items.iter().filter_map(|name| name.split_once('\0'));
         let items = pairs.map(|(first, second)| (first.to_owned(), second.to_owned())).collect();
-        Ok(Listed { items, missing: self.turn.allow(scattered.missing)? })
+        Ok(PartialList { items, missing: self.turn.allow(scattered.missing)? })
     }
 }
 

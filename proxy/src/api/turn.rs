@@ -14,11 +14,11 @@ use super::reply::{missing_text, name_left_out, name_missing, respond};
 use crate::Proxy;
 use crate::error::Error;
 use crate::outgoing::{self, Parts, whole};
-use crate::query::{Asking, Held};
-use crate::scatter::{MissingShard, Scattered, Shards, Spread};
+use crate::query::{Asking, QueryResources};
+use crate::scatter::{MissingShard, ReplicaSelection, ScatterResult, Shards};
 
 /// A successful answer without the envelope of Prometheus.
-pub(super) struct Answer {
+pub(super) struct ApiResponse {
     pub(super) content_type: &'static str,
     pub(super) body: Parts,
     /// Shards that had no live replica, or are damaged.
@@ -26,27 +26,27 @@ pub(super) struct Answer {
     /// Spans of large traces for which it has no room.
     left_out: u64,
     /// What the answer holds until it has gone out.
-    held: Held,
+    held: QueryResources,
 }
 
-impl Default for Answer {
+impl Default for ApiResponse {
     fn default() -> Self {
         Self::parts("", whole(Vec::new()))
     }
 }
 
-impl Answer {
+impl ApiResponse {
     pub(super) fn json(value: &serde_json::Value) -> Self {
         Self::parts("application/json", whole(value.to_string().into_bytes()))
     }
 
     /// An answer that is written as it is sent.
     pub(super) fn parts(content_type: &'static str, body: Parts) -> Self {
-        Self { content_type, body, missing: vec![], left_out: 0, held: Held::default() }
+        Self { content_type, body, missing: vec![], left_out: 0, held: QueryResources::default() }
     }
 
     /// Keeps what the queries hold until the answer has gone out.
-    pub(super) fn holding(mut self, queries: impl Into<Held>) -> Self {
+    pub(super) fn holding(mut self, queries: impl Into<QueryResources>) -> Self {
         self.held = queries.into();
         self
     }
@@ -57,13 +57,13 @@ impl Answer {
         self
     }
 
-    pub(super) fn lacking(mut self, missing: Vec<MissingShard>) -> Self {
+    pub(super) fn with_missing_shards(mut self, missing: Vec<MissingShard>) -> Self {
         self.missing = missing;
         self
     }
 }
 
-impl IntoResponse for Answer {
+impl IntoResponse for ApiResponse {
     fn into_response(self) -> Response {
         let body = match outgoing::body(self.body, self.held) {
             Ok(body) => body,
@@ -84,10 +84,10 @@ pub(super) struct Turn<'a> {
     pub(super) context: &'a RequestContext,
     pub(super) deadline: Instant,
     /// The permit, and the memory of what was loaded for the answer.
-    held: Mutex<Held>,
+    held: Mutex<QueryResources>,
 }
 
-impl From<Turn<'_>> for Held {
+impl From<Turn<'_>> for QueryResources {
     fn from(turn: Turn<'_>) -> Self {
         turn.held.into_inner()
     }
@@ -98,15 +98,15 @@ impl Proxy {
     pub(super) async fn turn<'a>(&'a self, context: &'a RequestContext) -> Result<Turn<'a>, Error> {
         let deadline = Instant::now() + self.engine().bounds(&context.tenants).timeout;
         let permit = self.engine().enter(&context.tenants, deadline).await?;
-        Ok(Turn { proxy: self, context, deadline, held: Mutex::new(Held::new(permit)) })
+        Ok(Turn { proxy: self, context, deadline, held: Mutex::new(QueryResources::new(permit)) })
     }
 
     /// Counts a request and its time by what came of it.
     pub(super) async fn observe_answer<E: Borrow<Error>>(
         &self,
         kind: &'static str,
-        answer: impl Future<Output = Result<Answer, E>>,
-    ) -> Result<Answer, E> {
+        answer: impl Future<Output = Result<ApiResponse, E>>,
+    ) -> Result<ApiResponse, E> {
         let started = Instant::now();
         let result = answer.await;
         let outcome = match &result {
@@ -123,9 +123,9 @@ impl Turn<'_> {
     pub(super) async fn run(
         &self,
         shards: Shards,
-        spread: Spread,
+        spread: ReplicaSelection,
         body: FragmentBody,
-    ) -> Result<Scattered, Error> {
+    ) -> Result<ScatterResult, Error> {
         let limits = self.proxy.engine().bounds(&self.context.tenants).limits;
         self.run_within(limits, shards, spread, body).await
     }
@@ -134,9 +134,9 @@ impl Turn<'_> {
         &self,
         limits: QueryLimits,
         shards: Shards,
-        spread: Spread,
+        spread: ReplicaSelection,
         body: FragmentBody,
-    ) -> Result<Scattered, Error> {
+    ) -> Result<ScatterResult, Error> {
         let asking = Asking { limits, shards, spread, now_ms: self.context.now_ms, deadline: self.deadline };
         self.proxy.engine().ask(&self.context.tenants, body, &asking).await
     }
@@ -150,7 +150,7 @@ impl Turn<'_> {
     }
 
     /// Keeps memory until the answer has gone out.
-    pub(super) fn hold(&self, held: Held) {
+    pub(super) fn hold(&self, held: QueryResources) {
         self.held.lock().join(held);
     }
 

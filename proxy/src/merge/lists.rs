@@ -9,7 +9,7 @@ use crate::error::Error;
 
 /// A list and whether a limit has cut it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Cut<T> {
+pub struct LimitedList<T> {
     /// What is left.
     pub items: T,
     /// Whether something was left out.
@@ -20,17 +20,17 @@ pub(super) fn mismatch(expected: &str) -> Error {
     Error::Internal(format!("a data node answered with something other than {expected}"))
 }
 
-fn cut<T>(items: impl ExactSizeIterator<Item = T>, limit: u64, already: bool) -> Cut<Vec<T>> {
+fn cut<T>(items: impl ExactSizeIterator<Item = T>, limit: u64, already: bool) -> LimitedList<Vec<T>> {
     let all = items.len();
     let keep = if limit == 0 { all } else { all.min(usize::try_from(limit).unwrap_or(usize::MAX)) };
-    Cut { items: items.take(keep).collect(), truncated: already || keep < all }
+    LimitedList { items: items.take(keep).collect(), truncated: already || keep < all }
 }
 
 /// Sorted texts, each once.
 ///
 /// # Errors
 /// [`Error::Internal`] when a partial is of another kind; so for all functions here.
-pub fn names(partials: Vec<Partial>, limit: u64) -> Result<Cut<Vec<String>>, Error> {
+pub fn names(partials: Vec<Partial>, limit: u64) -> Result<LimitedList<Vec<String>>, Error> {
     let (mut all, mut truncated) = (Vec::new(), false);
     for partial in partials {
         let PartialBody::Names(names) = partial.body else { return Err(mismatch("names")) };
@@ -44,7 +44,7 @@ pub fn names(partials: Vec<Partial>, limit: u64) -> Result<Cut<Vec<String>>, Err
 ///
 /// # Errors
 /// As [`names`].
-pub fn series(partials: Vec<Partial>, limit: u64) -> Result<Cut<Vec<Labels>>, Error> {
+pub fn series(partials: Vec<Partial>, limit: u64) -> Result<LimitedList<Vec<Labels>>, Error> {
     let (mut all, mut truncated) = (Vec::new(), false);
     for partial in partials {
         let PartialBody::Series(series) = partial.body else { return Err(mismatch("series")) };
@@ -203,7 +203,7 @@ mod tests {
     #[test]
     fn names_are_united_and_a_cut_is_told() {
         let united = names(vec![partial(&["b", "c"], false), partial(&["a", "b"], false)], 0).unwrap();
-        assert_eq!(united, Cut { items: vec!["a".into(), "b".into(), "c".into()], truncated: false });
+        assert_eq!(united, LimitedList { items: vec!["a".into(), "b".into(), "c".into()], truncated: false });
         assert!(names(vec![partial(&["a", "b"], false)], 1).unwrap().truncated);
         assert!(names(vec![partial(&["a"], true)], 1).unwrap().truncated);
         assert!(series(vec![partial(&["a"], false)], 0).is_err());

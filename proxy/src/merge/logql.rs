@@ -28,12 +28,12 @@ pub fn lines(partials: Vec<Partial>, limit: usize, forward: bool) -> Result<LogL
 
 /// Lines of which any two that follow each other are some time apart.
 #[derive(Debug)]
-pub struct Spaced {
+pub struct IntervalSampler {
     interval_ns: i64,
     kept: LogLines,
 }
 
-impl Spaced {
+impl IntervalSampler {
     /// None yet.
     #[must_use]
     pub fn new(interval_ns: i64) -> Self {

@@ -8,15 +8,15 @@ use tricord_promql::eval::{AggregateParam, Notes, PartialSpec, Sources, StepSamp
 use tricord_promql::value::{ABSENT, Column, Grid, is_absent};
 
 use crate::error::Error;
-use crate::plan::promql::{Finish, Part};
+use crate::plan::promql::{MergeStrategy, Subplan};
 
 /// The merged parts of a plan, by their ids.
 #[derive(Debug, Default)]
-pub struct Columns(Vec<Merged>);
+pub struct Columns(Vec<MergedColumns>);
 
 /// A merged part.
 #[derive(Debug, Default)]
-pub struct Merged {
+pub struct MergedColumns {
     /// Its series.
     pub columns: Vec<Column>,
     /// Notes of the data nodes and of finishing.
@@ -27,7 +27,7 @@ pub struct Merged {
 
 impl Columns {
     /// Adds the next part.
-    pub fn push(&mut self, part: Merged) {
+    pub fn push(&mut self, part: MergedColumns) {
         self.0.push(part);
     }
 
@@ -67,7 +67,7 @@ impl Sources for Columns {
 ///
 /// # Errors
 /// [`Error::Execution`] where two shards yield one label set, [`Error::Internal`] where a partial is of another kind.
-pub fn columns(part: &Part, partials: Vec<Partial>) -> Result<(Vec<Column>, Notes), Error> {
+pub fn columns(part: &Subplan, partials: Vec<Partial>) -> Result<(Vec<Column>, Notes), Error> {
     let mut notes = Notes::default();
     let mut bodies = Vec::with_capacity(partials.len());
     for partial in partials {
@@ -75,12 +75,12 @@ pub fn columns(part: &Part, partials: Vec<Partial>) -> Result<(Vec<Column>, Note
         bodies.push(partial.body);
     }
     let columns = match &part.finish {
-        Finish::Concatenate { .. } => concatenate(bodies)?,
-        Finish::States => {
+        MergeStrategy::Concatenate { .. } => concatenate(bodies)?,
+        MergeStrategy::States => {
             let groups = merged(&part.fragment, bodies)?;
             finished(part, groups, &mut notes)?
         }
-        Finish::Absent(labels) => {
+        MergeStrategy::Absent(labels) => {
             let groups = merged(&part.fragment, bodies)?;
             let present = finished(part, groups, &mut notes)?;
             absent(labels, &present, part.fragment.grid)
@@ -114,7 +114,7 @@ fn merged(fragment: &PromqlFragment, bodies: Vec<PartialBody>) -> Result<Vec<Gro
     GroupState::merge_all(op, lists).map_err(|error| Error::Internal(error.to_string()))
 }
 
-fn finished(part: &Part, groups: Vec<GroupState>, notes: &mut Notes) -> Result<Vec<Column>, Error> {
+fn finished(part: &Subplan, groups: Vec<GroupState>, notes: &mut Notes) -> Result<Vec<Column>, Error> {
     let fragment = &part.fragment;
     let Some(spec) = &fragment.aggregate else { return Ok(vec![]) };
     let param = match spec.param.as_slice() {

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use tricord_fragment::AggregateSpec;
 use tricord_model::moment;
 
-use super::promql::{Finish, Part, Plan};
+use super::promql::{MergeStrategy, Plan, Subplan};
 
 /// The rest at the proxy, then one line per part.
 #[must_use]
@@ -19,12 +19,14 @@ pub fn text(plan: &Plan) -> String {
 
 /// One part: what is pushed and how it is merged.
 #[must_use]
-pub fn describe(part: &Part) -> String {
+pub fn describe(part: &Subplan) -> String {
     let fragment = &part.fragment;
     let mut out = match (&part.finish, &fragment.aggregate) {
-        (Finish::Absent(labels), _) => format!("absent {labels} unless {}", fragment.expr),
+        (MergeStrategy::Absent(labels), _) => format!("absent {labels} unless {}", fragment.expr),
         (_, Some(spec)) => format!("{} of {}", operator(spec), fragment.expr),
-        (Finish::Concatenate { relabelled: true }, None) => format!("{} (labels rewritten)", fragment.expr),
+        (MergeStrategy::Concatenate { relabelled: true }, None) => {
+            format!("{} (labels rewritten)", fragment.expr)
+        }
         (_, None) => fragment.expr.clone(),
     };
     if fragment.grid != fragment.query {
@@ -50,10 +52,10 @@ fn operator(spec: &AggregateSpec) -> String {
 
 /// How the partials of a part are put together.
 #[must_use]
-pub fn merge(part: &Part) -> &'static str {
+pub fn merge(part: &Subplan) -> &'static str {
     match part.finish {
-        Finish::Concatenate { .. } => "concatenate",
-        Finish::States => "merge states",
-        Finish::Absent(_) => "absent unless any shard has series",
+        MergeStrategy::Concatenate { .. } => "concatenate",
+        MergeStrategy::States => "merge states",
+        MergeStrategy::Absent(_) => "absent unless any shard has series",
     }
 }

@@ -58,12 +58,12 @@ pub fn streams(matchers: Vec<Vec<Matcher>>, range: LogRange, detail: StreamDetai
 
 /// Whether the answer says that something is not there, which cannot be told while shards are missing.
 #[must_use]
-pub fn tells_absence(expr: &MetricExpr) -> bool {
+pub fn uses_absent(expr: &MetricExpr) -> bool {
     match expr {
         MetricExpr::Range(range) => range.op == RangeOp::Absent,
-        MetricExpr::Vector(vector) => tells_absence(&vector.expr),
-        MetricExpr::Binary(binary) => tells_absence(&binary.left) || tells_absence(&binary.right),
-        MetricExpr::LabelReplace(replace) => tells_absence(&replace.expr),
+        MetricExpr::Vector(vector) => uses_absent(&vector.expr),
+        MetricExpr::Binary(binary) => uses_absent(&binary.left) || uses_absent(&binary.right),
+        MetricExpr::LabelReplace(replace) => uses_absent(&replace.expr),
         MetricExpr::Number(_) | MetricExpr::VectorOf(_) => false,
     }
 }
@@ -160,10 +160,10 @@ mod tests {
     #[test]
     fn absence_is_found_wherever_it_stands() {
         let bytes = volume(vec![], vec![], 1);
-        assert!(!tells_absence(&bytes));
+        assert!(!uses_absent(&bytes));
         let MetricExpr::Vector(mut vector) = bytes else { panic!("a sum") };
         let MetricExpr::Range(range) = &mut *vector.expr else { panic!("a range") };
         range.op = RangeOp::Absent;
-        assert!(tells_absence(&MetricExpr::Vector(vector)));
+        assert!(uses_absent(&MetricExpr::Vector(vector)));
     }
 }

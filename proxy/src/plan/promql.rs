@@ -18,7 +18,7 @@ use tricord_promql::seasonal::{Seasons, is_seasonal};
 use tricord_promql::storage::{Selection, Storage, StorageError};
 use tricord_promql::value::{Grid, QueryValue};
 
-use super::pushdown::{self, Place};
+use super::pushdown::{self, Locality};
 use super::target::Target;
 
 /// A query, split.
@@ -27,25 +27,25 @@ pub struct Plan {
     /// What the proxy evaluates; its `Remote` leaves name parts.
     pub rest: Expr,
     /// What data nodes compute, by the leaves' ids.
-    pub parts: Vec<Part>,
+    pub parts: Vec<Subplan>,
 }
 
 /// One fragment and what becomes of its partials.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Part {
+pub struct Subplan {
     /// What each data node runs.
     pub fragment: PromqlFragment,
     /// How many nodes its expression has.
     pub nodes: u32,
     /// How the partials become columns.
-    pub finish: Finish,
+    pub finish: MergeStrategy,
     /// The target that it is about, if it is about one alone.
     pub target: Option<Target>,
 }
 
 /// How partials become columns.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Finish {
+pub enum MergeStrategy {
     /// Series of all shards side by side.
     Concatenate {
         /// Whether labels were rewritten, so that two shards may have made one label set.
@@ -99,7 +99,7 @@ impl Plan {
     pub fn limit(&mut self, limit: u64, options: &EvalOptions) {
         let id = self.whole_part().filter(|_| limit > 0 && !options.delayed_name_removal);
         let Some(part) = id.and_then(|id| self.parts.get_mut(id)) else { return };
-        if part.finish == (Finish::Concatenate { relabelled: false }) {
+        if part.finish == (MergeStrategy::Concatenate { relabelled: false }) {
             part.fragment.first = limit.saturating_add(1);
         }
     }
@@ -111,7 +111,7 @@ struct Planner<'a> {
     several: bool,
     /// The nodes from the root to the one at hand.
     path: Vec<&'a Expr>,
-    parts: Vec<Part>,
+    parts: Vec<Subplan>,
 }
 
 impl<'a> Planner<'a> {
@@ -125,9 +125,11 @@ impl<'a> Planner<'a> {
 
     fn split_node(&mut self, expr: &'a Expr, grid: Grid) -> Result<Expr, EvalError> {
         match pushdown::place(expr) {
-            Place::Anywhere => return Ok(expr.clone()),
-            place @ (Place::Shard | Place::ShardRelabelled) if !is_range(expr) && self.suits(expr, place) => {
-                let finish = Finish::Concatenate { relabelled: place == Place::ShardRelabelled };
+            Locality::Anywhere => return Ok(expr.clone()),
+            place @ (Locality::Shard | Locality::ShardRelabelled)
+                if !is_range(expr) && self.can_push_down(expr, place) =>
+            {
+                let finish = MergeStrategy::Concatenate { relabelled: place == Locality::ShardRelabelled };
                 return Ok(self.part(expr, expr, expr.places(), grid, None, finish));
             }
             _ => {}
@@ -149,8 +151,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether data nodes can compute what has that place for the tenants that are asked.
-    fn suits(&self, expr: &Expr, place: Place) -> bool {
-        !self.several || (place == Place::Shard && pushdown::suits_tenants(expr))
+    fn can_push_down(&self, expr: &Expr, place: Locality) -> bool {
+        !self.several || (place == Locality::Shard && pushdown::suits_tenants(expr))
     }
 
     /// A subquery at the proxy: its body is a distributed query over a grid of its own.
@@ -169,7 +171,7 @@ impl<'a> Planner<'a> {
             let param_pos = aggregate.param.as_ref().map(|param| param.without_parens().pos);
             let mut places = pushed.places();
             places.extend([expr.pos, param_pos.unwrap_or_default()]);
-            return Ok(self.part(expr, pushed, places, grid, Some(spec), Finish::States));
+            return Ok(self.part(expr, pushed, places, grid, Some(spec), MergeStrategy::States));
         }
         let param = aggregate.param.as_ref().map(|param| self.split(param, grid)).transpose()?;
         let inner = self.split(&aggregate.expr, grid)?;
@@ -179,10 +181,10 @@ impl<'a> Planner<'a> {
 
     fn call(&mut self, call: &'a Call, expr: &'a Expr, grid: Grid) -> Result<Expr, EvalError> {
         if let Some((present, selector)) = pushdown::presence(call)
-            && self.suits(&present, Place::Shard)
+            && self.can_push_down(&present, Locality::Shard)
         {
             let spec = AggregateSpec { op: AggregateOp::Group, grouping: Grouping::default(), param: vec![] };
-            let finish = Finish::Absent(selector.map_or_else(Labels::empty, absent_labels));
+            let finish = MergeStrategy::Absent(selector.map_or_else(Labels::empty, absent_labels));
             return Ok(self.part(expr, &present, present.places(), grid, Some(spec), finish));
         }
         if let Some(args) = self.seasons(call, grid)? {
@@ -223,7 +225,7 @@ impl<'a> Planner<'a> {
         places: Vec<Pos>,
         grid: Grid,
         aggregate: Option<AggregateSpec>,
-        finish: Finish,
+        finish: MergeStrategy,
     ) -> Expr {
         let fragment = PromqlFragment {
             expr: pushed.to_string(),
@@ -239,7 +241,7 @@ impl<'a> Planner<'a> {
             aggregate,
         };
         let nodes = pushed.places().len() as u32;
-        let part = Part { fragment, nodes, finish, target: Target::of_expr(pushed) };
+        let part = Subplan { fragment, nodes, finish, target: Target::of_expr(pushed) };
         let id = self.parts.iter().position(|known| *known == part).unwrap_or_else(|| {
             self.parts.push(part);
             self.parts.len() - 1

@@ -16,13 +16,13 @@ use super::tenants::{STORED_LABEL, TENANT_LABEL};
 
 /// Where the value of an expression can be computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Locality {
     /// Anywhere: it depends on time alone. Scalars and texts.
     Anywhere,
     /// Where its series lie: one process' answer is the union of the shards' answers, and labels other than the name
     /// and `le` are as stored, so that equal labels still mean an equal shard.
     Shard,
-    /// As [`Place::Shard`], but with labels rewritten: two shards may yield one label set. It must be the last step of
+    /// As [`Locality::Shard`], but with labels rewritten: two shards may yield one label set. It must be the last step of
     /// a fragment, so that the proxy sees and judges such duplicates.
     ShardRelabelled,
     /// At the proxy, from the results of its parts.
@@ -30,7 +30,7 @@ pub enum Place {
 }
 
 /// What a function does with the series of its vector or range argument.
-enum Shape {
+enum FunctionClass {
     /// One series in, at most one out; labels as they were but for the name.
     PerSeries,
     /// Folds the buckets of a histogram, which differ in `le` alone.
@@ -44,7 +44,7 @@ enum Shape {
 }
 
 /// The table of functions.
-fn shape(function: Function) -> Shape {
+fn shape(function: Function) -> FunctionClass {
     use Function as F;
     match function {
         F::Rate
@@ -54,23 +54,25 @@ fn shape(function: Function) -> Shape {
         | F::Idelta
         | F::Deriv
         | F::PredictLinear
-        | F::Changes => Shape::PerSeries,
-        F::Resets | F::DoubleExponentialSmoothing => Shape::PerSeries,
+        | F::Changes => FunctionClass::PerSeries,
+        F::Resets | F::DoubleExponentialSmoothing => FunctionClass::PerSeries,
         F::AvgOverTime | F::SumOverTime | F::CountOverTime | F::MinOverTime | F::MaxOverTime => {
-            Shape::PerSeries
+            FunctionClass::PerSeries
         }
-        F::StddevOverTime | F::StdvarOverTime | F::QuantileOverTime | F::MadOverTime => Shape::PerSeries,
-        F::FirstOverTime | F::LastOverTime | F::PresentOverTime => Shape::PerSeries,
-        F::SeasonalMad | F::SeasonalMedian => Shape::PerSeries,
+        F::StddevOverTime | F::StdvarOverTime | F::QuantileOverTime | F::MadOverTime => {
+            FunctionClass::PerSeries
+        }
+        F::FirstOverTime | F::LastOverTime | F::PresentOverTime => FunctionClass::PerSeries,
+        F::SeasonalMad | F::SeasonalMedian => FunctionClass::PerSeries,
         F::TsOfFirstOverTime | F::TsOfLastOverTime | F::TsOfMaxOverTime | F::TsOfMinOverTime => {
-            Shape::PerSeries
+            FunctionClass::PerSeries
         }
         F::Abs | F::Ceil | F::Floor | F::Round | F::Sgn | F::Sqrt | F::Exp | F::Ln | F::Log2 | F::Log10 => {
-            Shape::PerSeries
+            FunctionClass::PerSeries
         }
-        F::Clamp | F::ClampMin | F::ClampMax | F::Deg | F::Rad => Shape::PerSeries,
-        F::Sin | F::Cos | F::Tan | F::Asin | F::Acos | F::Atan => Shape::PerSeries,
-        F::Sinh | F::Cosh | F::Tanh | F::Asinh | F::Acosh | F::Atanh => Shape::PerSeries,
+        F::Clamp | F::ClampMin | F::ClampMax | F::Deg | F::Rad => FunctionClass::PerSeries,
+        F::Sin | F::Cos | F::Tan | F::Asin | F::Acos | F::Atan => FunctionClass::PerSeries,
+        F::Sinh | F::Cosh | F::Tanh | F::Asinh | F::Acosh | F::Atanh => FunctionClass::PerSeries,
         F::Minute
         | F::Hour
         | F::DayOfMonth
@@ -78,17 +80,17 @@ fn shape(function: Function) -> Shape {
         | F::DayOfYear
         | F::DaysInMonth
         | F::Month
-        | F::Year => Shape::PerSeries,
-        F::Timestamp | F::StartTimestamp => Shape::PerSeries,
+        | F::Year => FunctionClass::PerSeries,
+        F::Timestamp | F::StartTimestamp => FunctionClass::PerSeries,
         F::HistogramAvg | F::HistogramCount | F::HistogramSum | F::HistogramStddev | F::HistogramStdvar => {
-            Shape::PerSeries
+            FunctionClass::PerSeries
         }
-        F::HistogramQuantile | F::HistogramFraction => Shape::Buckets,
-        F::HistogramQuantiles | F::LabelReplace | F::LabelJoin => Shape::Relabels,
-        F::Absent | F::AbsentOverTime | F::Scalar | F::Info => Shape::Whole,
-        F::Sort | F::SortDesc | F::SortByLabel | F::SortByLabelDesc => Shape::Whole,
+        F::HistogramQuantile | F::HistogramFraction => FunctionClass::Buckets,
+        F::HistogramQuantiles | F::LabelReplace | F::LabelJoin => FunctionClass::Relabels,
+        F::Absent | F::AbsentOverTime | F::Scalar | F::Info => FunctionClass::Whole,
+        F::Sort | F::SortDesc | F::SortByLabel | F::SortByLabelDesc => FunctionClass::Whole,
         F::Time | F::Pi | F::Start | F::End | F::Step | F::Range | F::MinOf | F::MaxOf | F::Vector => {
-            Shape::Timeless
+            FunctionClass::Timeless
         }
     }
 }
@@ -117,46 +119,48 @@ fn match_implies_shard(matching: &Matching) -> bool {
 
 /// Where an expression can be computed.
 #[must_use]
-pub fn place(expr: &Expr) -> Place {
+pub fn place(expr: &Expr) -> Locality {
     match &expr.kind {
-        ExprKind::Number(_) | ExprKind::String(_) => Place::Anywhere,
+        ExprKind::Number(_) | ExprKind::String(_) => Locality::Anywhere,
         ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => place(inner),
-        ExprKind::VectorSelector(_) | ExprKind::MatrixSelector(_) => Place::Shard,
+        ExprKind::VectorSelector(_) | ExprKind::MatrixSelector(_) => Locality::Shard,
         ExprKind::Subquery(subquery) => match place(&subquery.expr) {
-            Place::Shard => Place::Shard,
+            Locality::Shard => Locality::Shard,
             // A range over rewritten labels would join what the proxy has not judged yet.
-            _ => Place::Proxy,
+            _ => Locality::Proxy,
         },
         ExprKind::Call(call) => of_call(call),
         ExprKind::Binary(binary) => of_binary(binary),
-        ExprKind::Aggregate(_) | ExprKind::Remote(_) => Place::Proxy,
+        ExprKind::Aggregate(_) | ExprKind::Remote(_) => Locality::Proxy,
     }
 }
 
-fn of_call(call: &Call) -> Place {
-    let places: Vec<Place> = call.args.iter().map(place).collect();
-    let has_series = places.contains(&Place::Shard);
-    let all_near = places.iter().all(|place| matches!(place, Place::Anywhere | Place::Shard));
+fn of_call(call: &Call) -> Locality {
+    let places: Vec<Locality> = call.args.iter().map(place).collect();
+    let has_series = places.contains(&Locality::Shard);
+    let all_near = places.iter().all(|place| matches!(place, Locality::Anywhere | Locality::Shard));
     match shape(call.func) {
         // `hour()` and its kin without an argument yield a vector of no series: one, not one per shard.
-        Shape::Timeless if call.func.signature().returns == ValueType::Scalar && all_near => Place::Anywhere,
-        Shape::PerSeries | Shape::Buckets if all_near && has_series => Place::Shard,
-        Shape::Relabels if all_near && has_series => Place::ShardRelabelled,
-        _ => Place::Proxy,
+        FunctionClass::Timeless if call.func.signature().returns == ValueType::Scalar && all_near => {
+            Locality::Anywhere
+        }
+        FunctionClass::PerSeries | FunctionClass::Buckets if all_near && has_series => Locality::Shard,
+        FunctionClass::Relabels if all_near && has_series => Locality::ShardRelabelled,
+        _ => Locality::Proxy,
     }
 }
 
-fn of_binary(binary: &Binary) -> Place {
+fn of_binary(binary: &Binary) -> Locality {
     match (place(&binary.lhs), place(&binary.rhs)) {
-        (Place::Anywhere, Place::Anywhere) => Place::Anywhere,
-        (Place::Shard, Place::Anywhere) | (Place::Anywhere, Place::Shard) => Place::Shard,
-        (Place::Shard, Place::Shard)
+        (Locality::Anywhere, Locality::Anywhere) => Locality::Anywhere,
+        (Locality::Shard, Locality::Anywhere) | (Locality::Anywhere, Locality::Shard) => Locality::Shard,
+        (Locality::Shard, Locality::Shard)
             if binary.matching.as_ref().is_some_and(match_implies_shard)
                 && (binary.op.is_set() || is_unique_without_names(&binary.rhs)) =>
         {
-            Place::Shard
+            Locality::Shard
         }
-        _ => Place::Proxy,
+        _ => Locality::Proxy,
     }
 }
 
@@ -188,11 +192,11 @@ fn has_one_name(selector: &VectorSelector) -> bool {
 /// duplicates that lie on two shards.
 #[must_use]
 pub fn pushes_states(aggregate: &Aggregate) -> bool {
-    let param = aggregate.param.as_ref().is_none_or(|param| place(param) == Place::Anywhere);
-    has_states(aggregate.op) && param && place(&aggregate.expr) == Place::Shard
+    let param = aggregate.param.as_ref().is_none_or(|param| place(param) == Locality::Anywhere);
+    has_states(aggregate.op) && param && place(&aggregate.expr) == Locality::Shard
 }
 
-/// Whether data nodes can compute for each of several tenants by itself what has [`Place::Shard`]. Tenants are as shards
+/// Whether data nodes can compute for each of several tenants by itself what has [`Locality::Shard`]. Tenants are as shards
 /// then: no two have the same series. But data nodes do not know the label that tells tenants apart, so selectors that name
 /// it must agree, and there must be something else that they select by.
 #[must_use]
@@ -222,7 +226,7 @@ pub fn pushes_states_of_tenants(aggregate: &Aggregate) -> bool {
 #[must_use]
 pub fn presence(call: &Call) -> Option<(Expr, Option<&VectorSelector>)> {
     let arg = call.args.first()?.without_parens();
-    if place(arg) != Place::Shard {
+    if place(arg) != Locality::Shard {
         return None;
     }
     let selector = match &arg.kind {
@@ -247,18 +251,18 @@ pub fn presence(call: &Call) -> Option<(Expr, Option<&VectorSelector>)> {
 
 /// Whether the answer says that something is not there, which cannot be told while shards are missing.
 #[must_use]
-pub fn tells_absence(expr: &Expr) -> bool {
+pub fn uses_absent(expr: &Expr) -> bool {
     match &expr.kind {
-        ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => tells_absence(inner),
-        ExprKind::Binary(binary) => tells_absence(&binary.lhs) || tells_absence(&binary.rhs),
+        ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => uses_absent(inner),
+        ExprKind::Binary(binary) => uses_absent(&binary.lhs) || uses_absent(&binary.rhs),
         ExprKind::Aggregate(aggregate) => {
-            tells_absence(&aggregate.expr) || aggregate.param.as_ref().is_some_and(tells_absence)
+            uses_absent(&aggregate.expr) || aggregate.param.as_ref().is_some_and(uses_absent)
         }
         ExprKind::Call(call) => {
             matches!(call.func, Function::Absent | Function::AbsentOverTime)
-                || call.args.iter().any(tells_absence)
+                || call.args.iter().any(uses_absent)
         }
-        ExprKind::Subquery(subquery) => tells_absence(&subquery.expr),
+        ExprKind::Subquery(subquery) => uses_absent(&subquery.expr),
         _ => false,
     }
 }

@@ -22,7 +22,7 @@ pub const PLACE_SHIFT: u32 = 56;
 
 /// A question to one of several tenants.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Asked {
+pub struct TenantFragment {
     /// What the tenant is asked.
     pub body: FragmentBody,
     /// What becomes of its answer.
@@ -48,9 +48,9 @@ pub enum Label {
 ///
 /// # Errors
 /// [`Error::Internal`] where the text of a fragment cannot be read.
-pub fn ask(tenant: &Tenant, place: usize, body: FragmentBody) -> Result<Option<Asked>, Error> {
+pub fn ask(tenant: &Tenant, place: usize, body: FragmentBody) -> Result<Option<TenantFragment>, Error> {
     use FragmentBody as B;
-    let asked = |body, label| Some(Asked { body, label });
+    let asked = |body, label| Some(TenantFragment { body, label });
     Ok(match body {
         B::Promql(fragment) => promql(tenant, fragment)?,
         // Their order may change with the label.
@@ -131,7 +131,7 @@ fn unreadable(error: impl std::fmt::Display) -> Error {
 }
 
 /// What the planner pushes has the same matchers for the tenant in all of its selectors, see `pushdown::suits_tenants`.
-fn promql(tenant: &Tenant, mut fragment: PromqlFragment) -> Result<Option<Asked>, Error> {
+fn promql(tenant: &Tenant, mut fragment: PromqlFragment) -> Result<Option<TenantFragment>, Error> {
     if fragment.expr.contains(TENANT_LABEL) {
         let mut expr = parse(&fragment.expr, &ParserOptions::default()).map_err(unreadable)?;
         if !narrow(tenant, &mut expr) {
@@ -150,7 +150,7 @@ fn promql(tenant: &Tenant, mut fragment: PromqlFragment) -> Result<Option<Asked>
             if is_named == groups.without { Label::Groups } else { Label::Sets }
         }
     };
-    Ok(Some(Asked { body: FragmentBody::Promql(fragment), label }))
+    Ok(Some(TenantFragment { body: FragmentBody::Promql(fragment), label }))
 }
 
 /// Takes the tenant's label out of all selectors; false where one of them leaves the tenant out.
@@ -166,7 +166,11 @@ fn narrow(tenant: &Tenant, expr: &mut Expr) -> bool {
     is_asked
 }
 
-fn log_lines(tenant: &Tenant, place: usize, mut query: LogLinesQuery) -> Result<Option<Asked>, Error> {
+fn log_lines(
+    tenant: &Tenant,
+    place: usize,
+    mut query: LogLinesQuery,
+) -> Result<Option<TenantFragment>, Error> {
     let LogqlExpr::Log(mut log) = parse_checked(&query.query).map_err(unreadable)? else {
         return Err(unreadable("it has no lines"));
     };
@@ -175,7 +179,7 @@ fn log_lines(tenant: &Tenant, place: usize, mut query: LogLinesQuery) -> Result<
     make_label(tenant, &mut log);
     query.query = LogqlExpr::Log(log).to_string();
     query.from = query.from.map(|from| place_for(place, from));
-    Ok(Some(Asked { body: FragmentBody::LogLines(query), label: Label::Sets }))
+    Ok(Some(TenantFragment { body: FragmentBody::LogLines(query), label: Label::Sets }))
 }
 
 /// A place between lines of all tenants, as one of them knows it. Lines of one time and of streams with the same labels are
@@ -212,7 +216,7 @@ fn names_tenant(text: &str) -> bool {
     text.contains(TENANT_LABEL)
 }
 
-fn log_series(tenant: &Tenant, mut query: LogSeriesQuery) -> Result<Option<Asked>, Error> {
+fn log_series(tenant: &Tenant, mut query: LogSeriesQuery) -> Result<Option<TenantFragment>, Error> {
     let LogqlExpr::Metric(MetricExpr::Range(mut range)) = parse_checked(&query.query).map_err(unreadable)?
     else {
         return Err(unreadable("it has no range"));
@@ -236,10 +240,10 @@ fn log_series(tenant: &Tenant, mut query: LogSeriesQuery) -> Result<Option<Asked
         make_label(tenant, &mut range.log);
     }
     query.query = range.to_string();
-    Ok(Some(Asked { body: FragmentBody::LogSeries(query), label: Label::Nothing }))
+    Ok(Some(TenantFragment { body: FragmentBody::LogSeries(query), label: Label::Nothing }))
 }
 
-fn log_streams(tenant: &Tenant, mut query: LogStreamsQuery) -> Option<Asked> {
+fn log_streams(tenant: &Tenant, mut query: LogStreamsQuery) -> Option<TenantFragment> {
     query.matchers = alternatives(tenant, &query.matchers)?;
     let label = match &mut query.detail {
         StreamDetail::Counts | StreamDetail::Totals | StreamDetail::Labels => Label::Sets,
@@ -264,7 +268,7 @@ fn log_streams(tenant: &Tenant, mut query: LogStreamsQuery) -> Option<Asked> {
             Label::Nothing
         }
     };
-    Some(Asked { body: FragmentBody::LogStreams(query), label })
+    Some(TenantFragment { body: FragmentBody::LogStreams(query), label })
 }
 
 #[cfg(test)]

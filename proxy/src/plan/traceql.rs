@@ -8,7 +8,7 @@ use tricord_traceql::is_local;
 use tricord_traceql::metric::{Fold, Grid};
 use tricord_traceql::search::{local_filter, required};
 
-use super::tree::{At, Step, step};
+use super::tree::{ExecutionSite, Step, step};
 
 /// Spans that data nodes read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -21,7 +21,7 @@ pub struct SpanRead {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
     /// Which traces are read whole then.
-    pub whole_traces: WholeTraces,
+    pub whole_traces: FullTraceReads,
     /// The parts of the query that take whole traces to know.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub because_of: Vec<String>,
@@ -30,7 +30,7 @@ pub struct SpanRead {
 /// Which traces are read whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum WholeTraces {
+pub enum FullTraceReads {
     /// None: spans alone tell everything.
     None,
     /// Those of the answer.
@@ -48,25 +48,26 @@ pub fn traces(stages: &[Stage], query: &TraceqlSearch) -> Step<SpanRead> {
         end_ns: query.end_ns,
         filter: required(stages).map(|filter| format!("{{ {filter} }}")),
         whole_traces: match local_filter(stages) {
-            Some(_) => WholeTraces::Answered,
-            None => WholeTraces::Candidates,
+            Some(_) => FullTraceReads::Answered,
+            None => FullTraceReads::Candidates,
         },
         because_of,
     };
     let newest = format!("newest {}", query.limit);
-    let pushed = step(At::DataNodes, format!("{newest} of {}", query.query), None, vec![reading(read)]);
-    step(At::Proxy, format!("part 0: {newest} of all shards"), Some(0), vec![pushed])
+    let pushed =
+        step(ExecutionSite::DataNodes, format!("{newest} of {}", query.query), None, vec![reading(read)]);
+    step(ExecutionSite::Proxy, format!("part 0: {newest} of all shards"), Some(0), vec![pushed])
 }
 
 /// The tree of series.
 #[must_use]
 pub fn series(series: &Series, grid: Grid) -> Step<SpanRead> {
     let root = of_series(series, grid, &mut 0);
-    root.unwrap_or_else(|| step(At::Proxy, format!("constant {series}"), None, vec![]))
+    root.unwrap_or_else(|| step(ExecutionSite::Proxy, format!("constant {series}"), None, vec![]))
 }
 
 fn reading(read: SpanRead) -> Step<SpanRead> {
-    Step { read: Some(read), ..step(At::DataNodes, "read spans".to_owned(), None, vec![]) }
+    Step { read: Some(read), ..step(ExecutionSite::DataNodes, "read spans".to_owned(), None, vec![]) }
 }
 
 /// The step of series; none for a number. `next` is the place of the next metric, in the order of the text.
@@ -88,7 +89,7 @@ fn of_series(series: &Series, grid: Grid, next: &mut usize) -> Option<Step<SpanR
         }
     };
     let steps = inputs.into_iter().filter_map(|input| of_series(input, grid, next)).collect();
-    Some(step(At::Proxy, does, None, steps))
+    Some(step(ExecutionSite::Proxy, does, None, steps))
 }
 
 fn of_metric(id: usize, metric: &Metric, grid: Grid) -> Step<SpanRead> {
@@ -115,11 +116,11 @@ fn of_metric(id: usize, metric: &Metric, grid: Grid) -> Step<SpanRead> {
         start_ns: time(grid.begin_ns()),
         end_ns: time(grid.end_ns()),
         filter: required(&metric.spans).map(|filter| format!("{{ {filter} }}")),
-        whole_traces: if is_local { WholeTraces::None } else { WholeTraces::Candidates },
+        whole_traces: if is_local { FullTraceReads::None } else { FullTraceReads::Candidates },
         because_of: reasons.0,
     };
-    let pushed = step(At::DataNodes, metric.to_string(), None, vec![reading(read)]);
-    step(At::Proxy, format!("part {id}: merge states"), Some(id), vec![pushed])
+    let pushed = step(ExecutionSite::DataNodes, metric.to_string(), None, vec![reading(read)]);
+    step(ExecutionSite::Proxy, format!("part {id}: merge states"), Some(id), vec![pushed])
 }
 
 /// The parts of a query that a span alone does not tell, each once.
@@ -200,7 +201,7 @@ mod tests {
                 read.because_of.join(" ")
             )
         });
-        let at = if step.at == At::Proxy { "" } else { "* " };
+        let at = if step.at == ExecutionSite::Proxy { "" } else { "* " };
         out.push(
             format!("{}{at}{}{}", "  ".repeat(depth), step.does, read.unwrap_or_default())
                 .trim_end()

@@ -11,12 +11,12 @@ use tricord_promql::storage::{Selection, Storage, StorageError};
 use tricord_promql::value::{Column, Grid};
 
 use super::explain::{describe, merge};
-use super::promql::{Part, Plan};
+use super::promql::{Plan, Subplan};
 
 /// Where a step runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum At {
+pub enum ExecutionSite {
     /// In the proxy, over what data nodes have answered.
     Proxy,
     /// On the data nodes, each over the shards that it is asked for.
@@ -27,7 +27,7 @@ pub enum At {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Step<R = Read> {
     /// Where it runs.
-    pub at: At,
+    pub at: ExecutionSite,
     /// What it does, in the words of PromQL where it has any.
     pub does: String,
     /// The part of the plan that comes from the data nodes here.
@@ -62,12 +62,12 @@ pub fn tree(plan: &Plan, grid: Grid, options: &EvalOptions) -> Step {
     let builder = Builder { plan, options };
     let mut root = builder
         .step(&plan.rest)
-        .unwrap_or_else(|| step(At::Proxy, format!("constant {}", plan.rest), None, vec![]));
+        .unwrap_or_else(|| step(ExecutionSite::Proxy, format!("constant {}", plan.rest), None, vec![]));
     root.steps.extend(builder.raw_reads(grid));
     root
 }
 
-pub(super) fn step<R>(at: At, does: String, part: Option<usize>, steps: Vec<Step<R>>) -> Step<R> {
+pub(super) fn step<R>(at: ExecutionSite, does: String, part: Option<usize>, steps: Vec<Step<R>>) -> Step<R> {
     Step { at, does, part, read: None, steps }
 }
 
@@ -112,32 +112,32 @@ impl Builder<'_> {
             }
             ExprKind::Subquery(subquery) => ("subquery".to_owned(), vec![&subquery.expr]),
             ExprKind::VectorSelector(_) | ExprKind::MatrixSelector(_) => {
-                return Some(step(At::Proxy, format!("select {expr}"), None, vec![]));
+                return Some(step(ExecutionSite::Proxy, format!("select {expr}"), None, vec![]));
             }
         };
         let steps = inputs.into_iter().filter_map(|input| self.step(input)).collect();
-        Some(step(At::Proxy, does, None, steps))
+        Some(step(ExecutionSite::Proxy, does, None, steps))
     }
 
     /// What comes from the data nodes, and what they read for it.
-    fn part(&self, id: usize, part: &Part) -> Step {
-        let pushed = step(At::DataNodes, describe(part), None, self.reads(part));
-        step(At::Proxy, format!("part {id}: {}", merge(part)), Some(id), vec![pushed])
+    fn part(&self, id: usize, part: &Subplan) -> Step {
+        let pushed = step(ExecutionSite::DataNodes, describe(part), None, self.reads(part));
+        step(ExecutionSite::Proxy, format!("part {id}: {}", merge(part)), Some(id), vec![pushed])
     }
 
     /// The engine itself knows best what it reads: it is run over nothing.
-    fn reads(&self, part: &Part) -> Vec<Step> {
+    fn reads(&self, part: &Subplan) -> Vec<Step> {
         let Ok(expr) = parse(&part.fragment.expr, &ParserOptions::default()) else { return vec![] };
         let recorder = Recorder::default();
         // The answer, which is empty, does not matter, nor whether there is one.
-        let _ = evaluate_part(&expr, part.fragment.grid, &recorder, &Nothing, self.options);
+        let _ = evaluate_part(&expr, part.fragment.grid, &recorder, &EmptySources, self.options);
         recorder.into_steps()
     }
 
     /// What selectors that are left at the proxy read.
     fn raw_reads(&self, grid: Grid) -> Vec<Step> {
         let recorder = Recorder::default();
-        let _ = evaluate(&self.plan.rest, grid, &recorder, &Nothing, self.options);
+        let _ = evaluate(&self.plan.rest, grid, &recorder, &EmptySources, self.options);
         recorder.into_steps()
     }
 }
@@ -148,9 +148,9 @@ fn operator(op: BinaryOp, lhs: Option<String>, rhs: Option<String>) -> String {
 }
 
 /// Parts without series.
-struct Nothing;
+struct EmptySources;
 
-impl Sources for Nothing {
+impl Sources for EmptySources {
     fn columns(&self, _id: usize) -> Option<&[Column]> {
         Some(&[])
     }
@@ -184,7 +184,7 @@ impl Recorder {
             let read = Read { from_ms, until_ms, estimated: None, query };
             Step {
                 read: Some(read),
-                ..step(At::DataNodes, format!("read {{{}}}", matchers.join(", ")), None, vec![])
+                ..step(ExecutionSite::DataNodes, format!("read {{{}}}", matchers.join(", ")), None, vec![])
             }
         };
         self.0.into_inner().into_iter().map(read).collect()
@@ -217,7 +217,7 @@ mod tests {
 
     fn lines(step: &Step, depth: usize, out: &mut Vec<String>) {
         let range = step.read.as_ref().map(|r| format!(" {}..{}", r.from_ms, r.until_ms)).unwrap_or_default();
-        let at = if step.at == At::Proxy { "" } else { "* " };
+        let at = if step.at == ExecutionSite::Proxy { "" } else { "* " };
         out.push(format!("{}{at}{}{range}", "  ".repeat(depth), step.does));
         step.steps.iter().for_each(|step| lines(step, depth + 1, out));
     }

@@ -21,21 +21,21 @@ struct Inner {
     /// again run then.
     max_running: usize,
     max_waiting: usize,
-    turns: Mutex<Turns>,
+    turns: Mutex<AdmissionQueue>,
     metrics: Metrics,
 }
 
 #[derive(Default)]
-struct Turns {
+struct AdmissionQueue {
     running: usize,
     waiting: usize,
-    tenants: HashMap<String, OfTenant>,
+    tenants: HashMap<String, TenantQueue>,
     /// Tenants with queries that wait; the next turn is the first one's.
     order: VecDeque<String>,
 }
 
 #[derive(Default)]
-struct OfTenant {
+struct TenantQueue {
     running: usize,
     waiting: VecDeque<Waiter>,
     at_once: usize,
@@ -49,7 +49,7 @@ struct Waiter {
 /// A query's permit; ends when dropped.
 pub(crate) struct Permit {
     _running: Counted,
-    turn: Turn,
+    turn: RunningSlot,
 }
 
 impl std::fmt::Debug for Permit {
@@ -59,14 +59,14 @@ impl std::fmt::Debug for Permit {
 }
 
 /// A place among those that run.
-struct Turn {
+struct RunningSlot {
     of: Arc<Inner>,
     tenant: String,
     /// Whoever ends it gives the place to the next one himself.
     is_quiet: bool,
 }
 
-impl Turns {
+impl AdmissionQueue {
     /// What each tenant may have at least: an equal part of all.
     fn part(&self, max: usize) -> usize {
         let others = self.tenants.values().filter(|of| of.running > 0 || !of.waiting.is_empty()).count();
@@ -111,7 +111,7 @@ impl Turns {
 
 impl Inner {
     /// Gives permits to those who wait, as long as there are some.
-    fn go_on(self: &Arc<Self>) {
+    fn dispatch_waiters(self: &Arc<Self>) {
         loop {
             let next = self.turns.lock().next(self.max_running);
             let Some((tenant, waiter)) = next else { return };
@@ -123,12 +123,12 @@ impl Inner {
     }
 
     fn permit(self: &Arc<Self>, tenant: String) -> Permit {
-        let turn = Turn { of: Arc::clone(self), tenant, is_quiet: false };
+        let turn = RunningSlot { of: Arc::clone(self), tenant, is_quiet: false };
         Permit { _running: Counted::new(&self.metrics.running), turn }
     }
 }
 
-impl Drop for Turn {
+impl Drop for RunningSlot {
     fn drop(&mut self) {
         let mut turns = self.of.turns.lock();
         turns.running -= 1;
@@ -140,7 +140,7 @@ impl Drop for Turn {
         }
         drop(turns);
         if !self.is_quiet {
-            self.of.go_on();
+            self.of.dispatch_waiters();
         }
     }
 }
@@ -165,7 +165,7 @@ impl AdmissionLimit {
             return Ok(self.0.permit(tenant.to_owned()));
         };
         // What it may have meanwhile.
-        self.0.go_on();
+        self.0.dispatch_waiters();
         let _queued = Counted::new(&self.0.metrics.queued);
         let left = deadline.saturating_duration_since(Instant::now());
         match tokio::time::timeout(left, &mut waiting).await {
@@ -214,7 +214,7 @@ impl AdmissionLimit {
     }
 }
 
-impl Turns {
+impl AdmissionQueue {
     /// Lets go of queries whose callers wait no more.
     fn forget_those_who_left(&mut self) {
         let Self { tenants, waiting, order, .. } = self;

@@ -12,8 +12,8 @@ use super::{Engine, LIGHT_PARTIAL_BYTES};
 use crate::error::Error;
 use crate::merge::tenants::{join_traces, label};
 use crate::plan::target::Target;
-use crate::plan::tenants::{Asked, ask};
-use crate::scatter::{CallReport, Job, Scattered, Shards, Spread};
+use crate::plan::tenants::{TenantFragment, ask};
+use crate::scatter::{CallReport, Job, ReplicaSelection, ScatterResult, Shards};
 use crate::tenants::Tenants;
 
 /// Which data nodes are asked, and how.
@@ -24,7 +24,7 @@ pub(crate) struct Asking {
     /// Where.
     pub(crate) shards: Shards,
     /// How it is spread over replicas.
-    pub(crate) spread: Spread,
+    pub(crate) spread: ReplicaSelection,
     /// The time of asking, in milliseconds.
     pub(crate) now_ms: i64,
     /// When the asker gives up.
@@ -42,7 +42,7 @@ impl Engine {
         tenants: &Tenants,
         body: FragmentBody,
         asking: &Asking,
-    ) -> Result<Scattered, Error> {
+    ) -> Result<ScatterResult, Error> {
         match tenants.all() {
             [tenant] => self.scatter.run(&self.job(tenant, body, asking)).await,
             _ => Box::pin(self.ask_several(tenants, body, asking)).await,
@@ -54,7 +54,7 @@ impl Engine {
         tenants: &Tenants,
         body: FragmentBody,
         asking: &Asking,
-    ) -> Result<Scattered, Error> {
+    ) -> Result<ScatterResult, Error> {
         let is_backward = matches!(&body, FragmentBody::LogLines(query) if !query.forward);
         let is_bounded = matches!(body, FragmentBody::Promql(_) | FragmentBody::Raw(_));
         let shown_spans = match &body {
@@ -73,7 +73,7 @@ impl Engine {
             // Lines that nothing else tells apart are in the order of their tenants.
             answers.reverse();
         }
-        let mut all = Scattered::default();
+        let mut all = ScatterResult::default();
         answers.into_iter().for_each(|answer| all.add(answer));
         join_traces(&mut all.partials, shown_spans as usize);
         if is_bounded {
@@ -87,9 +87,9 @@ impl Engine {
         &self,
         tenant: &Tenant,
         place: usize,
-        Asked { body, label: how }: Asked,
+        TenantFragment { body, label: how }: TenantFragment,
         asking: &Asking,
-    ) -> Result<Scattered, Error> {
+    ) -> Result<ScatterResult, Error> {
         let mut answer = self.scatter.run(&self.job(tenant, body, asking)).await?;
         let is_heavy = answer.calls.iter().map(|call| call.bytes).sum::<u64>() > LIGHT_PARTIAL_BYTES;
         let (mut partials, tenant) = (std::mem::take(&mut answer.partials), tenant.clone());

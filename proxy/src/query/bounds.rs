@@ -11,7 +11,7 @@ use crate::tenants::Tenants;
 
 /// The bounds of one tenant's queries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Bounds {
+pub(crate) struct TenantQueryLimits {
     /// What each may read and hold.
     pub(crate) limits: QueryLimits,
     /// The longest time for one.
@@ -20,7 +20,7 @@ pub(crate) struct Bounds {
     pub(crate) at_once: usize,
 }
 
-impl Bounds {
+impl TenantQueryLimits {
     /// With what is said of a tenant; 0 says nothing.
     fn overridden(self, by: &LimitOverrides) -> Self {
         let said = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
@@ -50,8 +50,8 @@ impl Bounds {
 
 impl Engine {
     /// What queries over these tenants may take: of several, what each of them allows.
-    pub(crate) fn bounds(&self, tenants: &Tenants) -> Bounds {
-        let by_settings = Bounds {
+    pub(crate) fn bounds(&self, tenants: &Tenants) -> TenantQueryLimits {
+        let by_settings = TenantQueryLimits {
             limits: self.settings.limits(),
             timeout: self.settings.query_timeout,
             at_once: self.settings.config.max_concurrent_queries,
@@ -60,7 +60,7 @@ impl Engine {
         let of = |tenant: &tricord_model::Tenant| {
             map.limits.get(tenant.as_str()).map_or(by_settings, |by| by_settings.overridden(by))
         };
-        tenants.all().iter().map(of).reduce(Bounds::and).unwrap_or(by_settings)
+        tenants.all().iter().map(of).reduce(TenantQueryLimits::and).unwrap_or(by_settings)
     }
 
     /// Waits for a turn of these tenants.
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn a_tenant_has_its_own_bounds_and_several_have_the_least() {
         let limits = QueryLimits { max_samples: 10, max_series: 20, max_bytes: 30 };
-        let all = Bounds { limits, timeout: Duration::from_secs(9), at_once: 5 };
+        let all = TenantQueryLimits { limits, timeout: Duration::from_secs(9), at_once: 5 };
         let more = all.overridden(&LimitOverrides { max_query_samples: Some(50), ..Default::default() });
         let less = all.overridden(&LimitOverrides {
             max_query_ms: Some(7),

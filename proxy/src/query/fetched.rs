@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use tricord_model::{Labels, Matcher, Points};
 use tricord_promql::storage::{Selection, Storage, StorageError};
 
-use crate::error::{HOLD_FEWER_SAMPLES, TOO_MANY_SAMPLES};
+use crate::error::{TOO_MANY_SAMPLES, TOO_MANY_SAMPLES_HINT};
 
 /// A selection that the evaluation made.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct PendingSelection {
     pub(super) matchers: Vec<Matcher>,
     pub(super) after_ms: i64,
     pub(super) until_ms: i64,
@@ -23,20 +23,20 @@ type Series = Arc<Vec<(Labels, Points)>>;
 
 /// What was fetched so far, and what is missing.
 #[derive(Debug, Default)]
-pub(super) struct Fetched {
-    known: Vec<(Wanted, Series)>,
-    wanted: Mutex<Vec<Wanted>>,
+pub(super) struct RawSampleCache {
+    known: Vec<(PendingSelection, Series)>,
+    wanted: Mutex<Vec<PendingSelection>>,
 }
 
-impl Clone for Fetched {
+impl Clone for RawSampleCache {
     fn clone(&self) -> Self {
         Self { known: self.known.clone(), wanted: Mutex::default() }
     }
 }
 
-impl Fetched {
+impl RawSampleCache {
     /// The selections that were missing since the last call.
-    pub(super) fn take_wanted(&self) -> Vec<Wanted> {
+    pub(super) fn take_wanted(&self) -> Vec<PendingSelection> {
         std::mem::take(&mut self.wanted.lock())
     }
 
@@ -46,14 +46,14 @@ impl Fetched {
     }
 
     /// Adds the samples of a selection.
-    pub(super) fn put(&mut self, wanted: Wanted, series: Vec<(Labels, Points)>) {
+    pub(super) fn put(&mut self, wanted: PendingSelection, series: Vec<(Labels, Points)>) {
         self.known.push((wanted, Arc::new(series)));
     }
 }
 
-impl Storage for Fetched {
+impl Storage for RawSampleCache {
     fn select(&self, selection: &Selection<'_>) -> Result<Vec<(Labels, Points)>, StorageError> {
-        let wanted = Wanted {
+        let wanted = PendingSelection {
             matchers: selection.matchers.to_vec(),
             after_ms: selection.after_ms,
             until_ms: selection.until_ms,
@@ -67,7 +67,7 @@ impl Storage for Fetched {
         };
         let samples: usize = series.iter().map(|(_, points)| points.len()).sum();
         if samples as u64 > selection.max_samples {
-            let text = format!("{TOO_MANY_SAMPLES}: {HOLD_FEWER_SAMPLES}");
+            let text = format!("{TOO_MANY_SAMPLES}: {TOO_MANY_SAMPLES_HINT}");
             return Err(StorageError::Limit(text));
         }
         Ok(series.to_vec())

@@ -15,7 +15,7 @@ const UNCOUNTED_BYTES: u64 = 64 << 10;
 /// How long an answer waits for memory that others are about to give back, and how often it looks. It keeps its permit
 /// meanwhile, for which others wait.
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// What a series takes beside its values: labels, and the lists that it is made of.
 pub(crate) const SERIES_BYTES: u64 = 256;
 /// What a line takes beside its text.
@@ -25,12 +25,12 @@ const HISTOGRAM_BYTES: u64 = 512;
 
 /// A turn and memory, given back when dropped. Either may be missing.
 #[derive(Debug, Default)]
-pub(crate) struct Held {
+pub(crate) struct QueryResources {
     permit: Option<Permit>,
     memory: Option<Reservation>,
 }
 
-impl Held {
+impl QueryResources {
     /// A turn, and nothing in memory yet.
     pub(crate) fn new(permit: Permit) -> Self {
         Self { permit: Some(permit), memory: None }
@@ -38,7 +38,7 @@ impl Held {
 
     /// So many bytes, if there is room for them now.
     pub(crate) fn at_once(bytes: u64, budget: &MemoryBudget) -> Option<Self> {
-        let mut growing = Growing { bytes, ..Growing::new(budget) };
+        let mut growing = GrowingReservation { bytes, ..GrowingReservation::new(budget) };
         growing.fits().then(|| growing.held())
     }
 
@@ -52,12 +52,12 @@ impl Held {
     }
 
     /// Whether the query still has its permit.
-    pub(crate) fn has_turn(&self) -> bool {
+    pub(crate) fn has_permit(&self) -> bool {
         self.permit.is_some()
     }
 
     /// Lets the next query in, though this one still holds its memory.
-    pub(crate) fn end_turn(&mut self) {
+    pub(crate) fn release_permit(&mut self) {
         self.permit = None;
     }
 
@@ -78,13 +78,13 @@ impl Held {
 }
 
 /// Memory for what a data node answers, which is known bit by bit.
-pub(crate) struct Growing<'a> {
+pub(crate) struct GrowingReservation<'a> {
     budget: &'a MemoryBudget,
     memory: Option<Reservation>,
     bytes: u64,
 }
 
-impl<'a> Growing<'a> {
+impl<'a> GrowingReservation<'a> {
     pub(crate) fn new(budget: &'a MemoryBudget) -> Self {
         Self { budget, memory: None, bytes: 0 }
     }
@@ -103,7 +103,7 @@ impl<'a> Growing<'a> {
         }
         let waited = async {
             while !self.fits() {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         tokio::time::timeout(MEMORY_WAIT, waited).await.map_err(|_| refuse(self.bytes, self.budget))
@@ -123,8 +123,8 @@ impl<'a> Growing<'a> {
     }
 
     /// What is held in the end.
-    pub(crate) fn held(self) -> Held {
-        Held { permit: None, memory: self.memory }
+    pub(crate) fn held(self) -> QueryResources {
+        QueryResources { permit: None, memory: self.memory }
     }
 }
 

@@ -9,8 +9,8 @@ use std::fmt::Write as _;
 use tricord_model::moment;
 use tricord_view::many;
 
-use crate::plan::tree::{At, Step};
-use crate::query::{Answer, PartReport, Timings};
+use crate::plan::tree::{ExecutionSite, Step};
+use crate::query::{PartReport, QueryResult, Timings};
 use crate::scatter::CallReport;
 pub use parts::{ExplainedParts, RanParts, explain_parts};
 
@@ -24,7 +24,7 @@ pub struct Explained<'a> {
     /// The plan.
     pub tree: &'a Step,
     /// What running it took; nothing where it was only planned.
-    pub answer: Option<&'a Answer>,
+    pub answer: Option<&'a QueryResult>,
     /// The whole time, in microseconds.
     pub micros: u64,
 }
@@ -70,7 +70,7 @@ struct Beside {
     below: Vec<String>,
 }
 
-fn beside(step: &Step, answer: Option<&Answer>) -> Beside {
+fn beside(step: &Step, answer: Option<&QueryResult>) -> Beside {
     let (mut behind, mut below) = (String::new(), Vec::new());
     let report: Option<&PartReport> = step.part.and_then(|id| answer?.parts.get(id));
     if let Some(report) = report {
@@ -94,7 +94,7 @@ fn write_step<R>(
     first: &str,
     rest: &str,
 ) {
-    let at = if step.at == At::Proxy { "proxy" } else { "data nodes" };
+    let at = if step.at == ExecutionSite::Proxy { "proxy" } else { "data nodes" };
     let Beside { behind, below } = beside(step);
     let _ = writeln!(out, "{first}{at}: {}{behind}", step.does);
     let last = (step.steps.len() + below.len()).saturating_sub(1);
@@ -166,16 +166,26 @@ mod tests {
         let (from_ms, until_ms) = (1_797_829_935_220, 1_797_830_000_000);
         let query = LabelQuery { matchers: vec![], start_ms: from_ms, end_ms: until_ms, limit: 0 };
         let read = Read { from_ms, until_ms, estimated: None, query };
-        let tree =
-            Step { at: At::DataNodes, does: "read up".into(), part: None, read: Some(read), steps: vec![] };
+        let tree = Step {
+            at: ExecutionSite::DataNodes,
+            does: "read up".into(),
+            part: None,
+            read: Some(read),
+            steps: vec![],
+        };
         let text = explain_text(&Explained { query: "up", steps: 1, tree: &tree, answer: None, micros: 0 });
         assert!(text.ends_with("read up  2026-12-21T05:12:15.22Z to 2026-12-21T05:13:20Z\n"), "{text}");
     }
 
     #[test]
     fn a_tree_has_branches() {
-        let step =
-            |does: &str, steps| Step { at: At::Proxy, does: does.into(), part: None, read: None, steps };
+        let step = |does: &str, steps| Step {
+            at: ExecutionSite::Proxy,
+            does: does.into(),
+            part: None,
+            read: None,
+            steps,
+        };
         let tree = step("a", vec![step("b", vec![step("c", vec![])]), step("d", vec![])]);
         let text = explain_text(&Explained { query: "q", steps: 1, tree: &tree, answer: None, micros: 0 });
         let expected =

@@ -7,7 +7,7 @@ use tricord_routing::ShardMap;
 
 /// How a fragment's shards are spread over the nodes that could answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Spread {
+pub enum ReplicaSelection {
     /// Over all replicas, for work that is worth it.
     Even,
     /// Over few nodes, for lookups whose cost is the round trip.
@@ -29,12 +29,12 @@ pub(crate) fn assign(
     shards: &[ShardId],
     tried: &HashSet<(ShardId, NodeId)>,
     local: &dyn Fn(NodeId) -> bool,
-    spread: Spread,
+    spread: ReplicaSelection,
     turn: u64,
 ) -> Assignment {
     let alive: BTreeSet<NodeId> = map.nodes.iter().filter(|node| node.alive).map(|node| node.id).collect();
     let mut load: BTreeMap<NodeId, usize> = BTreeMap::new();
-    if spread == Spread::Few {
+    if spread == ReplicaSelection::Few {
         load = coverage(map, shards, tried);
     }
     let mut assignment = Assignment::default();
@@ -47,8 +47,8 @@ pub(crate) fn assign(
         let rank = |node: &&NodeId| {
             let count = load.get(node).copied().unwrap_or(0);
             let rank = match spread {
-                Spread::Even => count,
-                Spread::Few => usize::MAX - count,
+                ReplicaSelection::Even => count,
+                ReplicaSelection::Few => usize::MAX - count,
             };
             let turned = node.0.wrapping_sub(1).wrapping_add(turn) % map.nodes.len().max(1) as u64;
             (!alive.contains(node), rank, !local(**node), turned, node.0)
@@ -58,7 +58,7 @@ pub(crate) fn assign(
             assignment.nobody.push(*shard);
             continue;
         };
-        if spread == Spread::Even {
+        if spread == ReplicaSelection::Even {
             *load.entry(*node).or_default() += 1;
         }
         assignment.by_node.entry(*node).or_default().push((*shard, config.epoch));
@@ -109,7 +109,13 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(map: &ShardMap, tried: &[(u32, u64)], local: Option<u64>, spread: Spread, expected: &str) {
+    fn check(
+        map: &ShardMap,
+        tried: &[(u32, u64)],
+        local: Option<u64>,
+        spread: ReplicaSelection,
+        expected: &str,
+    ) {
         let shards: Vec<_> = map.shards.iter().map(|config| config.shard).collect();
         let tried = tried.iter().map(|(shard, node)| (ShardId(*shard), NodeId(*node))).collect();
         let got = assign(map, &shards, &tried, &|node| Some(node.0) == local, spread, 0);
@@ -130,15 +136,15 @@ mod tests {
     #[test]
     fn work_is_spread_and_lookups_are_not() {
         let all: &[u64] = &[1, 2, 3];
-        check(&map(&[all; 6], &[]), &[], None, Spread::Even, "1:0,3 2:1,4 3:2,5");
-        check(&map(&[all; 4], &[]), &[], Some(2), Spread::Few, "2:0,1,2,3");
-        check(&map(&[&[1, 2], &[2, 3], &[2, 1]], &[]), &[], None, Spread::Few, "2:0,1,2");
+        check(&map(&[all; 6], &[]), &[], None, ReplicaSelection::Even, "1:0,3 2:1,4 3:2,5");
+        check(&map(&[all; 4], &[]), &[], Some(2), ReplicaSelection::Few, "2:0,1,2,3");
+        check(&map(&[&[1, 2], &[2, 3], &[2, 1]], &[]), &[], None, ReplicaSelection::Few, "2:0,1,2");
     }
 
     #[test]
     fn the_dead_come_last_and_the_tried_never() {
-        check(&map(&[&[1, 2], &[1, 2]], &[1]), &[], None, Spread::Even, "2:0,1");
-        check(&map(&[&[1]], &[1]), &[], None, Spread::Even, "1:0");
-        check(&map(&[&[1, 2], &[1]], &[]), &[(0, 1), (1, 1)], None, Spread::Even, "2:0 nobody:[1]");
+        check(&map(&[&[1, 2], &[1, 2]], &[1]), &[], None, ReplicaSelection::Even, "2:0,1");
+        check(&map(&[&[1]], &[1]), &[], None, ReplicaSelection::Even, "1:0");
+        check(&map(&[&[1, 2], &[1]], &[]), &[(0, 1), (1, 1)], None, ReplicaSelection::Even, "2:0 nobody:[1]");
     }
 }

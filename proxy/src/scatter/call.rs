@@ -11,24 +11,24 @@ use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
 use super::{CallReport, Job, Scatter};
-use crate::query::{Growing, Held, partial_bytes};
+use crate::query::{GrowingReservation, QueryResources, partial_bytes};
 
 /// From this size on a partial is decoded off the async threads.
 const DECODE_ASIDE_BYTES: usize = 256 << 10;
 
 /// Room is made for so many spans at most before they have come.
-const MOST_RESERVED: u64 = 1 << 20;
+const MAX_PREALLOCATED_SPANS: u64 = 1 << 20;
 
 /// What a node answered.
-pub(super) struct Answered {
+pub(super) struct NodeResponse {
     pub(super) partial: Partial,
     pub(super) report: CallReport,
     /// The memory that it takes here.
-    pub(super) held: Held,
+    pub(super) held: QueryResources,
 }
 
 /// A node that did not answer.
-pub(super) struct Refused {
+pub(super) struct NodeFailure {
     pub(super) node: NodeId,
     pub(super) shards: Vec<ShardId>,
     pub(super) error: WireError,
@@ -46,7 +46,7 @@ impl Scatter {
         shards: Vec<(ShardId, Epoch)>,
         fragment: Bytes,
         may_be_behind: bool,
-    ) -> Result<Answered, Refused> {
+    ) -> Result<NodeResponse, NodeFailure> {
         let started = Instant::now();
         let ids: Vec<ShardId> = shards.iter().map(|(shard, _)| *shard).collect();
         let request = pb::ExecuteRequest {
@@ -63,7 +63,7 @@ impl Scatter {
             may_be_behind,
             in_parts: true,
         };
-        let mut incoming = Incoming::new(&self.memory);
+        let mut incoming = ResponseAssembler::new(&self.memory);
         let answer = async {
             let _permit = self.permits.acquire().await.map_err(WireError::internal)?;
             self.collect(node, request, job.fragment.limits.max_bytes, &mut incoming).await
@@ -74,9 +74,9 @@ impl Scatter {
                 let took = started.elapsed();
                 self.recent.note(took);
                 let report = self.report(node, ids, &mut partial, took, bytes);
-                Ok(Answered { partial, report, held })
+                Ok(NodeResponse { partial, report, held })
             }
-            Err(error) => Err(Refused { node, shards: ids, error, is_own: incoming.is_own }),
+            Err(error) => Err(NodeFailure { node, shards: ids, error, is_own: incoming.is_own }),
         }
     }
 
@@ -101,7 +101,7 @@ impl Scatter {
         node: NodeId,
         request: pb::ExecuteRequest,
         max_bytes: u64,
-        answer: &mut Incoming<'_>,
+        answer: &mut ResponseAssembler<'_>,
     ) -> Result<Partial, WireError> {
         let client = self.cluster.data_node(node)?;
         let mut chunks = client.execute(request).await?;
@@ -122,8 +122,8 @@ impl Scatter {
 }
 
 /// An answer that comes piece by piece, and perhaps as several partials.
-struct Incoming<'a> {
-    memory: Growing<'a>,
+struct ResponseAssembler<'a> {
+    memory: GrowingReservation<'a>,
     /// Pieces of a partial that has not ended.
     pieces: Vec<Bytes>,
     /// All bytes that came.
@@ -135,10 +135,10 @@ struct Incoming<'a> {
     is_own: bool,
 }
 
-impl<'a> Incoming<'a> {
+impl<'a> ResponseAssembler<'a> {
     fn new(memory: &'a MemoryBudget) -> Self {
         Self {
-            memory: Growing::new(memory),
+            memory: GrowingReservation::new(memory),
             pieces: Vec::new(),
             size: 0,
             partial: None,
@@ -172,7 +172,7 @@ impl<'a> Incoming<'a> {
             (none @ None, mut first) => {
                 // How many follow is known: a list that grows is there twice at times.
                 if let (PartialBody::Spans(spans), false) = (&mut first.body, first.truncated) {
-                    let all = first.stats.spans.min(MOST_RESERVED) as usize;
+                    let all = first.stats.spans.min(MAX_PREALLOCATED_SPANS) as usize;
                     spans.reserve_exact(all.saturating_sub(spans.len()));
                 }
                 *none = Some(first);

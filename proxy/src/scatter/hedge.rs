@@ -14,7 +14,7 @@ use tricord_model::{Epoch, NodeId, ShardId};
 use tricord_routing::ShardMap;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
-use super::call::{Answered, Refused};
+use super::call::{NodeFailure, NodeResponse};
 use super::{Job, Scatter, assign};
 
 /// How many calls pay for one hedge: when everything is slow, asking twice would only make it slower.
@@ -23,16 +23,16 @@ const CALLS_PER_HEDGE: i64 = 10;
 const MAX_SAVED: i64 = 32;
 
 /// What may be spent on hedges.
-pub(super) struct Allowance(AtomicI64);
+pub(super) struct HedgeBudget(AtomicI64);
 
-impl Default for Allowance {
+impl Default for HedgeBudget {
     fn default() -> Self {
         Self(AtomicI64::new(MAX_SAVED * CALLS_PER_HEDGE))
     }
 }
 
-impl Allowance {
-    fn earn(&self) {
+impl HedgeBudget {
+    fn credit(&self) {
         if self.0.load(Ordering::Relaxed) < MAX_SAVED * CALLS_PER_HEDGE {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
@@ -50,19 +50,19 @@ impl Allowance {
 /// Answers that are remembered.
 const RECENT: usize = 128;
 /// So many are enough to judge by.
-const ENOUGH: usize = 32;
+const MIN_LATENCY_SAMPLES: usize = 32;
 /// No answer is so late before this that asking twice would pay.
-const SOONEST: Duration = Duration::from_millis(20);
+const MIN_HEDGE_DELAY: Duration = Duration::from_millis(20);
 
 /// How long the latest calls took.
 #[derive(Default)]
-pub(super) struct Recent {
+pub(super) struct LatencyTracker {
     taken: Mutex<VecDeque<Duration>>,
     /// What all but one in twenty of them took at most, in microseconds; 0 while too few are known.
     p95_us: AtomicU64,
 }
 
-impl Recent {
+impl LatencyTracker {
     /// Notes a call that was answered.
     pub(super) fn note(&self, took: Duration) {
         let mut taken = self.taken.lock();
@@ -70,7 +70,7 @@ impl Recent {
             taken.pop_front();
         }
         taken.push_back(took);
-        if taken.len() < ENOUGH {
+        if taken.len() < MIN_LATENCY_SAMPLES {
             return;
         }
         let mut sorted: Vec<Duration> = taken.iter().copied().collect();
@@ -85,7 +85,7 @@ impl Recent {
     fn late_after(&self, most: Duration) -> Duration {
         match self.p95_us.load(Ordering::Relaxed) {
             0 => most,
-            us => Duration::from_micros(us).max(SOONEST).min(most),
+            us => Duration::from_micros(us).max(MIN_HEDGE_DELAY).min(most),
         }
     }
 }
@@ -99,8 +99,8 @@ impl Scatter {
         node: NodeId,
         shards: Vec<(ShardId, Epoch)>,
         fragment: Bytes,
-    ) -> Result<Vec<Answered>, Refused> {
-        self.hedges.earn();
+    ) -> Result<Vec<NodeResponse>, NodeFailure> {
+        self.hedges.credit();
         let cluster_id = map.cluster_id.clone();
         let mut first = pin!(self.call(job, cluster_id, node, shards.clone(), fragment.clone(), false));
         let mut gone = pin!(self.gone(node, &shards, job.deadline));
@@ -116,7 +116,7 @@ impl Scatter {
             () = &mut gone => return Err(refused(node, &shards)),
             () = slow => {}
         }
-        let mut second = pin!(self.elsewhere(job, &map, node, &shards, fragment));
+        let mut second = pin!(self.send_hedged(job, &map, node, &shards, fragment));
         tokio::select! {
             biased;
             answer = &mut first => return answer.map(|answer| vec![answer]),
@@ -133,14 +133,14 @@ impl Scatter {
     }
 
     /// Asks other replicas for the same shards; nothing where that is not affordable or one of them fails.
-    async fn elsewhere(
+    async fn send_hedged(
         &self,
         job: &Job,
         map: &ShardMap,
         node: NodeId,
         shards: &[(ShardId, Epoch)],
         fragment: Bytes,
-    ) -> Option<Vec<Answered>> {
+    ) -> Option<Vec<NodeResponse>> {
         let tried: HashSet<(ShardId, NodeId)> = shards.iter().map(|(shard, _)| (*shard, node)).collect();
         let ids: Vec<ShardId> = shards.iter().map(|(shard, _)| *shard).collect();
         let local = |node| self.cluster.is_local(node);
@@ -176,12 +176,12 @@ impl Scatter {
     }
 }
 
-fn refused(node: NodeId, shards: &[(ShardId, Epoch)]) -> Refused {
+fn refused(node: NodeId, shards: &[(ShardId, Epoch)]) -> NodeFailure {
     let error = WireError::new(
         WireKind::Unavailable,
         format!("data node {node} left the cluster while it was asked"),
     );
-    Refused { node, shards: shards.iter().map(|(shard, _)| *shard).collect(), error, is_own: false }
+    NodeFailure { node, shards: shards.iter().map(|(shard, _)| *shard).collect(), error, is_own: false }
 }
 
 #[cfg(test)]
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn late_is_what_one_call_in_twenty_is() {
-        let (recent, ms) = (Recent::default(), Duration::from_millis);
+        let (recent, ms) = (LatencyTracker::default(), Duration::from_millis);
         (0..31).for_each(|_| recent.note(ms(100)));
         assert_eq!(recent.late_after(ms(2_000)), ms(2_000), "too few to judge by");
         (0..1_000).for_each(|n| recent.note(ms(if n % 25 == 0 { 900 } else { 50 })));
@@ -199,15 +199,15 @@ mod tests {
         assert_eq!(recent.late_after(ms(2_000)), ms(900));
         assert_eq!(recent.late_after(ms(300)), ms(300), "no later than told");
         (0..1_000).for_each(|_| recent.note(ms(1)));
-        assert_eq!(recent.late_after(ms(2_000)), SOONEST);
+        assert_eq!(recent.late_after(ms(2_000)), MIN_HEDGE_DELAY);
     }
 
     #[test]
     fn hedges_must_be_earned() {
-        let allowance = Allowance::default();
+        let allowance = HedgeBudget::default();
         let spent = (0..100).filter(|_| allowance.spend()).count();
         assert_eq!(spent, MAX_SAVED as usize);
-        (0..CALLS_PER_HEDGE).for_each(|_| allowance.earn());
+        (0..CALLS_PER_HEDGE).for_each(|_| allowance.credit());
         assert!(allowance.spend());
         assert!(!allowance.spend());
     }

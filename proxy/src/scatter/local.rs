@@ -7,8 +7,8 @@ use std::time::Instant;
 use tricord_fragment::LocalNode;
 use tricord_model::{NodeId, ShardId};
 
-use super::{Job, Scatter, Scattered, shards_of};
-use crate::query::{Held, partial_bytes};
+use super::{Job, Scatter, ScatterResult, shards_of};
+use crate::query::{QueryResources, partial_bytes};
 
 /// A data node in this process.
 pub(super) type Local = (NodeId, Arc<dyn LocalNode>);
@@ -20,7 +20,7 @@ impl Scatter {
     }
 
     /// The answer of the node in this process, if that is the only one to ask and has it at once.
-    pub(super) fn at_once(&self, job: &Job) -> Option<Scattered> {
+    pub(super) fn at_once(&self, job: &Job) -> Option<ScatterResult> {
         let ((node, service), map, started) = (self.local.get()?, self.cluster.map(), Instant::now());
         if map.shards.is_empty() || started >= job.deadline {
             return None;
@@ -31,8 +31,8 @@ impl Scatter {
             shards.push((*id, map.shard(*id).filter(|config| config.in_sync == [*node])?.epoch));
         }
         let (mut partial, bytes) = service.at_once(&job.tenant, &shards, &job.fragment)?;
-        let held = Held::at_once(partial_bytes(&partial, bytes), &self.memory)?;
+        let held = QueryResources::at_once(partial_bytes(&partial, bytes), &self.memory)?;
         let report = self.report(*node, ids, &mut partial, started.elapsed(), bytes);
-        Some(Scattered { partials: vec![partial], missing: Vec::new(), calls: vec![report], held })
+        Some(ScatterResult { partials: vec![partial], missing: Vec::new(), calls: vec![report], held })
     }
 }

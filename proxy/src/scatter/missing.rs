@@ -6,20 +6,20 @@ use tricord_model::ShardId;
 
 /// Why an answer lacks something of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lack {
+pub enum MissingReason {
     /// No live replica answers.
     NoReplica,
     /// What was asked for is damaged on all live replicas.
     Damaged,
     /// A replica answered that cannot know whether others go on without it: the newest writes may not be there.
-    MayBeBehind,
+    PossiblyStale,
 }
 
 /// A shard for which nobody answered, or nobody who is sure to have everything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MissingShard {
     /// Why.
-    pub why: Lack,
+    pub why: MissingReason,
     /// Which one.
     pub shard: ShardId,
 }
@@ -28,7 +28,9 @@ impl MissingShard {
     /// The shards that nobody answered for, ascending, those without a live replica first.
     #[must_use]
     pub(super) fn of(shards: Vec<ShardId>, damaged: &HashSet<ShardId>) -> Vec<Self> {
-        let why = |shard: &ShardId| if damaged.contains(shard) { Lack::Damaged } else { Lack::NoReplica };
+        let why = |shard: &ShardId| {
+            if damaged.contains(shard) { MissingReason::Damaged } else { MissingReason::NoReplica }
+        };
         let mut all: Vec<Self> = shards.into_iter().map(|shard| Self { why: why(&shard), shard }).collect();
         all.sort_unstable();
         all
@@ -37,13 +39,13 @@ impl MissingShard {
     /// The numbers of those that are not there at all, ascending.
     #[must_use]
     pub fn numbers(missing: &[Self]) -> Vec<ShardId> {
-        numbers(missing.iter().filter(|missing| missing.why != Lack::MayBeBehind))
+        numbers(missing.iter().filter(|missing| missing.why != MissingReason::PossiblyStale))
     }
 
     /// The numbers of those that may lack the newest writes, ascending.
     #[must_use]
     pub fn behind(missing: &[Self]) -> Vec<ShardId> {
-        numbers(missing.iter().filter(|missing| missing.why == Lack::MayBeBehind))
+        numbers(missing.iter().filter(|missing| missing.why == MissingReason::PossiblyStale))
     }
 }
 
@@ -56,6 +58,6 @@ fn numbers<'a>(missing: impl Iterator<Item = &'a MissingShard>) -> Vec<ShardId> 
 
 impl From<ShardId> for MissingShard {
     fn from(shard: ShardId) -> Self {
-        Self { why: Lack::NoReplica, shard }
+        Self { why: MissingReason::NoReplica, shard }
     }
 }

@@ -10,12 +10,12 @@ use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 use super::survivors;
 
 /// The waits between rounds in which nobody could answer for a shard.
-const FIRST_WAIT: Duration = Duration::from_millis(25);
-const MAX_WAIT: Duration = Duration::from_millis(400);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
+const MAX_BACKOFF: Duration = Duration::from_millis(400);
 /// A shard whose configuration changes is waited for so many times as long as one without a replica. Its replicas have an epoch
 /// to sync, and a new primary may have to wait for the lease of the former one. Half of the query's time is left for
 /// an answer that says what it lacks.
-const CHANGE_WAITS: u32 = 5;
+const RECONFIGURATION_WAIT_FACTOR: u32 = 5;
 
 /// What is still to be answered.
 pub(super) struct Progress {
@@ -52,7 +52,7 @@ impl Progress {
             last_error: None,
             began,
             changing_since: None,
-            wait: FIRST_WAIT,
+            wait: INITIAL_BACKOFF,
         }
     }
 
@@ -91,14 +91,14 @@ impl Progress {
     ) -> Option<Duration> {
         let awaits_change = self.waiting.iter().any(|shard| self.is_changing(map, *shard)) && {
             let since = *self.changing_since.get_or_insert(now);
-            now - since < retry_for.saturating_mul(CHANGE_WAITS).min((deadline - since) / 2)
+            now - since < retry_for.saturating_mul(RECONFIGURATION_WAIT_FACTOR).min((deadline - since) / 2)
         };
         if now - self.began >= retry_for && !awaits_change || self.is_hopeless() {
             return None;
         }
         self.tried.clear();
         let wait = self.wait;
-        self.wait = (wait * 2).min(MAX_WAIT);
+        self.wait = (wait * 2).min(MAX_BACKOFF);
         Some(wait)
     }
 

@@ -9,10 +9,10 @@ use tricord_model::{Epoch, NodeId, ShardId};
 use tricord_routing::ShardMap;
 use tricord_wire::ErrorKind;
 
-use super::call::Answered;
-use super::missing::{Lack, MissingShard};
+use super::call::NodeResponse;
+use super::missing::{MissingReason, MissingShard};
 use super::progress::Progress;
-use super::{Job, Scatter, Scattered, batches};
+use super::{Job, Scatter, ScatterResult, batches};
 use crate::error::Error;
 
 /// Whether waiting for an ordinary answer is in vain by the map: fewer replicas are alive than a write needs, and those
@@ -38,7 +38,7 @@ impl Scatter {
         job: &Job,
         fragment: &Bytes,
         progress: &mut Progress,
-        done: &mut Scattered,
+        done: &mut ScatterResult,
     ) -> Result<(), Error> {
         progress.waiting.append(&mut progress.forlorn);
         let mut alone = false;
@@ -56,11 +56,11 @@ impl Scatter {
             });
             for answer in join_all(calls).await {
                 match answer {
-                    Ok(Answered { partial, report, held }) => {
+                    Ok(NodeResponse { partial, report, held }) => {
                         progress.waiting.retain(|shard| !report.shards.contains(shard));
                         let behind = report.shards.iter();
-                        let behind =
-                            behind.map(|shard| MissingShard { why: Lack::MayBeBehind, shard: *shard });
+                        let behind = behind
+                            .map(|shard| MissingShard { why: MissingReason::PossiblyStale, shard: *shard });
                         done.missing.extend(behind);
                         done.partials.push(partial);
                         done.calls.push(report);

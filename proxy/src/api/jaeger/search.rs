@@ -10,11 +10,13 @@ use serde_json::{Value, json};
 use tricord_fragment::trace::SearchQuery;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::traces::{Listed, SpanQueries, trace_id};
-use super::super::turn::Answer;
+use super::super::traces::{PartialList, TraceQueryExecutor, trace_id};
+use super::super::turn::ApiResponse;
 use super::conditions::{self, MAX_TRACES, Wanted, all_of, duration, limit};
 use super::convert::Trace;
-use super::{AT_ONCE, Failure, RequestContext, enveloped, enveloped_traces, load, shown_service};
+use super::{
+    Failure, MAX_CONCURRENT_LOADS, RequestContext, enveloped, enveloped_traces, load, shown_service,
+};
 use crate::Proxy;
 use crate::error::Error;
 use crate::merge::trace::decode;
@@ -23,7 +25,10 @@ use crate::merge::trace::decode;
 const DEPENDENCY_TRACES: u32 = 500;
 
 /// `GET /api/traces?service=…` or `?traceID=…`
-pub(super) async fn traces(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn traces(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let mut ids = context.params.all("traceID").map(trace_id).collect::<Result<Vec<_>, Error>>()?;
         if ids.len() as u64 > MAX_TRACES {
@@ -39,9 +44,10 @@ pub(super) async fn traces(State(proxy): State<Proxy>, context: RequestContext) 
             missing = found.missing;
         }
         let loads = ids.into_iter().map(|id| load(&queries, id));
-        let loaded: Vec<Option<Trace>> = futures::stream::iter(loads).buffered(AT_ONCE).try_collect().await?;
+        let loaded: Vec<Option<Trace>> =
+            futures::stream::iter(loads).buffered(MAX_CONCURRENT_LOADS).try_collect().await?;
         let traces = loaded.into_iter().flatten().collect();
-        let answer = enveloped_traces(traces, limit, queries.lacks(missing));
+        let answer = enveloped_traces(traces, limit, queries.missing_shards(missing));
         Ok(answer.leaving_out(queries.left_out()).holding(queries))
     };
     Ok(proxy.observe_traces(answer).await?)
@@ -93,7 +99,7 @@ fn time_range(context: &RequestContext) -> Result<(u64, u64), Error> {
 pub(super) async fn dependencies(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let end_ms = match context.params.count("endTs")? {
             0 => u64::try_from(context.now_ms).unwrap_or(0),
@@ -119,21 +125,21 @@ pub(super) async fn dependencies(
 
 /// How often one service calls another, counted over the newest traces of a range of nanoseconds.
 pub(super) async fn calls(
-    queries: &SpanQueries<'_>,
+    queries: &TraceQueryExecutor<'_>,
     range: (u64, u64),
-) -> Result<Listed<((String, String), u64)>, Error> {
+) -> Result<PartialList<((String, String), u64)>, Error> {
     let found = queries.search(all_of(vec![], range, DEPENDENCY_TRACES)).await?;
     let ids = found.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
     let items = count_calls(queries, ids).await?.into_iter().collect();
-    Ok(Listed { items, missing: queries.lacks(found.missing) })
+    Ok(PartialList { items, missing: queries.missing_shards(found.missing) })
 }
 
 async fn count_calls(
-    queries: &SpanQueries<'_>,
+    queries: &TraceQueryExecutor<'_>,
     ids: Vec<TraceId>,
 ) -> Result<BTreeMap<(String, String), u64>, Error> {
-    let loads =
-        futures::stream::iter(ids.into_iter().map(|id| queries.trace_for_now(id))).buffer_unordered(AT_ONCE);
+    let loads = futures::stream::iter(ids.into_iter().map(|id| queries.trace_with_memory(id)))
+        .buffer_unordered(MAX_CONCURRENT_LOADS);
     let mut calls = BTreeMap::new();
     let mut loads = std::pin::pin!(loads);
     while let Some(trace) = loads.next().await {

@@ -17,7 +17,7 @@ use super::super::traces::Search;
 use super::conditions::{MAX_TRACES, Wanted, all_of, filtered, limit};
 use super::search::calls;
 use super::v3::operations_of;
-use super::{AT_ONCE, RequestContext, filter, root_service, service_names, shown_service};
+use super::{MAX_CONCURRENT_LOADS, RequestContext, filter, root_service, service_names, shown_service};
 use crate::Proxy;
 use crate::error::Error;
 use crate::merge::trace::grouped;
@@ -128,11 +128,11 @@ async fn send_traces(
     outbox: &Outbox<pb::TracesData>,
 ) -> Result<Vec<MissingShard>, Error> {
     let mut missing = Vec::new();
-    for ids in ids.chunks(AT_ONCE) {
+    for ids in ids.chunks(MAX_CONCURRENT_LOADS) {
         let queries = proxy.span_queries(context).await?;
-        let loads = futures::stream::iter(ids.iter().copied().map(|id| queries.trace_for_now(id)));
-        let loaded: Vec<_> = loads.buffered(AT_ONCE).try_collect().await?;
-        missing = queries.lacks(missing);
+        let loads = futures::stream::iter(ids.iter().copied().map(|id| queries.trace_with_memory(id)));
+        let loaded: Vec<_> = loads.buffered(MAX_CONCURRENT_LOADS).try_collect().await?;
+        missing = queries.missing_shards(missing);
         outbox.leave_out(queries.left_out());
         // Others need not wait for the reader.
         drop(queries);

@@ -7,7 +7,7 @@ use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::turn::Answer;
+use super::super::turn::ApiResponse;
 use super::convert::Trace;
 use super::{Failure, enveloped_traces};
 use crate::error::Error;
@@ -16,7 +16,7 @@ use crate::error::Error;
 const MAX_BYTES: usize = 32 << 20;
 
 /// Answers OTLP's JSON as Jaeger's traces. Nothing is stored.
-pub(super) async fn transform(body: Body) -> Result<Answer, Failure> {
+pub(super) async fn transform(body: Body) -> Result<ApiResponse, Failure> {
     let refused =
         |why: &dyn std::fmt::Display| Error::BadData(format!("cannot read the spans as OTLP's JSON: {why}"));
     let body = to_bytes(body, MAX_BYTES).await.map_err(|error| refused(&error))?;

@@ -13,10 +13,12 @@ use tricord_model::TraceId;
 
 use super::super::reply::respond_trace;
 use super::super::tempo::otlp;
-use super::super::traces::{Listed, Search, trace_id};
-use super::super::turn::Answer;
+use super::super::traces::{PartialList, Search, trace_id};
+use super::super::turn::ApiResponse;
 use super::conditions::{self, Wanted, all_of, duration, filtered, limit};
-use super::{AT_ONCE, RequestContext, asked_service, root_service, service_names, shown_service};
+use super::{
+    MAX_CONCURRENT_LOADS, RequestContext, asked_service, root_service, service_names, shown_service,
+};
 use crate::Proxy;
 use crate::api::params::rfc3339;
 use crate::error::Error;
@@ -44,7 +46,9 @@ impl From<Error> for Failure {
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         respond_trace(&self.0, |status| {
-            Answer::json(&json!({ "error": { "httpCode": status.as_u16(), "message": self.0.to_string() } }))
+            ApiResponse::json(
+                &json!({ "error": { "httpCode": status.as_u16(), "message": self.0.to_string() } }),
+            )
         })
     }
 }
@@ -67,22 +71,23 @@ fn get_either<'a>(context: &'a RequestContext, name: &str) -> &'a str {
 }
 
 /// `GET /services`
-async fn services(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+async fn services(State(proxy): State<Proxy>, context: RequestContext) -> Result<ApiResponse, Failure> {
     let answer = async {
         let found = proxy.span_queries(&context).await?.services().await?;
-        Ok(Answer::json(&json!({ "services": service_names(&found.items) })).lacking(found.missing))
+        Ok(ApiResponse::json(&json!({ "services": service_names(&found.items) }))
+            .with_missing_shards(found.missing))
     };
     Ok(proxy.observe_traces(answer).await?)
 }
 
 /// `GET /operations?service=…&spanKind=…`
-async fn operations(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+async fn operations(State(proxy): State<Proxy>, context: RequestContext) -> Result<ApiResponse, Failure> {
     let answer = async {
         let (service, kind) = (context.params.get("service"), get_either(&context, "spanKind"));
         let found = operations_of(&proxy, &context, service, (kind, "internal")).await?;
         let operations: Vec<Value> =
             found.items.iter().map(|(name, kind)| json!({ "name": name, "spanKind": kind })).collect();
-        Ok(Answer::json(&json!({ "operations": operations })).lacking(found.missing))
+        Ok(ApiResponse::json(&json!({ "operations": operations })).with_missing_shards(found.missing))
     };
     Ok(proxy.observe_traces(answer).await?)
 }
@@ -94,9 +99,9 @@ pub(super) async fn operations_of(
     context: &RequestContext,
     service: &str,
     (wanted, unset): (&str, &str),
-) -> Result<Listed<(String, String)>, Error> {
+) -> Result<PartialList<(String, String)>, Error> {
     if service.is_empty() {
-        return Ok(Listed { items: Vec::new(), missing: Vec::new() });
+        return Ok(PartialList { items: Vec::new(), missing: Vec::new() });
     }
     let service = asked_service(service);
     let found = proxy.span_queries(context).await?.operations(service).await?;
@@ -107,16 +112,16 @@ pub(super) async fn operations_of(
     });
     // Once: a span without a kind may count as an internal one.
     let operations: BTreeSet<_> = operations.collect();
-    Ok(Listed { items: operations.into_iter().collect(), missing: found.missing })
+    Ok(PartialList { items: operations.into_iter().collect(), missing: found.missing })
 }
 
 /// `GET /trace-summaries?query.…`
-async fn summaries(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+async fn summaries(State(proxy): State<Proxy>, context: RequestContext) -> Result<ApiResponse, Failure> {
     let answer = async {
         let query = query(&context)?;
         let found = query.run(&proxy.span_queries(&context).await?).await?;
         let summaries: Vec<Value> = found.items.iter().map(summary).collect();
-        Ok(Answer::json(&json!({ "summaries": summaries })).lacking(found.missing))
+        Ok(ApiResponse::json(&json!({ "summaries": summaries })).with_missing_shards(found.missing))
     };
     Ok(proxy.observe_traces(answer).await?)
 }
@@ -139,17 +144,18 @@ fn summary(trace: &TraceSummary) -> Value {
 }
 
 /// `GET /traces?query.…`: whole traces.
-async fn traces(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+async fn traces(State(proxy): State<Proxy>, context: RequestContext) -> Result<ApiResponse, Failure> {
     let answer = async {
         let query = query(&context)?;
         let queries = proxy.span_queries(&context).await?;
         let found = query.run(&queries).await?;
         let ids: Vec<TraceId> = found.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
         let loads = ids.into_iter().map(|id| queries.trace(id));
-        let loaded: Vec<_> = futures::stream::iter(loads).buffered(AT_ONCE).try_collect().await?;
+        let loaded: Vec<_> =
+            futures::stream::iter(loads).buffered(MAX_CONCURRENT_LOADS).try_collect().await?;
         // Readers such as Grafana take each group of spans for a trace of its own.
         let groups = loaded.iter().flat_map(|trace| grouped(&trace.spans)).collect();
-        let answer = enveloped(groups)?.lacking(queries.lacks(found.missing));
+        let answer = enveloped(groups)?.with_missing_shards(queries.missing_shards(found.missing));
         Ok(answer.leaving_out(queries.left_out()).holding(queries))
     };
     Ok(proxy.observe_traces(answer).await?)
@@ -160,21 +166,23 @@ async fn trace(
     State(proxy): State<Proxy>,
     Path(id): Path<String>,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let id = trace_id(&id)?;
         let queries = proxy.span_queries(&context).await?;
         let groups = grouped(&queries.trace(id).await?.spans);
-        let answer = enveloped(groups)?.lacking(queries.lacks(vec![]));
+        let answer = enveloped(groups)?.with_missing_shards(queries.missing_shards(vec![]));
         Ok(answer.leaving_out(queries.left_out()).holding(queries))
     };
     Ok(proxy.observe_traces(answer).await?)
 }
 
-fn enveloped(groups: Vec<ResourceGroup>) -> Result<Answer, Error> {
+fn enveloped(groups: Vec<ResourceGroup>) -> Result<ApiResponse, Error> {
     match groups.is_empty() {
         true => Err(Error::NotFound("no traces found".to_owned())),
-        false => Ok(Answer::parts("application/json", otlp::json(groups, otlp::Form::Jaeger, None))),
+        false => {
+            Ok(ApiResponse::parts("application/json", otlp::json(groups, otlp::TraceEnvelope::Jaeger, None)))
+        }
     }
 }
 

@@ -12,27 +12,27 @@ use tricord_logql::metric::{EvalError, Part, Steps, Value, evaluate, parts};
 
 use super::Failure;
 use crate::Proxy;
-use crate::api::ran::Ran;
-use crate::api::turn::{Answer, Turn};
+use crate::api::ran::ExecutionRecorder;
+use crate::api::turn::{ApiResponse, Turn};
 use crate::api::{RequestContext, missing_text};
 use crate::error::Error;
 use crate::merge::logql as merge;
 use crate::outgoing::{Parts, chain, whole};
 use crate::plan::logql as plan;
-use crate::query::{Held, LIGHT_PARTIAL_BYTES, LINE_BYTES, SERIES_BYTES};
+use crate::query::{LIGHT_PARTIAL_BYTES, LINE_BYTES, QueryResources, SERIES_BYTES};
 use crate::render::Envelope;
-use crate::scatter::{CallReport, MissingShard, Shards, Spread, timed_out};
+use crate::scatter::{CallReport, MissingShard, ReplicaSelection, Shards, timed_out};
 
 /// A request's turn to ask for logs.
-pub(super) struct Logs<'a> {
+pub(super) struct LogQueryExecutor<'a> {
     turn: Turn<'a>,
     /// The shards that answers have lacked so far.
     missing: Mutex<BTreeSet<MissingShard>>,
-    ran: Mutex<Ran>,
+    ran: Mutex<ExecutionRecorder>,
 }
 
 /// What data nodes answered.
-struct Gathered {
+struct GatheredPartials {
     partials: Vec<Partial>,
     calls: Vec<CallReport>,
     /// Whether merging them may take long.
@@ -41,23 +41,30 @@ struct Gathered {
 
 impl Proxy {
     /// Waits for a permit to ask for logs.
-    pub(super) async fn logs<'a>(&'a self, context: &'a RequestContext) -> Result<Logs<'a>, Error> {
-        Ok(Logs { turn: self.turn(context).await?, missing: Mutex::default(), ran: Mutex::default() })
+    pub(super) async fn logs<'a>(
+        &'a self,
+        context: &'a RequestContext,
+    ) -> Result<LogQueryExecutor<'a>, Error> {
+        Ok(LogQueryExecutor {
+            turn: self.turn(context).await?,
+            missing: Mutex::default(),
+            ran: Mutex::default(),
+        })
     }
 }
 
-impl Logs<'_> {
-    async fn gather(&self, spread: Spread, body: FragmentBody) -> Result<Gathered, Error> {
+impl LogQueryExecutor<'_> {
+    async fn gather(&self, spread: ReplicaSelection, body: FragmentBody) -> Result<GatheredPartials, Error> {
         let scattered = self.turn.run(Shards::All, spread, body).await?;
         self.turn.hold(scattered.held);
         self.missing.lock().extend(self.turn.allow(scattered.missing)?);
         let bytes: u64 = scattered.calls.iter().map(|call| call.bytes).sum();
         let is_heavy = bytes > LIGHT_PARTIAL_BYTES;
-        Ok(Gathered { partials: scattered.partials, calls: scattered.calls, is_heavy })
+        Ok(GatheredPartials { partials: scattered.partials, calls: scattered.calls, is_heavy })
     }
 
     /// Takes note of what was done for the parts of a plan.
-    fn note<'g>(&self, parts: impl IntoIterator<Item = &'g mut Gathered>) {
+    fn note<'g>(&self, parts: impl IntoIterator<Item = &'g mut GatheredPartials>) {
         let mut ran = self.ran.lock();
         for (id, part) in parts.into_iter().enumerate() {
             ran.add(id, std::mem::take(&mut part.calls));
@@ -65,16 +72,16 @@ impl Logs<'_> {
     }
 
     /// What data nodes did for the query so far.
-    pub(super) fn take_ran(&self) -> Ran {
+    pub(super) fn take_ran(&self) -> ExecutionRecorder {
         std::mem::take(&mut self.ran.lock())
     }
 
     /// The first lines of a query, in its order.
     pub(super) async fn lines(&self, query: LogLinesQuery) -> Result<LogLines, Error> {
         let (limit, forward) = (query.limit as usize, query.forward);
-        let mut gathered = self.gather(Spread::Even, FragmentBody::LogLines(query)).await?;
+        let mut gathered = self.gather(ReplicaSelection::Even, FragmentBody::LogLines(query)).await?;
         self.note([&mut gathered]);
-        let Gathered { partials, is_heavy, .. } = gathered;
+        let GatheredPartials { partials, is_heavy, .. } = gathered;
         let merged =
             tricord_runtime::blocking_when(is_heavy, move || merge::lines(partials, limit, forward)).await?;
         self.turn.resize(lines_bytes(&merged))?;
@@ -89,7 +96,7 @@ impl Logs<'_> {
         interval_ns: i64,
     ) -> Result<LogLines, Error> {
         let limit = query.limit as usize;
-        let mut spaced = merge::Spaced::new(interval_ns);
+        let mut spaced = merge::IntervalSampler::new(interval_ns);
         while query.start_ns < query.end_ns && spaced.len() < limit {
             let page = self.lines(query.clone()).await?;
             let is_last = page.lines.len() < query.limit as usize;
@@ -107,7 +114,7 @@ impl Logs<'_> {
         Ok(lines)
     }
 
-    /// The value of an expression. Whoever has all values of its answer calls [`Logs::settle`].
+    /// The value of an expression. Whoever has all values of its answer calls [`LogQueryExecutor::settle`].
     pub(super) async fn evaluate(&self, expr: MetricExpr, steps: Steps) -> Result<Value, Failure> {
         let parts = parts(&expr);
         self.evaluate_parts(expr, parts, steps).await
@@ -121,11 +128,11 @@ impl Logs<'_> {
         steps: Steps,
     ) -> Result<Value, Failure> {
         let fragments = parts.into_iter().map(|part| FragmentBody::LogSeries(plan::series(part, steps)));
-        let asking = fragments.map(|fragment| self.gather(Spread::Even, fragment));
+        let asking = fragments.map(|fragment| self.gather(ReplicaSelection::Even, fragment));
         let mut gathered = try_join_all(asking).await?;
         self.note(&mut gathered);
         let missing = self.missing();
-        if !missing.is_empty() && plan::tells_absence(&expr) {
+        if !missing.is_empty() && plan::uses_absent(&expr) {
             let text = format!("absence cannot be told: {}", missing_text(&missing));
             return Err(Error::Unavailable(text).into());
         }
@@ -150,8 +157,8 @@ impl Logs<'_> {
         query: LogStreamsQuery,
         merge: impl FnOnce(Vec<Partial>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let Gathered { partials, is_heavy, .. } =
-            self.gather(Spread::Few, FragmentBody::LogStreams(query)).await?;
+        let GatheredPartials { partials, is_heavy, .. } =
+            self.gather(ReplicaSelection::Few, FragmentBody::LogStreams(query)).await?;
         tricord_runtime::blocking_when(is_heavy, move || merge(partials)).await
     }
 
@@ -167,28 +174,28 @@ impl Logs<'_> {
     }
 
     /// Returns a response with `status`, `data` and, if shards are missing, `warnings`.
-    pub(super) fn data_response(self, data: Parts) -> Answer {
+    pub(super) fn data_response(self, data: Parts) -> ApiResponse {
         let envelope = Envelope { warnings: self.warning().into_iter().collect(), ..Envelope::default() };
         let body = chain(whole(Envelope::BEGIN.to_vec()), chain(data, whole(envelope.end())));
-        self.answer(Answer::parts("application/json", body))
+        self.answer(ApiResponse::parts("application/json", body))
     }
 
     /// Returns a JSON object without an envelope, and adds `warnings` to it if shards are missing.
-    pub(super) fn object_response(self, mut object: serde_json::Value) -> Answer {
+    pub(super) fn object_response(self, mut object: serde_json::Value) -> ApiResponse {
         if let Some(warning) = self.warning() {
             object["warnings"] = serde_json::json!([warning]);
         }
-        self.answer(Answer::json(&object))
+        self.answer(ApiResponse::json(&object))
     }
 
     /// An answer that names what it lacks, and keeps what was loaded for it until it has gone out.
-    pub(super) fn answer(self, answer: Answer) -> Answer {
+    pub(super) fn answer(self, answer: ApiResponse) -> ApiResponse {
         let (missing, held) = self.finish();
-        answer.lacking(missing).holding(held)
+        answer.with_missing_shards(missing).holding(held)
     }
 
     /// What the answers have lacked, and what is held for them.
-    pub(super) fn finish(self) -> (Vec<MissingShard>, Held) {
+    pub(super) fn finish(self) -> (Vec<MissingShard>, QueryResources) {
         (self.missing(), self.turn.into())
     }
 }

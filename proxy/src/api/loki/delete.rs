@@ -10,7 +10,7 @@ use tricord_model::Deletion;
 use super::{Failure, params};
 use crate::Proxy;
 use crate::api::RequestContext;
-use crate::api::turn::Answer;
+use crate::api::turn::ApiResponse;
 use crate::delete::delete;
 use crate::error::Error;
 use crate::outgoing::whole;
@@ -50,8 +50,8 @@ pub(super) async fn begin(
 }
 
 /// `GET /delete`: no delete is ever waiting.
-pub(super) async fn list() -> Answer {
-    Answer::parts("application/json", whole(b"[]".to_vec()))
+pub(super) async fn list() -> ApiResponse {
+    ApiResponse::parts("application/json", whole(b"[]".to_vec()))
 }
 
 /// `DELETE /delete`: what is done cannot be cancelled.

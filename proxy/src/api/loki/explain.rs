@@ -11,13 +11,13 @@ use tricord_logql::ast::{Expr, LogExpr, MetricExpr};
 use tricord_logql::metric::Steps;
 use tricord_logql::{ParseError, parse};
 
-use super::ask::Logs;
+use super::ask::LogQueryExecutor;
 use super::{Failure, params};
 use crate::Proxy;
 use crate::api::RequestContext;
 use crate::api::prometheus::explain::{TEXT, analyzes, wants_text};
-use crate::api::ran::Measured;
-use crate::api::turn::Answer;
+use crate::api::ran::ExecutionStats;
+use crate::api::turn::ApiResponse;
 use crate::error::Error;
 use crate::merge::logql as merge;
 use crate::outgoing::whole;
@@ -29,12 +29,12 @@ use crate::render::{ExplainedParts, explain_parts};
 const NANOS_PER_MS: i64 = 1_000_000;
 
 /// A query with its times.
-enum Question {
+enum ExplainQuery {
     Lines { log: LogExpr, query: LogLinesQuery, interval_ns: i64 },
     Numbers { expr: MetricExpr, steps: Steps },
 }
 
-impl Question {
+impl ExplainQuery {
     /// Numbers are those of a range where one is given, else those of an instant.
     fn read(context: &RequestContext) -> Result<Self, Error> {
         let given = |name: &&str| !context.params.get(name).is_empty();
@@ -79,7 +79,7 @@ impl Question {
     }
 
     /// Runs the query as it runs when its answer is wanted.
-    async fn run(self, logs: &Logs<'_>) -> Result<(), Failure> {
+    async fn run(self, logs: &LogQueryExecutor<'_>) -> Result<(), Failure> {
         match self {
             Self::Lines { query, interval_ns: 0, .. } => drop(logs.lines(query).await?),
             Self::Lines { query, interval_ns, .. } => drop(logs.spaced_lines(query, interval_ns).await?),
@@ -91,11 +91,14 @@ impl Question {
 
 /// `GET|POST /explain`, with the parameters of `query` or `query_range`. The query is run where a time is given, unless
 /// `analyze` says otherwise; `format=text` answers the tree alone, as text.
-pub(super) async fn explain(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn explain(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let as_text = wants_text(&context)?;
         let runs = analyzes(&context, &["time", "start", "end", "since"])?;
-        let question = Question::read(&context)?;
+        let question = ExplainQuery::read(&context)?;
         let (query, steps) = (question.text(), question.steps());
         let mut tree = question.tree(params::now_ns(&context))?;
         let logs = proxy.logs(&context).await?;
@@ -105,10 +108,10 @@ pub(super) async fn explain(State(proxy): State<Proxy>, context: RequestContext)
             query: &query,
             steps: steps.map(|steps| steps.count()),
             tree: &tree,
-            ran: ran.as_ref().map(Measured::shown),
+            ran: ran.as_ref().map(ExecutionStats::shown),
         });
         if as_text {
-            return Ok(logs.answer(Answer::parts(TEXT, whole(text.into_bytes()))));
+            return Ok(logs.answer(ApiResponse::parts(TEXT, whole(text.into_bytes()))));
         }
         let mut data = json!({ "query": query, "analyzed": runs, "tree": tree, "text": text });
         if let Some(steps) = steps {
@@ -128,7 +131,7 @@ pub(super) async fn explain(State(proxy): State<Proxy>, context: RequestContext)
 }
 
 /// Asks what the streams have that the query reads.
-async fn estimate(logs: &Logs<'_>, tree: &mut Step<LogRead>) -> Result<(), Error> {
+async fn estimate(logs: &LogQueryExecutor<'_>, tree: &mut Step<LogRead>) -> Result<(), Error> {
     let mut reads: Vec<&mut LogRead> = Vec::new();
     tree.reads_mut(&mut |read| reads.push(read));
     let asking = reads.into_iter().map(|read| async move {
@@ -140,7 +143,7 @@ async fn estimate(logs: &Logs<'_>, tree: &mut Step<LogRead>) -> Result<(), Error
     try_join_all(asking).await.map(drop)
 }
 
-async fn measure(logs: &Logs<'_>, question: Question) -> Result<Measured, Failure> {
+async fn measure(logs: &LogQueryExecutor<'_>, question: ExplainQuery) -> Result<ExecutionStats, Failure> {
     let started = Instant::now();
     question.run(logs).await?;
     Ok(logs.take_ran().measured(started))

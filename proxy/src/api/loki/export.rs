@@ -22,7 +22,7 @@ use crate::Proxy;
 use crate::api::{RequestContext, missing_text};
 use crate::error::Error;
 use crate::plan::logql::{self as plan, LogRange};
-use crate::query::Held;
+use crate::query::QueryResources;
 use crate::scatter::MissingShard;
 
 /// The most lines of the first page. Further ones take as much time as has about so many bytes of text.
@@ -57,7 +57,7 @@ struct Export {
     allows_partial: bool,
     missing: Vec<MissingShard>,
     /// The memory of the page that is sent.
-    held: Held,
+    held: QueryResources,
     started: Instant,
     state: Next,
 }
@@ -124,7 +124,7 @@ impl Export {
             cursor: cursor.map(write_cursor),
             allows_partial: !params.get("partial_response").is_empty() && !context.denies_partial(),
             missing: vec![],
-            held: Held::default(),
+            held: QueryResources::default(),
             started: Instant::now(),
             state: Next::Page,
             context,
@@ -142,7 +142,7 @@ impl Export {
     }
 
     async fn page(&mut self) -> Result<Vec<u8>, Error> {
-        self.held = Held::default();
+        self.held = QueryResources::default();
         let (lines, missing, mut held) = self.ask().await?;
         if !missing.is_empty() && !self.allows_partial {
             return Err(Error::Unavailable(missing_text(&missing)));
@@ -151,7 +151,7 @@ impl Export {
         let mut text =
             tricord_runtime::blocking(move || render::exported(lines, |line| write_cursor(place(line))))
                 .await;
-        held.end_turn();
+        held.release_permit();
         held.resize(text.len() as u64, &self.proxy.engine().memory)?;
         self.held = held;
         self.missing.extend(missing);
@@ -201,7 +201,7 @@ impl Export {
     }
 
     /// The lines of the next page. Where they are too many for the limits of a query, it has fewer.
-    async fn ask(&mut self) -> Result<(LogLines, Vec<MissingShard>, Held), Error> {
+    async fn ask(&mut self) -> Result<(LogLines, Vec<MissingShard>, QueryResources), Error> {
         let LogRange { start_ns, end_ns } = self.range;
         (self.query.start_ns, self.query.end_ns) = match self.query.forward {
             true => (start_ns, end_ns.min(start_ns.saturating_add(self.span_ns))),

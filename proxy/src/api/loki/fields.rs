@@ -9,11 +9,11 @@ use tricord_logql::ast::Expr;
 use tricord_logql::parse;
 
 use self::detect::Detector;
-use super::ask::Logs;
+use super::ask::LogQueryExecutor;
 use super::{Failure, params};
 use crate::Proxy;
 use crate::api::RequestContext;
-use crate::api::turn::Answer;
+use crate::api::turn::ApiResponse;
 use crate::error::Error;
 use crate::plan::logql as plan;
 
@@ -21,7 +21,7 @@ use crate::plan::logql as plan;
 const DEFAULT_LIMIT: u64 = 1000;
 
 /// Looks for fields in the newest lines that a query finds.
-async fn detect(logs: &Logs<'_>, context: &RequestContext) -> Result<Detector, Failure> {
+async fn detect(logs: &LogQueryExecutor<'_>, context: &RequestContext) -> Result<Detector, Failure> {
     let Expr::Log(log) = parse(context.params.get("query"))? else {
         return Err(Error::BadData("fields are found in lines: give a selector".to_owned()).into());
     };
@@ -38,7 +38,10 @@ async fn detect(logs: &Logs<'_>, context: &RequestContext) -> Result<Detector, F
 }
 
 /// `GET|POST /detected_fields`
-pub(super) async fn fields(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn fields(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let limit = params::count(&context.params, "limit", DEFAULT_LIMIT)?;
         let logs = proxy.logs(&context).await?;
@@ -56,7 +59,7 @@ pub(super) async fn values(
     State(proxy): State<Proxy>,
     Path(name): Path<String>,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let limit = params::count(&context.params, "limit", DEFAULT_LIMIT)?;
         let logs = proxy.logs(&context).await?;

@@ -11,7 +11,7 @@ use tricord_model::{Labels, Matcher, with_regex_budget};
 use super::{Failure, params};
 use crate::Proxy;
 use crate::api::RequestContext;
-use crate::api::turn::Answer;
+use crate::api::turn::ApiResponse;
 use crate::error::Error;
 use crate::merge::lists;
 use crate::outgoing::list;
@@ -39,7 +39,11 @@ pub(super) fn parse_selector_or_all(text: &str) -> Result<Vec<Matcher>, ParseErr
 }
 
 /// Sorted texts out of the labels of streams.
-async fn texts(proxy: &Proxy, context: &RequestContext, detail: StreamDetail) -> Result<Answer, Failure> {
+async fn texts(
+    proxy: &Proxy,
+    context: &RequestContext,
+    detail: StreamDetail,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let query = plan::streams(selector(context)?, params::range(context)?, detail);
         let logs = proxy.logs(context).await?;
@@ -51,7 +55,10 @@ async fn texts(proxy: &Proxy, context: &RequestContext, detail: StreamDetail) ->
 }
 
 /// `GET|POST /labels`
-pub(super) async fn names(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn names(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     texts(&proxy, &context, StreamDetail::Names).await
 }
 
@@ -60,12 +67,15 @@ pub(super) async fn values(
     State(proxy): State<Proxy>,
     Path(name): Path<String>,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     texts(&proxy, &context, StreamDetail::Values(name)).await
 }
 
 /// `GET|POST /series`
-pub(super) async fn series(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn series(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let selectors = context.params.all("match[]").chain(context.params.all("match"));
         let matchers =
@@ -81,7 +91,10 @@ pub(super) async fn series(State(proxy): State<Proxy>, context: RequestContext) 
 }
 
 /// `GET|POST /detected_labels`: those worth choosing from, with how many values each has.
-pub(super) async fn detected(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn detected(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let query = plan::streams(selector(&context)?, params::range(&context)?, StreamDetail::Labels);
         let logs = proxy.logs(&context).await?;

@@ -13,11 +13,11 @@ use tricord_logql::parse;
 use tricord_model::logs::{DETECTED_LEVEL, PATTERN};
 
 use self::mine::Miner;
-use super::ask::Logs;
+use super::ask::LogQueryExecutor;
 use super::{Failure, params};
 use crate::Proxy;
 use crate::api::RequestContext;
-use crate::api::turn::Answer;
+use crate::api::turn::ApiResponse;
 use crate::error::Error;
 use crate::outgoing::whole;
 use crate::plan::logql::{self as plan, LogRange};
@@ -30,7 +30,10 @@ const MAX_PATTERNS: usize = 300;
 const LEVELS: [&str; 2] = ["detected_level", "level"];
 
 /// `GET|POST /patterns`
-pub(super) async fn patterns(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn patterns(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let Expr::Log(log) = parse(context.params.get("query"))? else {
             return Err(Error::BadData("lines have patterns: give a selector".to_owned()).into());
@@ -55,7 +58,7 @@ pub(super) async fn patterns(State(proxy): State<Proxy>, context: RequestContext
 
 /// The shapes of all lines, out of what data nodes count by pattern; none where these are too many, or nobody knows them.
 async fn counted(
-    logs: &Logs<'_>,
+    logs: &LogQueryExecutor<'_>,
     log: &LogExpr,
     range: LogRange,
     step_ns: i64,
@@ -89,7 +92,12 @@ async fn counted(
 }
 
 /// The shapes of the newest lines.
-async fn newest(logs: &Logs<'_>, log: &LogExpr, range: LogRange, step_ns: i64) -> Result<Miner, Failure> {
+async fn newest(
+    logs: &LogQueryExecutor<'_>,
+    log: &LogExpr,
+    range: LogRange,
+    step_ns: i64,
+) -> Result<Miner, Failure> {
     let lines = logs.lines(plan::lines(log, range, LINES, false)).await?;
     let is_heavy = lines.lines.len() > 100;
     let mining = move || {

@@ -9,7 +9,7 @@ use tricord_logql::parse;
 use super::{Failure, params, render};
 use crate::Proxy;
 use crate::api::RequestContext;
-use crate::api::turn::Answer;
+use crate::api::turn::ApiResponse;
 use crate::error::Error;
 use crate::merge::logql::by_stream;
 use crate::plan::logql::{self as plan, LogRange};
@@ -22,11 +22,11 @@ const CATEGORIZE: &str = "categorize-labels";
 const LIGHT_LINES: usize = 1000;
 
 /// In which form a client wants lines.
-pub(super) struct Form {
+pub(super) struct EncodingFlags {
     flags: Vec<String>,
 }
 
-impl Form {
+impl EncodingFlags {
     pub(super) fn read(headers: &HeaderMap) -> Self {
         let flags = headers.get(ENCODING_FLAGS).and_then(|flags| flags.to_str().ok()).unwrap_or_default();
         let flags = flags.split(',').map(str::trim).filter(|flag| !flag.is_empty());
@@ -45,7 +45,10 @@ impl Form {
 }
 
 /// `GET|POST /query`
-pub(super) async fn instant(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn instant(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let Expr::Metric(expr) = parse(context.params.get("query"))? else {
             let text = "an instant query has a number for an answer: ask for lines with query_range";
@@ -94,7 +97,7 @@ pub(super) async fn range(
     State(proxy): State<Proxy>,
     headers: HeaderMap,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let expr = parse(context.params.get("query"))?;
         let range = params::range(&context)?;
@@ -112,7 +115,7 @@ async fn lines(
     headers: &HeaderMap,
     log: &LogExpr,
     range: LogRange,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let (limit, forward) = (params::lines(&context.params, "limit")?, params::is_forward(&context.params)?);
     let query = plan::lines(log, range, limit, forward);
     let interval_ns = params::interval(&context.params)?;
@@ -121,7 +124,7 @@ async fn lines(
         0 => logs.lines(query).await?,
         _ => logs.spaced_lines(query, interval_ns).await?,
     };
-    let form = Form::read(headers);
+    let form = EncodingFlags::read(headers);
     let (is_heavy, categorize) = (lines.lines.len() > LIGHT_LINES, form.categorizes());
     let streams = tricord_runtime::blocking_when(is_heavy, move || by_stream(lines, categorize)).await;
     Ok(logs.data_response(render::streams(streams, &form)))
@@ -132,7 +135,7 @@ async fn numbers(
     context: &RequestContext,
     expr: MetricExpr,
     range: LogRange,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let steps = plan::steps(range, params::step(context, range)?);
     let logs = proxy.logs(context).await?;
     let value = logs.evaluate(expr, steps).await?;

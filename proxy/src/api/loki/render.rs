@@ -5,7 +5,7 @@ use std::io::Write as _;
 use tricord_fragment::log::{LineLabels, LogLine, LogLines};
 use tricord_logql::metric::{Series, Steps, Value};
 
-use super::query::Form;
+use super::query::EncodingFlags;
 use crate::merge::logql::{Stream, StreamLine};
 use crate::outgoing::{Parts, chain, list, lists, whole};
 use crate::render::{write_pairs, write_point, write_string};
@@ -13,7 +13,7 @@ use crate::render::{write_pairs, write_point, write_string};
 const NANOS_PER_MS: i64 = 1_000_000;
 
 /// The data of a query.
-fn result(kind: &str, form: Option<&Form>, result: Parts) -> Parts {
+fn result(kind: &str, form: Option<&EncodingFlags>, result: Parts) -> Parts {
     let mut head = format!("{{\"resultType\":\"{kind}\",").into_bytes();
     // Before the result, since Grafana reads the answer as a stream.
     write_flags(&mut head, form);
@@ -21,8 +21,8 @@ fn result(kind: &str, form: Option<&Form>, result: Parts) -> Parts {
     chain(whole(head), chain(result, whole(b",\"stats\":{}}".to_vec())))
 }
 
-fn write_flags(out: &mut Vec<u8>, form: Option<&Form>) {
-    let flags = form.map(Form::flags).unwrap_or_default();
+fn write_flags(out: &mut Vec<u8>, form: Option<&EncodingFlags>) {
+    let flags = form.map(EncodingFlags::flags).unwrap_or_default();
     for (at, flag) in flags.iter().enumerate() {
         out.extend_from_slice(if at == 0 { b"\"encodingFlags\":[" } else { b"," });
         write_string(out, flag);
@@ -33,12 +33,12 @@ fn write_flags(out: &mut Vec<u8>, form: Option<&Form>) {
 }
 
 /// Lines by their streams, as a query answers them.
-pub(super) fn streams(streams: Vec<Stream>, form: &Form) -> Parts {
+pub(super) fn streams(streams: Vec<Stream>, form: &EncodingFlags) -> Parts {
     result("streams", Some(form), stream_list(streams))
 }
 
 /// A message with new lines.
-pub(super) fn tail(streams: Vec<Stream>, form: &Form) -> Parts {
+pub(super) fn tail(streams: Vec<Stream>, form: &EncodingFlags) -> Parts {
     let mut head = b"{".to_vec();
     write_flags(&mut head, Some(form));
     head.extend_from_slice(b"\"streams\":");

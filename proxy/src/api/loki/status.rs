@@ -10,14 +10,14 @@ use tricord_model::logs::LEVEL_NAMES;
 use super::params::MAX_LINES;
 use crate::Proxy;
 use crate::api::RequestContext;
-use crate::api::turn::Answer;
+use crate::api::turn::ApiResponse;
 
 /// The version of Loki whose API this is: Logs Drilldown does without some of it before 3.2.
 const LOKI_VERSION: &str = "3.5.0";
 
 /// `GET /status/buildinfo`: without an envelope, unlike Prometheus.
-pub(super) async fn buildinfo() -> Answer {
-    Answer::json(&json!({
+pub(super) async fn buildinfo() -> ApiResponse {
+    ApiResponse::json(&json!({
         "version": LOKI_VERSION,
         "revision": format!("tricord-{}", env!("CARGO_PKG_VERSION")),
         "branch": "main",
@@ -28,7 +28,7 @@ pub(super) async fn buildinfo() -> Answer {
 }
 
 /// `GET /drilldown-limits`
-pub(super) async fn drilldown_limits(State(proxy): State<Proxy>, context: RequestContext) -> Answer {
+pub(super) async fn drilldown_limits(State(proxy): State<Proxy>, context: RequestContext) -> ApiResponse {
     let settings = proxy.settings();
     // 0 keeps everything, as with Loki.
     let kept_ms = settings.keep_ms(&context.tenants).unwrap_or(0);
@@ -40,7 +40,7 @@ pub(super) async fn drilldown_limits(State(proxy): State<Proxy>, context: Reques
             streams.push(rule);
         }
     }
-    Answer::json(&json!({
+    ApiResponse::json(&json!({
         "limits": {
             "discover_log_levels": true,
             "discover_service_name": [],
@@ -68,17 +68,17 @@ pub(super) async fn drilldown_limits(State(proxy): State<Proxy>, context: Reques
 /// `GET|POST /format_query`
 pub(super) async fn format_query(context: RequestContext) -> Response {
     match parse(context.params.get("query")) {
-        Ok(expr) => Answer::json(&json!({ "status": "success", "data": pretty(&expr) })).into_response(),
+        Ok(expr) => ApiResponse::json(&json!({ "status": "success", "data": pretty(&expr) })).into_response(),
         Err(error) => {
             let body = json!({ "status": "invalid-query", "error": error.0 });
-            (StatusCode::BAD_REQUEST, Answer::json(&body)).into_response()
+            (StatusCode::BAD_REQUEST, ApiResponse::json(&body)).into_response()
         }
     }
 }
 
 /// `GET|POST /index/shards`: how a client may cut a query. Data nodes share the work anyway.
-pub(super) async fn shards() -> Answer {
-    Answer::json(&json!({ "shards": [] }))
+pub(super) async fn shards() -> ApiResponse {
+    ApiResponse::json(&json!({ "shards": [] }))
 }
 
 /// `GET /rules`: groups by their namespace, as YAML.

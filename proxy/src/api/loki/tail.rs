@@ -19,7 +19,7 @@ use tricord_logql::parse;
 use tricord_runtime::now_ms;
 
 use self::seen::Seen;
-use super::query::Form;
+use super::query::EncodingFlags;
 use super::{Failure, params, render};
 use crate::Proxy;
 use crate::api::{RequestContext, guard_task};
@@ -46,7 +46,7 @@ struct Tail {
     proxy: Proxy,
     context: RequestContext,
     log: LogExpr,
-    form: Form,
+    form: EncodingFlags,
     delay_ns: i64,
     /// From here on lines are still looked for.
     from_ns: i64,
@@ -74,8 +74,8 @@ pub(super) async fn tail(
         delay_ms => delay_ms,
     };
     let (range, limit) = (params::range(&context)?, params::lines(&context.params, "limit")?);
-    let room = proxy.room_to_tail()?;
-    let (form, delay_ns) = (Form::read(&headers), delay_ms * 1_000_000);
+    let room = proxy.acquire_tail_permit()?;
+    let (form, delay_ns) = (EncodingFlags::read(&headers), delay_ms * 1_000_000);
     let (from_ns, seen) = (range.start_ns, Seen::default());
     let panics = proxy.metrics().panics.clone();
     let tail =

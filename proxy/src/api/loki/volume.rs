@@ -10,11 +10,11 @@ use tricord_logql::ast::MetricExpr;
 use tricord_logql::metric::{Series, Value};
 use tricord_model::{Matcher, with_regex_budget};
 
-use super::ask::Logs;
+use super::ask::LogQueryExecutor;
 use super::{Failure, labels, params, render};
 use crate::Proxy;
 use crate::api::RequestContext;
-use crate::api::turn::Answer;
+use crate::api::turn::ApiResponse;
 use crate::error::Error;
 use crate::merge::{lists, logql as merge};
 use crate::plan::logql::{self as plan, LogRange};
@@ -26,7 +26,10 @@ const DEFAULT_LIMIT: u64 = 100;
 type Pairs = Vec<(String, String)>;
 
 /// `GET|POST /index/stats`
-pub(super) async fn stats(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn stats(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let (matchers, range) = (labels::selector(&context)?, params::range(&context)?);
         let query = plan::streams(matchers, range, StreamDetail::Totals);
@@ -41,7 +44,7 @@ pub(super) async fn stats(State(proxy): State<Proxy>, context: RequestContext) -
 }
 
 /// What is summed up, and by what.
-struct Asking {
+struct VolumeRequest {
     matchers: Vec<Matcher>,
     /// The labels to sum up by.
     labels: Vec<String>,
@@ -53,7 +56,7 @@ struct Asking {
     limit: usize,
 }
 
-impl Asking {
+impl VolumeRequest {
     fn read(context: &RequestContext) -> Result<Self, Error> {
         with_regex_budget(|| Self::parse(context)).map_err(|error| Error::BadData(error.to_string()))?
     }
@@ -86,7 +89,7 @@ impl Asking {
     }
 
     /// Groups by all stream labels if the selector is `{}` and the request names no labels, as Loki does.
-    async fn with_default_labels(mut self, logs: &Logs<'_>) -> Result<Self, Error> {
+    async fn with_default_labels(mut self, logs: &LogQueryExecutor<'_>) -> Result<Self, Error> {
         if self.labels.is_empty() && !self.by_name {
             let query = plan::streams(vec![], self.range, StreamDetail::Names);
             self.labels = logs.streams(query, |partials| lists::names(partials, 0)).await?.items;
@@ -95,7 +98,7 @@ impl Asking {
     }
 
     /// Whether a label has a sum of its own.
-    fn wants(&self, name: &str) -> bool {
+    fn includes(&self, name: &str) -> bool {
         !self.is_named || self.labels.iter().any(|label| label == name)
     }
 
@@ -105,31 +108,34 @@ impl Asking {
             let of = |name: &String| Some((name.clone(), stream.labels.get(name)?.to_owned()));
             return vec![self.labels.iter().filter_map(of).collect()];
         }
-        let names = stream.labels.iter().map(|(name, _)| name).filter(|name| self.wants(name));
+        let names = stream.labels.iter().map(|(name, _)| name).filter(|name| self.includes(name));
         names.map(|name| vec![(name.to_owned(), String::new())]).collect()
     }
 }
 
 /// `GET|POST /index/volume`
-pub(super) async fn volume(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn volume(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
-        let asking = Asking::read(&context)?;
+        let request = VolumeRequest::read(&context)?;
         let logs = proxy.logs(&context).await?;
-        let asking = asking.with_default_labels(&logs).await?;
+        let request = request.with_default_labels(&logs).await?;
         let mut sums: BTreeMap<Pairs, u64> = BTreeMap::new();
-        let detail = match asking.by_name {
+        let detail = match request.by_name {
             true => StreamDetail::Counts,
-            false => StreamDetail::Sums(asking.labels.clone()),
+            false => StreamDetail::Sums(request.labels.clone()),
         };
-        let query = plan::streams(vec![asking.matchers.clone()], asking.range, detail);
+        let query = plan::streams(vec![request.matchers.clone()], request.range, detail);
         for stream in logs.streams(query, merge::streams).await? {
-            for group in asking.groups(&stream) {
+            for group in request.groups(&stream) {
                 *sums.entry(group).or_default() += stream.bytes;
             }
         }
-        let time_ns = asking.range.end_ns;
+        let time_ns = request.range.end_ns;
         let series = |(labels, bytes)| Series { labels, points: vec![(time_ns, bytes as f64)] };
-        let series = greatest(sums.into_iter().map(series).collect(), asking.limit);
+        let series = greatest(sums.into_iter().map(series).collect(), request.limit);
         let body = render::instant(Value::Series(series), time_ns);
         Ok(logs.data_response(body))
     };
@@ -140,31 +146,31 @@ pub(super) async fn volume(State(proxy): State<Proxy>, context: RequestContext) 
 pub(super) async fn volume_range(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let answer = async {
-        let asking = Asking::read(&context)?;
-        let step_ns = params::step(&context, asking.range)?;
-        let steps = plan::volume_steps(asking.range, step_ns);
+        let request = VolumeRequest::read(&context)?;
+        let step_ns = params::step(&context, request.range)?;
+        let steps = plan::volume_steps(request.range, step_ns);
         let logs = proxy.logs(&context).await?;
-        let asking = asking.with_default_labels(&logs).await?;
-        let series = if asking.by_name {
-            let part = plan::volume_by_names(asking.matchers.clone(), step_ns);
+        let request = request.with_default_labels(&logs).await?;
+        let series = if request.by_name {
+            let part = plan::volume_by_names(request.matchers.clone(), step_ns);
             let expr = MetricExpr::Range(part.range.clone());
             let sets = series_of(logs.evaluate_parts(expr, vec![part], steps).await?);
-            let mut series = merge::by_name(sets, |name| asking.wants(name));
-            if context.tenants.are_several() && asking.wants(TENANT_LABEL) {
+            let mut series = merge::by_name(sets, |name| request.includes(name));
+            if context.tenants.are_several() && request.includes(TENANT_LABEL) {
                 // All streams have it, and data nodes do not know it.
-                let all = plan::volume(asking.matchers.clone(), vec![], step_ns);
+                let all = plan::volume(request.matchers.clone(), vec![], step_ns);
                 let labels = vec![(TENANT_LABEL.to_owned(), String::new())];
                 let all = series_of(logs.evaluate(all, steps).await?).into_iter();
                 series.extend(all.map(|Series { points, .. }| Series { labels: labels.clone(), points }));
             }
             series
         } else {
-            let expr = plan::volume(asking.matchers.clone(), asking.labels.clone(), step_ns);
+            let expr = plan::volume(request.matchers.clone(), request.labels.clone(), step_ns);
             series_of(logs.evaluate(expr, steps).await?)
         };
-        let value = Value::Series(greatest(series, asking.limit));
+        let value = Value::Series(greatest(series, request.limit));
         logs.settle(&value)?;
         Ok(logs.data_response(render::range(value, steps)))
     };

@@ -17,7 +17,7 @@ use crate::api::{Reply, RequestContext};
 use crate::error::Error;
 use crate::merge::lists;
 use crate::outgoing::{chain, list, whole};
-use crate::query::{Held, QueryRequest};
+use crate::query::{QueryRequest, QueryResources};
 use crate::render::write_labels;
 use crate::scatter::MissingShard;
 
@@ -79,7 +79,7 @@ impl Counted {
         context: &RequestContext,
         (text, t_ms): (&str, i64),
         missing: &mut Vec<MissingShard>,
-    ) -> Result<(Vec<Column>, Held), Error> {
+    ) -> Result<(Vec<Column>, QueryResources), Error> {
         let expr = parse(text, &proxy.parser_options())
             .map_err(|error| Error::Internal(format!("a query of cardinality does not read: {error}")))?;
         let request = QueryRequest {

@@ -13,7 +13,7 @@ use crate::api::{Reply, RequestContext};
 use crate::error::Error;
 use crate::outgoing::whole;
 use crate::plan::explain::{describe, merge};
-use crate::query::{Answer, QueryRequest};
+use crate::query::{QueryRequest, QueryResult};
 use crate::render::{Explained, explain_text};
 use crate::scatter::CallReport;
 
@@ -94,7 +94,7 @@ pub(in crate::api) fn analyzes(context: &RequestContext, times: &[&str]) -> Resu
     }
 }
 
-fn measured(data: &mut Value, answer: &Answer, micros: u64) {
+fn measured(data: &mut Value, answer: &QueryResult, micros: u64) {
     data["proxy"] = json!(answer.plan.rest.to_string());
     data["parts"] = parts(answer).into();
     data["raw"] = answer.raw.iter().map(call).collect::<Vec<_>>().into();
@@ -110,7 +110,7 @@ fn measured(data: &mut Value, answer: &Answer, micros: u64) {
     });
 }
 
-fn parts(answer: &Answer) -> Vec<Value> {
+fn parts(answer: &QueryResult) -> Vec<Value> {
     let parts = answer.plan.parts.iter().zip(&answer.parts).enumerate();
     let parts = parts.map(|(id, (part, report))| {
         json!({

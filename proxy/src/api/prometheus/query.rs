@@ -14,7 +14,7 @@ use crate::Proxy;
 use crate::api::{Reply, RequestContext};
 use crate::error::Error;
 use crate::outgoing::{Parts, chain, whole};
-use crate::query::{Answer, QueryRequest};
+use crate::query::{QueryRequest, QueryResult};
 use crate::render::{ResultShape, ResultWriter};
 
 /// The most points per series that one range query may have.
@@ -162,7 +162,7 @@ fn note_if_slow(
     proxy: &Proxy,
     context: &RequestContext,
     request: &QueryRequest,
-    result: Result<&Answer, &Error>,
+    result: Result<&QueryResult, &Error>,
     took: Duration,
 ) {
     if proxy.settings().slow_query.is_none_or(|limit| took < limit) {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tricord_promql::value::Grid;
 
 use crate::api::RequestContext;
-use crate::query::Answer;
+use crate::query::QueryResult;
 
 /// The values of `stats` that have a meaning; any other counts as [`TOTALS`].
 const TOTALS: &str = "true";
@@ -30,7 +30,7 @@ pub(super) fn warning(context: &RequestContext) -> Option<String> {
 }
 
 /// The `stats` of an answer.
-pub(super) fn json(context: &RequestContext, answer: &Answer, grid: Grid) -> Option<Value> {
+pub(super) fn json(context: &RequestContext, answer: &QueryResult, grid: Grid) -> Option<Value> {
     if !are_wanted(context) {
         return None;
     }

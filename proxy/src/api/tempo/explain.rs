@@ -14,7 +14,7 @@ use tricord_traceql::metric::Grid;
 use super::{Failure, metrics, search, wrong_query};
 use crate::Proxy;
 use crate::api::prometheus::explain::{TEXT, analyzes, wants_text};
-use crate::api::traces::SpanQueries;
+use crate::api::traces::TraceQueryExecutor;
 use crate::api::{Reply, RequestContext};
 use crate::error::Error;
 use crate::plan::traceql::{self as plan, SpanRead};
@@ -24,13 +24,13 @@ use crate::render::{ExplainedParts, explain_parts};
 const NANOS_PER_MS: i64 = 1_000_000;
 
 /// What a query asks data nodes for.
-enum Question {
+enum ExplainQuery {
     Traces(TraceqlSearch),
     /// With whether spans count for those that samplers left out.
     Series(Series, Grid, bool),
 }
 
-impl Question {
+impl ExplainQuery {
     /// Reads it, with its plan. Series are those of a range where one is given, else those of an instant.
     fn read(context: &RequestContext, query: Query) -> Result<(Self, Step<SpanRead>), Error> {
         let is_weighed = query.is_weighed();
@@ -57,7 +57,7 @@ impl Question {
     }
 
     /// Runs the query as it runs when its answer is wanted; answers which shards that lacks.
-    async fn run(self, queries: &SpanQueries<'_>) -> Result<Vec<crate::scatter::MissingShard>, Error> {
+    async fn run(self, queries: &TraceQueryExecutor<'_>) -> Result<Vec<crate::scatter::MissingShard>, Error> {
         Ok(match self {
             Self::Traces(query) => queries.traceql(query).await?.missing,
             Self::Series(series, grid, is_weighed) => {
@@ -86,7 +86,7 @@ async fn explained(proxy: &Proxy, context: &RequestContext, text: &mut String) -
     let runs = analyzes(context, &["start", "end", "since"])?;
     let query = tricord_traceql::parse(metrics::text(context)).map_err(wrong_query)?;
     let shown = query.to_string();
-    let (question, tree) = Question::read(context, query)?;
+    let (question, tree) = ExplainQuery::read(context, query)?;
     let grid = question.grid();
     let (mut ran, mut missing) = (None, vec![]);
     if runs {

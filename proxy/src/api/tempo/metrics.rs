@@ -7,8 +7,8 @@ use tricord_traceql::metric::{Grid, Line};
 use tricord_traceql::value::{Value, duration_text, read_duration};
 
 use super::super::params::{parse_duration, rfc3339};
-use super::super::traces::{Listed, SpanQueries};
-use super::super::turn::Answer;
+use super::super::traces::{PartialList, TraceQueryExecutor};
+use super::super::turn::ApiResponse;
 use super::{Failure, RequestContext, messages, render, wrong_query};
 use crate::Proxy;
 use crate::error::Error;
@@ -73,7 +73,7 @@ impl MetricsQuery {
     }
 
     /// The series.
-    pub(super) async fn run(&self, queries: &SpanQueries<'_>) -> Result<Listed<Line>, Error> {
+    pub(super) async fn run(&self, queries: &TraceQueryExecutor<'_>) -> Result<PartialList<Line>, Error> {
         let mut found = queries.series(&self.series, self.grid, self.exemplars, self.is_weighed).await?;
         found.items.truncate(self.max_series);
         Ok(found)
@@ -102,14 +102,17 @@ pub(super) fn text(context: &RequestContext) -> &str {
 pub(super) async fn query_range(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let render = |grid: &Grid, line: &Line| render::series(&messages::series(grid, line));
     let answer = async { answer(&proxy, &context, MetricsQuery::range(&context)?, &render).await };
     Ok(proxy.observe_traces(answer).await?)
 }
 
 /// `GET /api/metrics/query`
-pub(super) async fn query(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn query(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let render = |_: &Grid, line: &Line| render::instant(&messages::instant(line));
     let answer = async { answer(&proxy, &context, MetricsQuery::instant(&context)?, &render).await };
     Ok(proxy.observe_traces(answer).await?)
@@ -120,7 +123,7 @@ async fn answer(
     context: &RequestContext,
     query: MetricsQuery,
     render: &(dyn Fn(&Grid, &Line) -> Json + Sync),
-) -> Result<Answer, Error> {
+) -> Result<ApiResponse, Error> {
     let queries = proxy.span_queries(context).await?;
     let found = query.run(&queries).await?;
     let lines: Vec<Json> = found.items.iter().map(|line| render(&query.grid, line)).collect();
@@ -128,7 +131,7 @@ async fn answer(
     let message = queries.estimate().map(|text| format!(",\"message\":{}", Json::from(text)));
     let end = whole(format!(",\"metrics\":{{}}{}}}", message.unwrap_or_default()).into_bytes());
     let body = chain(whole(b"{\"series\":".to_vec()), chain(lines, end));
-    Ok(Answer::parts("application/json", body).lacking(found.missing).holding(queries))
+    Ok(ApiResponse::parts("application/json", body).with_missing_shards(found.missing).holding(queries))
 }
 
 /// A time in seconds, in nanoseconds or as RFC 3339, in nanoseconds.

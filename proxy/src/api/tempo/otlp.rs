@@ -19,7 +19,7 @@ use crate::outgoing::Parts;
 
 /// Whether a trace stands alone (version 1 of Tempo's API) or in an envelope (version 2, and version 3 of Jaeger's).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::api) enum Form {
+pub(in crate::api) enum TraceEnvelope {
     Bare,
     Enveloped,
     /// Only in JSON.
@@ -99,15 +99,15 @@ fn write_json<T: Serialize>(out: &mut Vec<u8>, value: &T) -> Result<(), Error> {
 }
 
 /// A trace in OTLP's JSON. An envelope of Tempo says what the trace lacks.
-pub(in crate::api) fn json(groups: Vec<ResourceGroup>, form: Form, lack: Option<String>) -> Parts {
+pub(in crate::api) fn json(groups: Vec<ResourceGroup>, form: TraceEnvelope, lack: Option<String>) -> Parts {
     let (begin, end) = match (form, lack) {
-        (Form::Bare, _) => ("{\"batches\":[", "]}".to_owned()),
-        (Form::Enveloped, lack) => {
+        (TraceEnvelope::Bare, _) => ("{\"batches\":[", "]}".to_owned()),
+        (TraceEnvelope::Enveloped, lack) => {
             let status =
                 lack.map(|lack| format!(",\"status\":\"PARTIAL\",\"message\":{}", Value::from(lack)));
             ("{\"trace\":{\"resourceSpans\":[", format!("]}}{}}}", status.unwrap_or_default()))
         }
-        (Form::Jaeger, _) => ("{\"result\":{\"resourceSpans\":[", "]}}".to_owned()),
+        (TraceEnvelope::Jaeger, _) => ("{\"result\":{\"resourceSpans\":[", "]}}".to_owned()),
     };
     let opened = |is_first: bool, field: &str| {
         let separator = if is_first { "" } else { "," };
@@ -189,14 +189,14 @@ fn begin_field(key: u8, len: usize, out: &mut Vec<u8>) {
 
 /// A trace in protobuf: `tempopb.Trace`, whose field 1 are `ResourceSpans`, or `tempopb.TraceByIDResponse`, whose field 1
 /// is the trace; status and message have their defaults where it lacks nothing. Spans are not re-encoded.
-pub(super) fn protobuf(groups: Vec<ResourceGroup>, form: Form, lack: Option<String>) -> Parts {
+pub(super) fn protobuf(groups: Vec<ResourceGroup>, form: TraceEnvelope, lack: Option<String>) -> Parts {
     let (mut begin, mut end_all) = (Vec::new(), Vec::new());
-    if let (Form::Enveloped, Some(lack)) = (form, lack) {
+    if let (TraceEnvelope::Enveloped, Some(lack)) = (form, lack) {
         end_all.extend([STATUS, PARTIAL]);
         begin_field(MESSAGE, lack.len(), &mut end_all);
         end_all.extend_from_slice(lack.as_bytes());
     }
-    if form == Form::Enveloped {
+    if form == TraceEnvelope::Enveloped {
         begin_field(FIELD_1, groups.iter().map(|group| field_len(resource_len(group))).sum(), &mut begin);
     }
     let message = |key: u8, len: usize, first: &Bytes| {
@@ -281,25 +281,26 @@ mod tests {
             for span in scopes.flat_map(|scope| &mut scope.spans) {
                 span.status.get_or_insert_default();
             }
-            let bare = written(protobuf(grouped(&records), Form::Bare, None));
+            let bare = written(protobuf(grouped(&records), TraceEnvelope::Bare, None));
             assert_eq!(TracesData::decode(bare.as_slice()).unwrap().resource_spans, expected);
-            let enveloped = written(protobuf(grouped(&records), Form::Enveloped, None));
+            let enveloped = written(protobuf(grouped(&records), TraceEnvelope::Enveloped, None));
             let mut rest = &enveloped[1..];
             let len = prost::encoding::decode_varint(&mut rest).unwrap();
             assert_eq!((enveloped[0], len as usize, rest), (0x0a, bare.len(), bare.as_slice()));
-            let partial = written(protobuf(grouped(&records), Form::Enveloped, Some("why".to_owned())));
+            let partial =
+                written(protobuf(grouped(&records), TraceEnvelope::Enveloped, Some("why".to_owned())));
             let (whole, rest) = partial.split_at(enveloped.len());
             assert_eq!((whole, rest), (enveloped.as_slice(), &b"\x18\x01\x22\x03why"[..]));
             let read = |form, lack: Option<&str>| -> Value {
                 let parts = super::json(grouped(&records), form, lack.map(str::to_owned));
                 serde_json::from_slice(&written(parts)).unwrap()
             };
-            assert_eq!(read(Form::Bare, None), json!({ "batches": expected }));
-            assert_eq!(read(Form::Bare, Some("why")), json!({ "batches": expected }));
+            assert_eq!(read(TraceEnvelope::Bare, None), json!({ "batches": expected }));
+            assert_eq!(read(TraceEnvelope::Bare, Some("why")), json!({ "batches": expected }));
             let trace = json!({ "resourceSpans": expected });
-            assert_eq!(read(Form::Enveloped, None), json!({ "trace": trace }));
+            assert_eq!(read(TraceEnvelope::Enveloped, None), json!({ "trace": trace }));
             let expected = json!({ "trace": trace, "status": "PARTIAL", "message": "why" });
-            assert_eq!(read(Form::Enveloped, Some("why")), expected);
+            assert_eq!(read(TraceEnvelope::Enveloped, Some("why")), expected);
         }
     }
 

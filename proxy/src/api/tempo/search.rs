@@ -6,7 +6,7 @@ use tricord_traceql::ast::{Body, Stage};
 use tricord_traceql::value::read_duration;
 
 use super::super::traces::{MAX_TRACES, Search};
-use super::super::turn::Answer;
+use super::super::turn::ApiResponse;
 use super::{Failure, RequestContext, render, time_range, wrong_query};
 use crate::Proxy;
 use crate::error::Error;
@@ -17,13 +17,16 @@ const DEFAULT_LIMIT: u64 = 20;
 const DEFAULT_SPANS_PER_SET: u64 = 3;
 
 /// `GET /api/search`
-pub(super) async fn search(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn search(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let search = read(&context)?;
         let queries = proxy.span_queries(&context).await?;
         let found = search.run(&queries).await?;
-        let answer = Answer::parts("application/json", render::search(found.items));
-        Ok(answer.lacking(found.missing).holding(queries))
+        let answer = ApiResponse::parts("application/json", render::search(found.items));
+        Ok(answer.with_missing_shards(found.missing).holding(queries))
     };
     Ok(proxy.observe_traces(answer).await?)
 }

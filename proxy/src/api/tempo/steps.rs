@@ -12,7 +12,7 @@ const FIRST_NS: u64 = 3600 * 1_000_000_000;
 /// How many times as long as the one before each further step is.
 const GROWTH: u64 = 4;
 
-pub(super) struct Steps {
+pub(super) struct IncrementalSearch {
     search: Search,
     /// Where each step begins, in nanoseconds, the latest first.
     starts: Vec<u64>,
@@ -23,7 +23,7 @@ pub(super) struct Steps {
     wanted: usize,
 }
 
-impl Steps {
+impl IncrementalSearch {
     pub(super) fn new(search: Search, now_ns: u64) -> Self {
         let (starts, wanted) = match &search {
             Search::Traceql(query) => (starts(query, now_ns), query.limit),
@@ -146,7 +146,7 @@ mod tests {
         for (start, end) in [(0, 0), (0, 1000), (990, 1000), (995, 997), (1, 990), (999, 2000), (500, 501)] {
             for limit in [1, 2, 3, 4, 100] {
                 let whole = search(start * HOUR, end * HOUR, limit);
-                let mut steps = Steps::new(Search::Traceql(whole.clone()), 1000 * HOUR);
+                let mut steps = IncrementalSearch::new(Search::Traceql(whole.clone()), 1000 * HOUR);
                 let mut found = Vec::new();
                 while let Some(Search::Traceql(query)) = steps.next() {
                     assert!(query.start_ns >= whole.start_ns && query.limit <= limit);
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn short_and_older_searches_have_one_step() {
-        let count = |search| Steps::new(search, 1000 * HOUR).progress().1;
+        let count = |search| IncrementalSearch::new(search, 1000 * HOUR).progress().1;
         assert_eq!(count(Search::Traceql(search(998 * HOUR, 0, 9))), 1);
         assert_eq!(count(Search::Traceql(search(1000 * HOUR - 168 * HOUR, 0, 9))), 5);
         let older = SearchQuery {

@@ -11,7 +11,7 @@ use super::super::traces::Search;
 use super::messages::{self, pb};
 use super::metrics::MetricsQuery;
 use super::search;
-use super::steps::Steps;
+use super::steps::IncrementalSearch;
 use super::{RequestContext, tags};
 use crate::Proxy;
 use crate::error::Error;
@@ -236,7 +236,7 @@ async fn send_traces(
     outbox: &Outbox<pb::SearchResponse>,
 ) -> Result<Vec<MissingShard>, Error> {
     let now_ns = u64::try_from(context.now_ms).unwrap_or(0).saturating_mul(1_000_000);
-    let (mut steps, mut missing) = (Steps::new(search, now_ns), Vec::new());
+    let (mut steps, mut missing) = (IncrementalSearch::new(search, now_ns), Vec::new());
     while let Some(step) = steps.next() {
         let queries = proxy.span_queries(context).await?;
         let found = step.run(&queries).await?;

@@ -10,8 +10,8 @@ use tricord_traceql::ast::{Attribute, Body, Intrinsic, Scope, Stage};
 use tricord_traceql::spans::service_name;
 use tricord_traceql::{parse, parse_attribute};
 
-use super::super::traces::Listed;
-use super::super::turn::Answer;
+use super::super::traces::PartialList;
+use super::super::turn::ApiResponse;
 use super::{Failure, RequestContext, partial_query, time_range, wrong_query};
 use crate::Proxy;
 use crate::error::Error;
@@ -66,12 +66,15 @@ pub(super) async fn scopes(
 }
 
 /// `GET /api/v2/search/tags`
-pub(super) async fn tags_v2(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn tags_v2(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let (scopes, missing) = scopes(&proxy, &context).await?;
         let scopes: Vec<_> =
             scopes.iter().map(|(name, tags)| json!({ "name": name, "tags": tags })).collect();
-        Ok(Answer::json(&json!({ "scopes": scopes })).lacking(missing))
+        Ok(ApiResponse::json(&json!({ "scopes": scopes })).with_missing_shards(missing))
     };
     Ok(proxy.observe_traces(answer).await?)
 }
@@ -89,10 +92,13 @@ pub(super) async fn names(
 }
 
 /// `GET /api/search/tags`
-pub(super) async fn tags_v1(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn tags_v1(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let (names, missing) = names(&proxy, &context).await?;
-        Ok(Answer::json(&json!({ "tagNames": names })).lacking(missing))
+        Ok(ApiResponse::json(&json!({ "tagNames": names })).with_missing_shards(missing))
     };
     Ok(proxy.observe_traces(answer).await?)
 }
@@ -112,7 +118,7 @@ pub(super) async fn scoped_values(
     proxy: &Proxy,
     context: &RequestContext,
     tag: &str,
-) -> Result<Listed<(String, String)>, Error> {
+) -> Result<PartialList<(String, String)>, Error> {
     values(proxy, context, &parse_attribute(tag).map_err(wrong_query)?).await
 }
 
@@ -140,7 +146,7 @@ async fn values(
     proxy: &Proxy,
     context: &RequestContext,
     attribute: &Attribute,
-) -> Result<Listed<(String, String)>, Error> {
+) -> Result<PartialList<(String, String)>, Error> {
     let (start_ns, end_ns) = time_range(context)?;
     let query = narrowing(context.params.get("q"));
     let limit = match context.params.count("limit")? {
@@ -157,12 +163,12 @@ pub(super) async fn values_v2(
     State(proxy): State<Proxy>,
     Path(tag): Path<String>,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let found = scoped_values(&proxy, &context, &tag).await?;
         let values: Vec<_> =
             found.items.iter().map(|(kind, value)| json!({ "type": kind, "value": value })).collect();
-        Ok(Answer::json(&json!({ "tagValues": values })).lacking(found.missing))
+        Ok(ApiResponse::json(&json!({ "tagValues": values })).with_missing_shards(found.missing))
     };
     Ok(proxy.observe_traces(answer).await?)
 }
@@ -172,10 +178,10 @@ pub(super) async fn values_v1(
     State(proxy): State<Proxy>,
     Path(tag): Path<String>,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let (values, missing) = plain_values(&proxy, &context, tag).await?;
-        Ok(Answer::json(&json!({ "tagValues": values })).lacking(missing))
+        Ok(ApiResponse::json(&json!({ "tagValues": values })).with_missing_shards(missing))
     };
     Ok(proxy.observe_traces(answer).await?)
 }

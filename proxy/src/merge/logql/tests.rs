@@ -82,7 +82,7 @@ fn spaced_lines_are_an_interval_apart_over_all_pages() {
         labels: vec![LineLabels::default()],
         lines: times.iter().map(|time| line(*time, 1, 0, "")).collect(),
     };
-    let mut spaced = Spaced::new(15);
+    let mut spaced = IntervalSampler::new(15);
     assert_eq!(spaced.take(page(&[50, 49, 40, 35])), 2);
     assert_eq!(spaced.take(page(&[30, 21, 20, 19])), 1);
     assert_eq!((spaced.len(), spaced.last_ns()), (3, Some(20)));

@@ -10,7 +10,7 @@ use tricord_logql::pipeline::{Needle, Needs, Pipeline, Text, needles};
 use tricord_model::Matcher;
 
 use super::LogRange;
-use crate::plan::tree::{At, Step, step};
+use crate::plan::tree::{ExecutionSite, Step, step};
 
 /// Lines that data nodes look for.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -21,7 +21,7 @@ pub struct LogRead {
     pub end_ns: i64,
     /// What the streams have in that time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub estimated: Option<Estimated>,
+    pub estimated: Option<StreamEstimate>,
     /// A block is read only where it may have a text of each.
     pub needles: Vec<Needle>,
     /// Whether the texts of lines are read.
@@ -35,7 +35,7 @@ pub struct LogRead {
 
 /// What streams have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Estimated {
+pub struct StreamEstimate {
     /// How many streams.
     pub streams: usize,
     /// How many lines.
@@ -44,7 +44,7 @@ pub struct Estimated {
     pub bytes: u64,
 }
 
-impl From<LogTotals> for Estimated {
+impl From<LogTotals> for StreamEstimate {
     fn from(LogTotals { streams, lines, bytes }: LogTotals) -> Self {
         Self { streams: streams.len(), lines, bytes }
     }
@@ -67,7 +67,7 @@ impl LogRead {
     fn step(self) -> Step<Self> {
         let selector = LogExpr { matchers: self.matchers.clone(), stages: vec![] };
         let does = format!("read {selector}");
-        Step { read: Some(self), ..step(At::DataNodes, does, None, vec![]) }
+        Step { read: Some(self), ..step(ExecutionSite::DataNodes, does, None, vec![]) }
     }
 }
 
@@ -80,8 +80,8 @@ pub fn lines(log: &LogExpr, query: &LogLinesQuery, now_ns: i64) -> Result<Step<L
     let range = LogRange { start_ns: query.start_ns, end_ns: query.end_ns };
     let first = format!("{} {}", if query.forward { "oldest" } else { "newest" }, query.limit);
     let read = LogRead::new(log, range, &pipeline).step();
-    let pushed = step(At::DataNodes, format!("{first} of {}", query.query), None, vec![read]);
-    Ok(step(At::Proxy, format!("part 0: {first} of all shards"), Some(0), vec![pushed]))
+    let pushed = step(ExecutionSite::DataNodes, format!("{first} of {}", query.query), None, vec![read]);
+    Ok(step(ExecutionSite::Proxy, format!("part 0: {first} of all shards"), Some(0), vec![pushed]))
 }
 
 /// The tree of a query for numbers.
@@ -92,13 +92,13 @@ pub fn numbers(expr: &MetricExpr, steps: Steps, now_ns: i64) -> Result<Step<LogR
     let mut parts = parts(expr).into_iter().enumerate();
     let mut part = || parts.next().map(|(id, part)| of_part(id, &part, steps, now_ns)).transpose();
     let root = of_expr(expr, &mut part)?;
-    Ok(root.unwrap_or_else(|| step(At::Proxy, format!("constant {expr}"), None, vec![])))
+    Ok(root.unwrap_or_else(|| step(ExecutionSite::Proxy, format!("constant {expr}"), None, vec![])))
 }
 
-type Found = Result<Option<Step<LogRead>>, ParseError>;
+type StepResult = Result<Option<Step<LogRead>>, ParseError>;
 
 /// The step of an expression; none for a number. `part` gives the next range aggregation, in the order of the text.
-fn of_expr(expr: &MetricExpr, part: &mut dyn FnMut() -> Found) -> Found {
+fn of_expr(expr: &MetricExpr, part: &mut dyn FnMut() -> StepResult) -> StepResult {
     let (does, inputs) = match expr {
         MetricExpr::Number(_) => return Ok(None),
         MetricExpr::Range(_) => return part(),
@@ -120,7 +120,7 @@ fn of_expr(expr: &MetricExpr, part: &mut dyn FnMut() -> Found) -> Found {
     for input in inputs {
         steps.extend(of_expr(input, part)?);
     }
-    Ok(Some(step(At::Proxy, does, None, steps)))
+    Ok(Some(step(ExecutionSite::Proxy, does, None, steps)))
 }
 
 fn operator(vector: &VectorAggregation) -> String {
@@ -142,8 +142,8 @@ fn of_part(id: usize, part: &Part, steps: Steps, now_ns: i64) -> Result<Step<Log
         (Some(groups), RangeOp::Min) => format!("min {groups} of {range}"),
         (Some(groups), _) => format!("sum {groups} of {range}"),
     };
-    let pushed = step(At::DataNodes, does, None, vec![read]);
-    Ok(step(At::Proxy, format!("part {id}: merge states"), Some(id), vec![pushed]))
+    let pushed = step(ExecutionSite::DataNodes, does, None, vec![read]);
+    Ok(step(ExecutionSite::Proxy, format!("part {id}: merge states"), Some(id), vec![pushed]))
 }
 
 #[cfg(test)]
@@ -159,7 +159,7 @@ mod tests {
             let text = if read.text { "text" } else { "no text" };
             format!(" {}..{} ({texts}) {text} {:?}", read.start_ns, read.end_ns, read.metadata)
         });
-        let at = if step.at == At::Proxy { "" } else { "* " };
+        let at = if step.at == ExecutionSite::Proxy { "" } else { "* " };
         out.push(format!("{}{at}{}{}", "  ".repeat(depth), step.does, read.unwrap_or_default()));
         step.steps.iter().for_each(|step| shown(step, depth + 1, out));
     }

@@ -61,12 +61,12 @@ fn needle_text(needle: &Needle) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::plan::logql::explain::Estimated;
+    use crate::plan::logql::explain::StreamEstimate;
     use tricord_model::{NodeId, ShardId};
 
     use super::super::{ExplainedParts, RanParts, explain_parts};
     use super::*;
-    use crate::plan::tree::{At, Step};
+    use crate::plan::tree::{ExecutionSite, Step};
     use crate::scatter::CallReport;
 
     #[test]
@@ -76,16 +76,26 @@ mod tests {
         let read = LogRead {
             start_ns: 0,
             end_ns: 60_000_000_000,
-            estimated: Some(Estimated { streams: 1, lines: 2000, bytes: 4096 }),
+            estimated: Some(StreamEstimate { streams: 1, lines: 2000, bytes: 4096 }),
             needles: vec![needle("time\u{1b}out", true)],
             text: false,
             metadata: Some(vec!["level".to_owned()]),
             matchers: vec![],
         };
-        let reading =
-            Step { at: At::DataNodes, does: "read {}".into(), part: None, read: Some(read), steps: vec![] };
-        let tree =
-            Step { at: At::Proxy, does: "part 0".into(), part: Some(0), read: None, steps: vec![reading] };
+        let reading = Step {
+            at: ExecutionSite::DataNodes,
+            does: "read {}".into(),
+            part: None,
+            read: Some(read),
+            steps: vec![],
+        };
+        let tree = Step {
+            at: ExecutionSite::Proxy,
+            does: "part 0".into(),
+            part: Some(0),
+            read: None,
+            steps: vec![reading],
+        };
         let stats =
             FragmentStats { lines: 5, skipped_lines: 1995, micros: 7, bytes: 9, ..FragmentStats::default() };
         let call = CallReport {

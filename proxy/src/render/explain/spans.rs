@@ -6,7 +6,7 @@ use tricord_view::many;
 
 use super::bytes;
 use super::parts::Told;
-use crate::plan::traceql::{SpanRead, WholeTraces};
+use crate::plan::traceql::{FullTraceReads, SpanRead};
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
@@ -33,9 +33,9 @@ impl Told for SpanRead {
         };
         let because_of = self.because_of.join(", ");
         let traces = match self.whole_traces {
-            WholeTraces::None => "no whole traces are needed".to_owned(),
-            WholeTraces::Answered => "whole traces are read for the answer only".to_owned(),
-            WholeTraces::Candidates => format!("the whole trace of each is needed for {because_of}"),
+            FullTraceReads::None => "no whole traces are needed".to_owned(),
+            FullTraceReads::Answered => "whole traces are read for the answer only".to_owned(),
+            FullTraceReads::Candidates => format!("the whole trace of each is needed for {because_of}"),
         };
         vec![filter, traces]
     }
