@@ -21,17 +21,18 @@ mod tests;
 mod tree;
 mod waits;
 
+use tricord_engine::Error;
 use tricord_model::SpanRecord;
 use tricord_traceql::value::Kind;
 
-use crate::error::Error;
-pub use answer::Analysis;
-pub use calls::ServiceCalls;
 use clocks::Clocks;
-pub use shown::Limit;
 use spans::{Link, Span, Spans, Texts};
 use tree::Tree;
 use waits::Bond;
+
+pub use answer::Analysis;
+pub use calls::ServiceCalls;
+pub use shown::Limit;
 
 /// About how many bytes reading a trace takes for each of its spans, beside the spans themselves.
 pub const BYTES_PER_SPAN: u64 = 512;

@@ -1,38 +1,34 @@
-//! The HTTP faces of the proxy. Each request becomes a [`RequestContext`], each answer a [`Reply`] or an [`Error`].
+//! The HTTP and gRPC APIs. A handler gets a [`RequestContext`], starts a query through `session`, and returns a `Reply` (with the
+//! Prometheus envelope) or an `ApiResponse` (without it). Handlers import nothing from the root modules, which list routes.
 
 mod analysis;
-pub(crate) mod context;
-mod examples;
+mod context;
+mod explain;
+mod fallback;
 mod form;
 mod grpc;
 mod jaeger;
 mod loki;
-mod panics;
+mod middleware;
+mod otlp;
 pub mod params;
 mod pin;
 mod prometheus;
-mod ran;
 mod reply;
-pub(crate) mod rules;
-mod serving;
+mod response;
+mod rules;
+mod session;
 mod tempo;
 mod traces;
-mod turn;
 mod ui;
 
 use axum::Router;
-use axum::extract::OriginalUri;
-use axum::http::{Method, StatusCode};
-use axum::response::Response;
 use axum::routing::{get, post};
 
-use crate::Proxy;
-use crate::error::Error;
+use crate::state::Proxy;
 
 pub use context::{Origin, RequestContext};
-pub use examples::FoundTrace;
-pub(crate) use panics::guard_task;
-pub(crate) use reply::{Reply, missing_text, respond};
+pub use fallback::{missing, not_found};
 pub use rules::RuleRoutes;
 
 /// Reads the parameters of a request as each API does, and asks nothing: for random input.
@@ -43,13 +39,20 @@ pub fn read_parameters(context: &RequestContext) {
     tempo::read_parameters(context);
 }
 
-/// Shards for people, with runs written as ranges.
-pub(crate) fn shard_numbers(shards: &[tricord_model::ShardId]) -> String {
-    reply::numbers(shards, ", ")
+impl Proxy {
+    /// Returns all routes, with compression and panic handling. The caller's fallback gets unknown paths outside the proxy's
+    /// prefixes, and can respond with [`not_found`].
+    pub fn router(&self) -> Router {
+        router(self, None)
+    }
+
+    /// As [`Proxy::router`], in a process that evaluates rules.
+    pub fn router_with(&self, rules: RuleRoutes) -> Router {
+        router(self, Some(rules))
+    }
 }
 
-/// All routes of the proxy, with those of a ruler where there is one.
-pub(crate) fn router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
+fn router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
     let routes = Router::new()
         .merge(prometheus::routes("/api/v1", rules.as_ref()))
         .route("/api/v1/logs/export", get(loki::export).post(loki::export))
@@ -61,45 +64,7 @@ pub(crate) fn router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
         .nest("/loki", loki::routes(rules.as_ref()))
         .merge(ui::routes())
         .with_state(proxy.clone())
-        .method_not_allowed_fallback(wrong_method);
-    let routes =
-        serving::around(routes, proxy.settings().config.cors().layer(), proxy.metrics().panics.clone());
+        .method_not_allowed_fallback(fallback::wrong_method);
+    let routes = middleware::around(routes, proxy.config().cors().layer(), proxy.metrics().panics.clone());
     routes.merge(tempo::streaming::route(proxy)).merge(jaeger::storage::routes(proxy))
-}
-
-/// The answer for a path that nobody knows, as JSON: Grafana shows anything else as a parse error.
-pub async fn not_found(OriginalUri(uri): OriginalUri) -> Response {
-    let path = uri.path();
-    // Whoever wants to write is at the wrong process, or has the path of another product.
-    let meant = match path.trim_end_matches('/').rsplit('/').next() {
-        Some("write" | "push" | "receive") => {
-            " here: remote write goes to /api/v1/write of an ingester, or of a process with all roles"
-        }
-        _ => otlp_hint(path),
-    };
-    missing(format!("there is no {path}{meant}"))
-}
-
-/// The answer for something that is not there, and why.
-#[must_use]
-pub fn missing(text: String) -> Response {
-    respond(&Error::NotFound(text))
-}
-
-/// The answer for a known path and a method that it does not take.
-pub async fn wrong_method(method: Method, OriginalUri(uri): OriginalUri) -> Response {
-    let text = format!("{} does not take {method}; the header Allow names what it takes", uri.path());
-    let mut response = respond(&Error::BadData(text));
-    *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
-    response
-}
-
-/// Returns a suffix for a 404 message if the path ends like an OTLP path, otherwise an empty string. OTLP exporters
-/// append their path to the configured endpoint, which may be that of another protocol.
-fn otlp_hint(path: &str) -> &'static str {
-    if ["/v1/metrics", "/v1/traces", "/v1/logs"].iter().any(|suffix| path.ends_with(*suffix)) {
-        "; to send OTLP, use /v1/metrics, /v1/traces and /v1/logs on an ingester, without a prefix"
-    } else {
-        ""
-    }
 }

@@ -4,12 +4,10 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tricord_engine::{Error, Settings};
 use tricord_fragment::QueryLimits;
-use tricord_model::{ByteSize, HumanDuration, Retention, RetentionSettings, Tenant};
+use tricord_model::{ByteSize, HumanDuration, Retention, RetentionSettings};
 use tricord_runtime::Cors;
-
-use crate::error::Error;
-use crate::tenants::Tenants;
 
 /// Settings of the query proxy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -93,34 +91,19 @@ impl Config {
     /// With the setting that makes no sense.
     pub fn check(&self) -> Result<(), Error> {
         self.cors().check().map_err(Error::BadData)?;
-        Settings::new(self.clone()).map(|_| ())
+        self.engine_settings().map(|_| ())
     }
 
     pub(crate) fn cors(&self) -> Cors<'_> {
         Cors { origins: &self.cors_origins, credentials: false }
     }
-}
 
-/// The settings as the proxy uses them: 0 that stands for "never" is `None`.
-#[derive(Clone, Debug)]
-pub(crate) struct Settings {
-    pub(crate) config: Config,
-    pub(crate) query_timeout: Duration,
-    pub(crate) missing_shard_wait: Duration,
-    pub(crate) hedge_after: Option<Duration>,
-    pub(crate) lookback_ms: i64,
-    pub(crate) default_subquery_step_ms: i64,
-    pub(crate) retention: Retention,
-    pub(crate) slow_query: Option<Duration>,
-}
-
-impl Settings {
-    /// Reads the texts.
-    pub(crate) fn new(config: Config) -> Result<Self, Error> {
+    /// Validates the settings that the engine uses, and converts them.
+    pub(crate) fn engine_settings(&self) -> Result<Settings, Error> {
         for (name, duration) in [
-            ("query_timeout", config.query_timeout),
-            ("lookback_delta", config.lookback_delta),
-            ("default_subquery_step", config.default_subquery_step),
+            ("query_timeout", self.query_timeout),
+            ("lookback_delta", self.lookback_delta),
+            ("default_subquery_step", self.default_subquery_step),
         ] {
             if duration.is_zero() {
                 return Err(Error::BadData(format!(
@@ -128,60 +111,56 @@ impl Settings {
                 )));
             }
         }
-        let unless_zero = |duration: HumanDuration| (!duration.is_zero()).then(|| duration.into());
-        if config.max_concurrent_queries == 0 || config.max_fragments_in_flight == 0 {
+        if self.max_concurrent_queries == 0 || self.max_fragments_in_flight == 0 {
             let text = "settings max_concurrent_queries and max_fragments_in_flight must be at least 1";
             return Err(Error::BadData(text.to_owned()));
         }
-        let retention = Retention::read(config.retention, &config.retention_classes)
+        let retention = Retention::read(self.retention, &self.retention_classes)
             .map_err(|why| Error::BadData(format!("setting {why}")))?;
-        Ok(Self {
-            query_timeout: config.query_timeout.into(),
-            missing_shard_wait: config.missing_shard_wait.into(),
-            hedge_after: unless_zero(config.hedge_after),
-            lookback_ms: config.lookback_delta.as_millis().cast_signed(),
-            default_subquery_step_ms: config.default_subquery_step.as_millis().cast_signed(),
+        Ok(Settings {
+            max_concurrent_queries: self.max_concurrent_queries,
+            max_queued_queries: self.max_queued_queries,
+            query_timeout: self.query_timeout.into(),
+            limits: QueryLimits {
+                max_samples: self.max_samples,
+                max_series: self.max_series,
+                max_bytes: self.max_partial_bytes.as_u64(),
+            },
+            max_fragments_in_flight: self.max_fragments_in_flight,
+            missing_shard_wait: self.missing_shard_wait.into(),
+            hedge_after: unless_zero(self.hedge_after),
+            lookback_ms: self.lookback_delta.as_millis().cast_signed(),
+            default_subquery_step_ms: self.default_subquery_step.as_millis().cast_signed(),
             retention,
-            slow_query: unless_zero(config.slow_query),
-            config,
+            experimental_functions: self.experimental_functions,
+            delayed_name_removal: self.delayed_name_removal,
+            start_timestamps: self.start_timestamps,
         })
     }
 
-    /// A tenant's data older than this is past retention, in milliseconds.
-    pub(crate) fn horizon_ms(&self, tenant: &Tenant, now_ms: i64) -> i64 {
-        self.retention.of(tenant).horizon_ms(now_ms)
+    /// Returns the duration from which a query is logged, or `None` if no query is.
+    pub(crate) fn slow_query_threshold(&self) -> Option<Duration> {
+        unless_zero(self.slow_query)
     }
+}
 
-    /// How long data of any of these tenants is kept, in milliseconds; `None` keeps everything.
-    pub(crate) fn keep_ms(&self, tenants: &Tenants) -> Option<i64> {
-        let mut longest = Some(0);
-        for tenant in tenants.all() {
-            longest = longest.zip(self.retention.of(tenant).keep_ms).map(|(one, other)| one.max(other));
-        }
-        longest
-    }
-
-    /// What a fragment may use.
-    pub(crate) fn limits(&self) -> QueryLimits {
-        QueryLimits {
-            max_samples: self.config.max_samples,
-            max_series: self.config.max_series,
-            max_bytes: self.config.max_partial_bytes.as_u64(),
-        }
-    }
+fn unless_zero(duration: HumanDuration) -> Option<Duration> {
+    (!duration.is_zero()).then(|| duration.into())
 }
 
 #[cfg(test)]
 mod tests {
+    use tricord_model::Tenant;
+
     use super::*;
 
     #[test]
     fn defaults_are_valid_and_mistakes_are_named() {
-        let settings = Settings::new(Config::default()).unwrap();
+        let settings = Config::default().engine_settings().unwrap();
         assert_eq!(settings.horizon_ms(&Tenant::default(), 2_592_000_005), 5);
         let keep_all = Config { retention: HumanDuration::ZERO, ..Config::default() };
-        assert_eq!(Settings::new(keep_all).unwrap().horizon_ms(&Tenant::default(), 5), i64::MIN);
+        assert_eq!(keep_all.engine_settings().unwrap().horizon_ms(&Tenant::default(), 5), i64::MIN);
         let wrong = Config { lookback_delta: HumanDuration::ZERO, ..Config::default() };
-        assert!(Settings::new(wrong).unwrap_err().to_string().contains("lookback_delta"));
+        assert!(wrong.engine_settings().unwrap_err().to_string().contains("lookback_delta"));
     }
 }

@@ -14,9 +14,8 @@ use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
-
-use crate::error::Error;
-use crate::query::QueryResources;
+use tricord_engine::Error;
+use tricord_engine::resources::{QueryResources, drop_aside};
 
 /// Text that is written part by part: appends the next part, and says whether there was one.
 pub(crate) type Parts = Box<dyn FnMut(&mut Vec<u8>) -> Result<bool, Error> + Send>;
@@ -148,11 +147,6 @@ fn body_within(mut parts: Parts, held: QueryResources, patience: Duration) -> Re
     Ok(Body::from_stream(Outgoing(shared).then(by_turns)))
 }
 
-/// Frees what has very many parts off the async threads.
-pub(crate) fn drop_aside(large: impl Send + 'static) {
-    tokio::task::spawn_blocking(move || drop(large));
-}
-
 /// What is still to be written.
 enum Source {
     Parts(Parts),
@@ -251,11 +245,11 @@ impl Stream for Outgoing {
 
 #[cfg(test)]
 mod tests {
+    use tricord_engine::Metrics;
+    use tricord_engine::admission::AdmissionLimit;
     use tricord_runtime::MemoryBudget;
 
     use super::*;
-    use crate::metrics::Metrics;
-    use crate::query::AdmissionLimit;
 
     async fn held(admission: &AdmissionLimit, budget: &MemoryBudget) -> QueryResources {
         let permit = admission.enter("a", 9, Instant::now() + Duration::from_secs(30)).await.unwrap();

@@ -9,12 +9,11 @@ use axum::body::{Body, Bytes, HttpBody};
 use futures::FutureExt;
 use hyper::body::Frame;
 use prometheus_client::metrics::counter::Counter;
+use tricord_engine::Error;
 use tricord_runtime::panic_text;
 
-use crate::error::Error;
-
 /// Logs and counts a panic, and returns the error for the client.
-pub(super) fn record_panic(panic: &(dyn Any + Send), panics: &Counter) -> Error {
+pub(crate) fn record_panic(panic: &(dyn Any + Send), panics: &Counter) -> Error {
     panics.inc();
     let text = panic_text(panic);
     tracing::error!(panic = text, "a request panicked: this is a bug");
@@ -30,7 +29,7 @@ pub(crate) async fn guard_task(task: impl Future<Output = ()>, panics: Counter) 
 
 /// Makes a streamed body record a panic and end with an error, so that the client sees an incomplete response. A body
 /// of known size is already in memory and is returned unchanged.
-pub(super) fn guard_body(body: Body, panics: Counter) -> Body {
+pub(crate) fn guard_body(body: Body, panics: Counter) -> Body {
     if body.size_hint().exact().is_some() { body } else { Body::new(GuardedBody { body, panics }) }
 }
 

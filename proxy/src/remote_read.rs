@@ -16,18 +16,14 @@ use bytes::Bytes;
 use futures::Stream;
 use prost::Message;
 use tokio::sync::mpsc;
-use tricord_fragment::FragmentBody;
+use tricord_engine::resources::QueryResources;
+use tricord_engine::series_reader::SeriesReader;
+use tricord_engine::{Error, Tenants};
 use tricord_model::{Labels, Points, with_regex_budget};
-use tricord_runtime::now_ms;
 
-use crate::Proxy;
-use crate::api::{guard_task, missing_text};
-use crate::error::Error;
-use crate::merge::lists;
 use crate::outgoing::{self, TURN_ENDS_AFTER};
-use crate::query::{Asking, QueryResources, too_many_samples};
-use crate::scatter::{ReplicaSelection, Shards};
-use crate::tenants::Tenants;
+use crate::panics::guard_task;
+use crate::state::Proxy;
 use frames::Frames;
 use wire::{Selection, pb};
 
@@ -114,13 +110,9 @@ fn form(accepted: &[i32]) -> Result<Form, Error> {
 /// A request that is being answered. Dropping it cancels it everywhere.
 struct Reading {
     proxy: Proxy,
-    tenants: Tenants,
+    reader: SeriesReader,
     selections: std::iter::Enumerate<std::vec::IntoIter<Selection>>,
-    /// Samples that may still be read.
-    samples_left: u64,
     started: Instant,
-    /// The permit, and the memory of what is written already.
-    held: QueryResources,
     /// The memory of the series at hand.
     series: QueryResources,
 }
@@ -128,15 +120,12 @@ struct Reading {
 impl Reading {
     async fn start(proxy: &Proxy, request: ReadRequest) -> Result<Self, Error> {
         let started = Instant::now();
-        let bounds = proxy.engine().bounds(&request.tenants);
-        let permit = proxy.engine().enter(&request.tenants, started + bounds.timeout).await?;
+        let reader = SeriesReader::start(proxy.engine(), request.tenants).await?;
         Ok(Self {
             proxy: proxy.clone(),
-            tenants: request.tenants,
+            reader,
             selections: request.selections.into_iter().enumerate(),
-            samples_left: bounds.limits.max_samples,
             started,
-            held: QueryResources::new(permit),
             series: QueryResources::default(),
         })
     }
@@ -148,44 +137,10 @@ impl Reading {
         if selection.is_empty() {
             return Ok(Some((at, vec![])));
         }
-        let bounds = self.proxy.engine().bounds(&self.tenants);
-        if !self.held.has_permit() {
-            let permit = self.proxy.engine().enter(&self.tenants, Instant::now() + bounds.timeout).await?;
-            self.held.join(QueryResources::new(permit));
-        }
-        let mut limits = bounds.limits;
-        limits.max_samples = self.samples_left;
-        let body = match selection.series_only {
-            true => FragmentBody::Series(selection.query),
-            false => FragmentBody::Raw(selection.query),
-        };
-        let asking = Asking {
-            limits,
-            shards: Shards::All,
-            spread: ReplicaSelection::Even,
-            now_ms: now_ms(),
-            deadline: Instant::now() + bounds.timeout,
-        };
-        let scattered = self.proxy.engine().ask(&self.tenants, body, &asking).await?;
-        if !scattered.missing.is_empty() {
-            return Err(Error::Unavailable(missing_text(&scattered.missing)));
-        }
-        self.series = scattered.held;
-        let samples: u64 = scattered.calls.iter().map(|call| call.stats.samples).sum();
-        self.proxy.metrics().samples.inc_by(samples);
-        self.samples_left = self
-            .samples_left
-            .checked_sub(samples)
-            .ok_or_else(|| too_many_samples(bounds.limits.max_samples))?;
-        let partials = scattered.partials;
-        let merged = tricord_runtime::blocking(move || match selection.series_only {
-            true => {
-                let series = lists::series(partials, 0)?.items;
-                Ok::<_, Error>(series.into_iter().map(|labels| (labels, Points::default())).collect())
-            }
-            false => lists::raw(partials),
-        });
-        Ok(Some((at, merged.await?)))
+        let (series, held) =
+            self.reader.read(self.proxy.engine(), selection.query, selection.series_only).await?;
+        self.series = held;
+        Ok(Some((at, series)))
     }
 
     fn count(&self, result: Result<(), &Error>) {
@@ -202,12 +157,12 @@ pub(crate) async fn samples(proxy: &Proxy, request: ReadRequest) -> Result<Body,
     let mut reading = Reading::start(proxy, request).await?;
     let result = all_samples(&mut reading).await;
     reading.count(result.as_ref().map(|_| ()));
-    outgoing::body(outgoing::whole(result?), reading.held)
+    outgoing::body(outgoing::whole(result?), reading.reader.held)
 }
 
 async fn all_samples(reading: &mut Reading) -> Result<Vec<u8>, Error> {
-    let memory = reading.proxy.engine().memory.clone();
-    let max_bytes = reading.proxy.settings().config.max_partial_bytes.as_u64();
+    let memory = reading.proxy.engine().memory().clone();
+    let max_bytes = reading.proxy.config().max_partial_bytes.as_u64();
     let mut answer = Vec::new();
     while let Some((_, series)) = reading.next().await? {
         let encoded = tricord_runtime::blocking(move || {
@@ -221,11 +176,11 @@ async fn all_samples(reading: &mut Reading) -> Result<Vec<u8>, Error> {
                  STREAMED_XOR_CHUNKS, or raise the proxy's max_partial_bytes"
             )));
         }
-        reading.held.resize(answer.len() as u64, &memory)?;
+        reading.reader.held.resize(answer.len() as u64, &memory)?;
     }
     let compressed = tricord_runtime::blocking(move || snap::raw::Encoder::new().compress_vec(&answer));
     let compressed = compressed.await.map_err(|error| Error::Internal(format!("snappy: {error}")))?;
-    reading.held.resize(compressed.len() as u64, &memory)?;
+    reading.reader.held.resize(compressed.len() as u64, &memory)?;
     Ok(compressed)
 }
 
@@ -294,7 +249,7 @@ async fn send_all(
             let mut sending = pin!(sender.send(Ok(batch.into())));
             let mut sent = tokio::time::timeout_at(turn_ends, &mut sending).await;
             if sent.is_err() {
-                reading.held.release_permit();
+                reading.reader.held.release_permit();
                 sent = tokio::time::timeout(patience, sending).await;
             }
             match sent {
@@ -325,6 +280,7 @@ fn body(receiver: mpsc::Receiver<Result<Bytes, Error>>) -> impl Stream<Item = Re
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http_status::HttpStatus;
 
     #[test]
     fn the_first_known_kind_of_answer_is_taken() {

@@ -8,7 +8,7 @@ mod result;
 mod stamps;
 mod value;
 
-pub use explain::{Explained, ExplainedParts, RanParts, explain_parts, explain_text};
+pub use explain::{Explained, ExplainedParts, explain_parts, explain_text};
 pub use json::{Envelope, error_envelope, write_string};
 pub(crate) use result::write_point;
 pub use result::{ResultShape, ResultWriter, write_result};

@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tricord_engine::Error;
 use tricord_metadata_client::Cluster;
 use tricord_view::ClusterView;
-
-use crate::error::Error;
 
 /// How long an answer is given to others too.
 const FRESH: Duration = Duration::from_secs(1);

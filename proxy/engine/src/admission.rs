@@ -1,5 +1,5 @@
-//! How many queries run at once, and how many may wait. Tenants take turns: whoever asks much waits for his own queries, and not
-//! others for his.
+//! Admission control: limits the number of running and waiting queries. Tenants are served round-robin, so a tenant with many
+//! queries delays only its own.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::metrics::Metrics;
 
 /// Lets queries in, a bounded number at a time.
 #[derive(Clone)]
-pub(crate) struct AdmissionLimit(Arc<Inner>);
+pub struct AdmissionLimit(Arc<Inner>);
 
 struct Inner {
     /// How many run at once. While others hold more than their part, a tenant may have its own part beyond that: at most so many
@@ -47,7 +47,7 @@ struct Waiter {
 }
 
 /// A query's permit; ends when dropped.
-pub(crate) struct Permit {
+pub struct Permit {
     _running: Counted,
     turn: RunningSlot,
 }
@@ -146,7 +146,9 @@ impl Drop for RunningSlot {
 }
 
 impl AdmissionLimit {
-    pub(crate) fn new(running: usize, waiting: usize, metrics: Metrics) -> Self {
+    /// Creates a limit of `running` concurrent queries with a queue of `waiting` more.
+    #[must_use]
+    pub fn new(running: usize, waiting: usize, metrics: Metrics) -> Self {
         let turns = Mutex::default();
         Self(Arc::new(Inner { max_running: running.max(1), max_waiting: waiting, turns, metrics }))
     }
@@ -155,12 +157,7 @@ impl AdmissionLimit {
     ///
     /// # Errors
     /// [`Error::Overloaded`] when too many wait already, [`Error::Timeout`] at the deadline.
-    pub(crate) async fn enter(
-        &self,
-        tenant: &str,
-        at_once: usize,
-        deadline: Instant,
-    ) -> Result<Permit, Error> {
+    pub async fn enter(&self, tenant: &str, at_once: usize, deadline: Instant) -> Result<Permit, Error> {
         let Some(mut waiting) = self.queue(tenant, at_once)? else {
             return Ok(self.0.permit(tenant.to_owned()));
         };

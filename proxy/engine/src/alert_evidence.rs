@@ -1,15 +1,18 @@
-//! A few traces and lines for whoever tells people of trouble: the newest ones of all data.
+//! Finds the newest traces and log lines that are attached to alerts as evidence. A missing shard fails the query.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use tricord_fragment::trace::{TraceSummary, TraceqlSearch};
+use tricord_logql::ast::Expr;
 use tricord_model::{Tenant, TraceId, protobuf};
 
-use super::rules::context;
-use crate::Proxy;
+use crate::engine::Engine;
 use crate::error::Error;
-use crate::plan::logql::LogRange;
+use crate::logql::LogQueryExecutor;
+use crate::plan::logql::{self as plan, LogRange};
+use crate::rules::context;
+use crate::traceql::TraceQueryExecutor;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
@@ -39,46 +42,50 @@ impl From<TraceSummary> for FoundTrace {
     }
 }
 
-impl Proxy {
-    /// The newest traces that a query in TraceQL finds in a time, given in milliseconds.
-    ///
-    /// # Errors
-    /// As [`Proxy::promql`].
-    pub async fn newest_traces(
-        &self,
-        tenants: &[Tenant],
-        query: &str,
-        time_ms: Range<i64>,
-        limit: u32,
-    ) -> Result<Vec<FoundTrace>, Error> {
-        let nanos = |ms: i64| ms.max(0).unsigned_abs().saturating_mul(NANOS_PER_MS.unsigned_abs());
-        let query = TraceqlSearch {
-            query: query.to_owned(),
-            start_ns: nanos(time_ms.start),
-            end_ns: nanos(time_ms.end),
-            limit,
-            spans_per_set: 1,
-        };
-        let context = context(tenants)?;
-        let found = self.span_queries(&context).await?.traceql(query).await?;
-        Ok(found.items.into_iter().map(FoundTrace::from).collect())
-    }
+/// The newest traces that a query in TraceQL finds in a time, given in milliseconds.
+///
+/// # Errors
+/// As [`rules::promql`](crate::rules::promql).
+pub async fn newest_traces(
+    engine: &Engine,
+    tenants: &[Tenant],
+    query: &str,
+    time_ms: Range<i64>,
+    limit: u32,
+) -> Result<Vec<FoundTrace>, Error> {
+    let nanos = |ms: i64| ms.max(0).unsigned_abs().saturating_mul(NANOS_PER_MS.unsigned_abs());
+    let query = TraceqlSearch {
+        query: query.to_owned(),
+        start_ns: nanos(time_ms.start),
+        end_ns: nanos(time_ms.end),
+        limit,
+        spans_per_set: 1,
+    };
+    let queries = TraceQueryExecutor::start(engine, context(engine, tenants)?).await?;
+    let found = queries.traceql(query).await?;
+    Ok(found.items.into_iter().map(FoundTrace::from).collect())
+}
 
-    /// The newest lines that a query in LogQL finds in a time, given in milliseconds.
-    ///
-    /// # Errors
-    /// As [`Proxy::promql`].
-    pub async fn newest_lines(
-        &self,
-        tenants: &[Tenant],
-        query: &str,
-        time_ms: Range<i64>,
-        limit: u32,
-    ) -> Result<Vec<String>, Error> {
-        let nanos = |ms: i64| ms.saturating_mul(NANOS_PER_MS);
-        let range = LogRange { start_ns: nanos(time_ms.start), end_ns: nanos(time_ms.end) };
-        super::loki::newest_lines(self, &context(tenants)?, query, range, limit).await
-    }
+/// The newest lines that a query in LogQL finds in a time, given in milliseconds.
+///
+/// # Errors
+/// As [`rules::promql`](crate::rules::promql).
+pub async fn newest_lines(
+    engine: &Engine,
+    tenants: &[Tenant],
+    query: &str,
+    time_ms: Range<i64>,
+    limit: u32,
+) -> Result<Vec<String>, Error> {
+    let nanos = |ms: i64| ms.saturating_mul(NANOS_PER_MS);
+    let range = LogRange { start_ns: nanos(time_ms.start), end_ns: nanos(time_ms.end) };
+    let context = context(engine, tenants)?;
+    let Expr::Log(log) = tricord_logql::parse(query)? else {
+        return Err(Error::BadData("the query answers numbers, not lines".to_owned()));
+    };
+    let logs = LogQueryExecutor::start(engine, context).await?;
+    let found = logs.lines(plan::lines(&log, range, limit, false)).await?;
+    Ok(found.lines.into_iter().map(|line| line.text).collect())
 }
 
 #[cfg(test)]

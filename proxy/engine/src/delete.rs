@@ -13,9 +13,9 @@ use tricord_model::{Deletion, ShardId, Tenant};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
-use crate::Proxy;
-use crate::api::shard_numbers;
+use crate::engine::Engine;
 use crate::error::Error;
+use crate::scatter::shard_numbers;
 
 /// A delete that takes longer is given up.
 const MAX_DELETE_TIME: Duration = Duration::from_secs(30);
@@ -24,9 +24,9 @@ const MAX_DELETE_TIME: Duration = Duration::from_secs(30);
 ///
 /// # Errors
 /// With the shards that did not acknowledge it, and why; on the others it is done.
-pub(crate) async fn delete(proxy: &Proxy, tenant: &Tenant, deletion: &Deletion) -> Result<(), Error> {
-    let cluster = proxy.scatter().cluster();
-    let deadline = Instant::now() + proxy.settings().query_timeout.min(MAX_DELETE_TIME);
+pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &Deletion) -> Result<(), Error> {
+    let cluster = engine.scatter().cluster();
+    let deadline = Instant::now() + engine.settings().query_timeout.min(MAX_DELETE_TIME);
     let mut bytes = Vec::new();
     deletion.encode(&mut Writer::new(&mut bytes));
     if bytes.len() > Deletion::MAX_BYTES {

@@ -1,7 +1,8 @@
-//! Why a query has no answer, in the classes of Prometheus' HTTP API.
+//! The engine's error type. Its kinds are the error types of the Prometheus API.
 
 use std::time::Duration;
 
+use tricord_logql::metric::EvalError as LogqlEvalError;
 use tricord_promql::eval::{ErrorKind as EvalKind, EvalError};
 use tricord_wire::ErrorKind as WireKind;
 
@@ -20,6 +21,9 @@ pub enum Error {
     /// These series or limits do not allow the query.
     #[error("{0}")]
     Execution(String),
+    /// The series on the two sides of a LogQL binary operator cannot be matched.
+    #[error("{0}")]
+    LogqlMatching(String),
     /// Time ran out.
     #[error("{0}")]
     Timeout(String),
@@ -48,19 +52,19 @@ pub enum Error {
 /// The classes of errors, as `errorType` names them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
-    /// `bad_data`, 400.
+    /// `bad_data`
     BadData,
-    /// `execution`, 422.
+    /// `execution`
     Execution,
-    /// `timeout`, 503.
+    /// `timeout`
     Timeout,
-    /// `canceled`, 499.
+    /// `canceled`
     Canceled,
-    /// `unavailable`, 503.
+    /// `unavailable`
     Unavailable,
-    /// `not_found`, 404.
+    /// `not_found`
     NotFound,
-    /// `internal`, 500.
+    /// `internal`
     Internal,
 }
 
@@ -78,19 +82,6 @@ impl ErrorKind {
             Self::Internal => "internal",
         }
     }
-
-    /// The HTTP status.
-    #[must_use]
-    pub fn status(self) -> u16 {
-        match self {
-            Self::BadData => 400,
-            Self::Execution => 422,
-            Self::Timeout | Self::Unavailable => 503,
-            Self::Canceled => 499,
-            Self::NotFound => 404,
-            Self::Internal => 500,
-        }
-    }
 }
 
 impl Error {
@@ -99,7 +90,7 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::BadData(_) => ErrorKind::BadData,
-            Self::Execution(_) => ErrorKind::Execution,
+            Self::Execution(_) | Self::LogqlMatching(_) => ErrorKind::Execution,
             Self::Timeout(_) => ErrorKind::Timeout,
             Self::Canceled(_) => ErrorKind::Canceled,
             Self::Unavailable(_) | Self::Overloaded { .. } => ErrorKind::Unavailable,
@@ -136,6 +127,21 @@ impl From<EvalError> for Error {
     }
 }
 
+impl From<tricord_logql::ParseError> for Error {
+    fn from(error: tricord_logql::ParseError) -> Self {
+        Self::BadData(error.0)
+    }
+}
+
+impl From<LogqlEvalError> for Error {
+    fn from(error: LogqlEvalError) -> Self {
+        match error {
+            LogqlEvalError::Data(text) => Self::BadData(text),
+            LogqlEvalError::Matching(text) => Self::LogqlMatching(text),
+        }
+    }
+}
+
 impl From<tricord_wire::Error> for Error {
     fn from(error: tricord_wire::Error) -> Self {
         let text = error.message;
@@ -160,4 +166,15 @@ impl From<tricord_fragment::Error> for Error {
     fn from(error: tricord_fragment::Error) -> Self {
         Self::Internal(error.to_string())
     }
+}
+
+pub(crate) fn too_many_samples(limit: u64) -> Error {
+    Error::Execution(format!("{TOO_MANY_SAMPLES}: more than {limit}; {TOO_MANY_SAMPLES_HINT}"))
+}
+
+/// The error at a query's deadline.
+pub(crate) fn timed_out() -> Error {
+    let text = "query timed out in query execution: ask for less, or raise the request's timeout and the proxy's \
+                query_timeout (a tenant's own limit: max-query-time)";
+    Error::Timeout(text.to_owned())
 }

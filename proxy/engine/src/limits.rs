@@ -1,12 +1,12 @@
-//! What queries may take: what the settings say, unless the metadata group says something else of their tenant.
+//! Query limits: the engine's settings with the tenants' overrides from the shard map.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tricord_fragment::QueryLimits;
-use tricord_model::LimitOverrides;
+use tricord_model::{LimitOverrides, Tenant};
+use tricord_routing::ShardMap;
 
-use super::{Engine, Permit};
-use crate::error::Error;
+use crate::settings::Settings;
 use crate::tenants::Tenants;
 
 /// The bounds of one tenant's queries.
@@ -17,10 +17,22 @@ pub(crate) struct TenantQueryLimits {
     /// The longest time for one.
     pub(crate) timeout: Duration,
     /// How many run at once.
-    pub(crate) at_once: usize,
+    pub(crate) max_concurrent: usize,
 }
 
 impl TenantQueryLimits {
+    /// Returns the limits of a query over `tenants`. With several tenants, the lowest value of each limit applies.
+    pub(crate) fn new(settings: &Settings, map: &ShardMap, tenants: &Tenants) -> Self {
+        let defaults = Self {
+            limits: settings.limits,
+            timeout: settings.query_timeout,
+            max_concurrent: settings.max_concurrent_queries,
+        };
+        let of_tenant =
+            |tenant: &Tenant| map.limits.get(tenant.as_str()).map_or(defaults, |by| defaults.overridden(by));
+        tenants.all().iter().map(of_tenant).reduce(Self::and).unwrap_or(defaults)
+    }
+
     /// With what is said of a tenant; 0 says nothing.
     fn overridden(self, by: &LimitOverrides) -> Self {
         let said = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
@@ -29,11 +41,11 @@ impl TenantQueryLimits {
             max_bytes: said(by.max_query_bytes).unwrap_or(self.limits.max_bytes),
             ..self.limits
         };
-        let at_once = said(by.max_concurrent_queries).and_then(|count| usize::try_from(count).ok());
+        let max_concurrent = said(by.max_concurrent_queries).and_then(|count| usize::try_from(count).ok());
         Self {
             limits,
             timeout: said(by.max_query_ms).map_or(self.timeout, Duration::from_millis),
-            at_once: at_once.unwrap_or(self.at_once).max(1),
+            max_concurrent: max_concurrent.unwrap_or(self.max_concurrent).max(1),
         }
     }
 
@@ -44,31 +56,11 @@ impl TenantQueryLimits {
             max_series: self.limits.max_series.min(other.limits.max_series),
             max_bytes: self.limits.max_bytes.min(other.limits.max_bytes),
         };
-        Self { limits, timeout: self.timeout.min(other.timeout), at_once: self.at_once.min(other.at_once) }
-    }
-}
-
-impl Engine {
-    /// What queries over these tenants may take: of several, what each of them allows.
-    pub(crate) fn bounds(&self, tenants: &Tenants) -> TenantQueryLimits {
-        let by_settings = TenantQueryLimits {
-            limits: self.settings.limits(),
-            timeout: self.settings.query_timeout,
-            at_once: self.settings.config.max_concurrent_queries,
-        };
-        let map = self.scatter.cluster().map();
-        let of = |tenant: &tricord_model::Tenant| {
-            map.limits.get(tenant.as_str()).map_or(by_settings, |by| by_settings.overridden(by))
-        };
-        tenants.all().iter().map(of).reduce(TenantQueryLimits::and).unwrap_or(by_settings)
-    }
-
-    /// Waits for a turn of these tenants.
-    ///
-    /// # Errors
-    /// [`Error::Overloaded`] when too many of them wait already, [`Error::Timeout`] at the deadline.
-    pub(crate) async fn enter(&self, tenants: &Tenants, deadline: Instant) -> Result<Permit, Error> {
-        self.admission.enter(&tenants.to_string(), self.bounds(tenants).at_once, deadline).await
+        Self {
+            limits,
+            timeout: self.timeout.min(other.timeout),
+            max_concurrent: self.max_concurrent.min(other.max_concurrent),
+        }
     }
 }
 
@@ -79,7 +71,7 @@ mod tests {
     #[test]
     fn a_tenant_has_its_own_bounds_and_several_have_the_least() {
         let limits = QueryLimits { max_samples: 10, max_series: 20, max_bytes: 30 };
-        let all = TenantQueryLimits { limits, timeout: Duration::from_secs(9), at_once: 5 };
+        let all = TenantQueryLimits { limits, timeout: Duration::from_secs(9), max_concurrent: 5 };
         let more = all.overridden(&LimitOverrides { max_query_samples: Some(50), ..Default::default() });
         let less = all.overridden(&LimitOverrides {
             max_query_ms: Some(7),
@@ -87,7 +79,10 @@ mod tests {
             ..Default::default()
         });
         assert_eq!((more.limits.max_samples, more.timeout), (50, all.timeout));
-        assert_eq!((less.limits, less.timeout, less.at_once), (all.limits, Duration::from_millis(7), 1));
+        assert_eq!(
+            (less.limits, less.timeout, less.max_concurrent),
+            (all.limits, Duration::from_millis(7), 1)
+        );
         assert_eq!(more.and(less), less);
         let nothing =
             LimitOverrides { max_query_samples: Some(0), max_query_ms: Some(0), ..Default::default() };

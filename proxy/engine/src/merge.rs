@@ -1,4 +1,4 @@
-//! Puts partials together. Pure: the same partials in any order give the same answer to the bit.
+//! Merges partials. The same partials in any order give a bit-identical result.
 
 pub mod lists;
 pub mod logql;

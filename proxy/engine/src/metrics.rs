@@ -1,28 +1,13 @@
-//! What the proxy counts of itself.
+//! The engine's own metrics.
 
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use tricord_runtime::latency_histogram;
 
-/// Queries by kind and outcome.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct QueryLabels {
-    /// `instant`, `range`, `series`, `labels`, `exemplars`, `metadata`, `status`, `read`, `trace` or `logs`.
-    pub kind: &'static str,
-    /// `ok`, `partial`, or the class of the error.
-    pub outcome: &'static str,
-}
-
-/// The proxy's metrics; clones share their counts.
+/// The engine's metrics; clones share their counts.
 #[derive(Clone, Debug)]
 pub struct Metrics {
-    /// Queries answered.
-    pub queries: Family<QueryLabels, Counter>,
-    /// Time from a query's arrival to its answer, in seconds.
-    pub query_seconds: Histogram,
     /// Queries running.
     pub running: Gauge,
     /// Queries that wait for their turn.
@@ -43,8 +28,6 @@ pub struct Metrics {
     pub behind_shards: Counter,
     /// Raw samples that queries have read.
     pub samples: Counter,
-    /// Panics caught.
-    pub panics: Counter,
 }
 
 impl Metrics {
@@ -54,11 +37,6 @@ impl Metrics {
         let r = registry;
         let latency = |name: &str, help: &str| r.register(name, help, latency_histogram);
         Self {
-            queries: r.family("tricord_proxy_queries_total", "Queries answered, by kind and outcome"),
-            query_seconds: latency(
-                "tricord_proxy_query_seconds",
-                "Time from a query's arrival to its answer",
-            ),
             running: r.gauge("tricord_proxy_queries_running", "Queries that run now"),
             queued: r.gauge("tricord_proxy_queries_queued", "Queries that wait for their turn"),
             refused: r.counter("tricord_proxy_queries_refused_total", "Queries refused as too many wait"),
@@ -75,7 +53,6 @@ impl Metrics {
                 "Shards of which answers may have lacked the newest writes",
             ),
             samples: r.counter("tricord_proxy_samples_read_total", "Raw samples that queries have read"),
-            panics: r.counter("tricord_proxy_panics_total", "Panics caught while answering"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! From a query to fragments. Pure: no clock, no network.
+//! Query planning: turns a query into fragments. Uses no clock and no network.
 
 pub mod explain;
 pub mod logql;
@@ -6,6 +6,5 @@ pub mod promql;
 pub mod pushdown;
 pub mod target;
 pub mod tenants;
-pub mod trace;
 pub mod traceql;
 pub mod tree;

@@ -1,10 +1,6 @@
-//! Runs a PromQL query: plan, scatter the parts, merge them, evaluate the rest.
+//! Executes PromQL queries: plans a query, scatters and merges its subplans, and evaluates the rest of the expression.
 
-mod admission;
-mod ask;
-mod bounds;
-mod fetched;
-mod held;
+mod raw_samples;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,32 +13,27 @@ use tricord_promql::eval::{
     EvalError, EvalOptions, EvalStats, Evaluated, StepSamples, evaluate, finish_columns, has_order,
 };
 use tricord_promql::value::{Annotations, Column, Grid, QueryValue};
-use tricord_runtime::{MemoryBudget, fair};
+use tricord_runtime::fair;
 
-use crate::config::Settings;
-use crate::error::{Error, TOO_MANY_SAMPLES, TOO_MANY_SAMPLES_HINT};
+use crate::context::QueryContext;
+use crate::engine::Engine;
+use crate::error::{Error, timed_out, too_many_samples};
 use crate::merge;
 use crate::merge::promql::{Columns, MergedColumns};
-use crate::metrics::Metrics;
-use crate::outgoing::drop_aside;
 use crate::plan::promql::{Plan, Subplan, plan, plan_for_several};
 use crate::plan::pushdown;
 use crate::plan::tree::{Read, Step, tree};
-use crate::scatter::{CallReport, MissingShard, ReplicaSelection, Scatter, ScatterResult, Shards};
-use crate::tenants::Tenants;
-
-pub(crate) use admission::{AdmissionLimit, Permit};
-pub(crate) use ask::Asking;
-use fetched::{PendingSelection, RawSampleCache};
-pub(crate) use held::{
-    GrowingReservation, LINE_BYTES, QueryResources, SERIES_BYTES, partial_bytes, value_bytes,
-};
+use crate::resources::{LIGHT_PARTIAL_BYTES, QueryResources, drop_aside, value_bytes};
+use crate::scatter::{CallReport, MissingShard, ReplicaSelection, ScatterResult, Shards, missing_text};
+use crate::settings::Settings;
+use crate::tenant_fanout::fetch;
+use raw_samples::{PendingSelection, RawSampleCache};
 
 /// A query to answer.
 #[derive(Clone, Debug)]
 pub struct QueryRequest {
-    /// Whose data.
-    pub tenants: Tenants,
+    /// Tenants, limits and deadline.
+    pub context: QueryContext,
     /// What.
     pub expr: Expr,
     /// What, as it was asked: notes say where in it they belong.
@@ -51,10 +42,6 @@ pub struct QueryRequest {
     pub grid: Grid,
     /// How far instant selectors look back, in milliseconds; `None` takes the setting.
     pub lookback_ms: Option<i64>,
-    /// The time of asking, in milliseconds.
-    pub now_ms: i64,
-    /// When the asker gives up.
-    pub deadline: Instant,
     /// Whether samples are counted step by step, for [`EvalStats::steps`] of the answer.
     pub count_steps: bool,
     /// How many series are wanted at most; 0 for all. The answer may have more, and has where there are more.
@@ -115,26 +102,14 @@ pub struct QueryResult {
     /// Where the time went.
     pub timings: Timings,
     /// The query's permit and memory: they belong to whoever has the value.
-    pub(crate) held: QueryResources,
+    pub held: QueryResources,
 }
 
-/// Up to so many bytes of partials are merged on the async threads, which takes less than handing them over.
-pub(crate) const LIGHT_PARTIAL_BYTES: u64 = 32 << 10;
-/// Up to so many values are worked on and rendered there, for the same reason.
-pub(crate) const LIGHT_CELLS: usize = 4096;
+/// Up to this many values are evaluated on the async threads, which is faster than handing them to the blocking pool.
+const LIGHT_CELLS: usize = 4096;
 
 /// How often the rest may ask for further samples: what `info` selects depends on what it has read.
 const MAX_ROUNDS: usize = 4;
-
-/// Answers queries.
-pub(crate) struct Engine {
-    pub(crate) scatter: Scatter,
-    pub(crate) settings: Arc<Settings>,
-    pub(crate) admission: AdmissionLimit,
-    /// What queries and their answers may take.
-    pub(crate) memory: MemoryBudget,
-    pub(crate) metrics: Metrics,
-}
 
 /// Sets the flag when the asker goes away.
 struct CancelOnDrop(Arc<AtomicBool>);
@@ -145,232 +120,221 @@ impl Drop for CancelOnDrop {
     }
 }
 
-impl Engine {
-    /// Answers a query. Dropping the future cancels it everywhere.
-    pub(crate) async fn answer(&self, request: &QueryRequest) -> Result<QueryResult, Error> {
-        let arrived = Instant::now();
-        let permit = self.enter(&request.tenants, request.deadline).await?;
-        let entered = Instant::now();
-        let cancelled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
-        let options = self.options(request, &cancelled.0);
-        let mut plan = planned(request, &options)?;
-        plan.limit(request.limit, &options);
-        let runs = plan.parts.iter().map(|part| {
-            let shards = part.target.clone().map_or(Shards::All, Shards::OfTarget);
-            self.run(request, shards, FragmentBody::Promql(part.fragment.clone()))
-        });
-        let mut scattered = try_join_all(runs).await?;
-        let mut answer = QueryResult {
-            value: QueryValue::Vector(vec![]),
-            annotations: Annotations::default(),
-            missing: vec![],
-            parts: vec![],
-            raw: vec![],
-            stats: FragmentStats::default(),
-            evaluation: EvalStats::default(),
-            timings: Timings {
-                queued: entered - arrived,
-                scattered: entered.elapsed(),
-                ..Timings::default()
-            },
-            plan,
-            held: QueryResources::new(permit),
-        };
-        for one in &mut scattered {
-            answer.take_costs(one);
-            let report = PartReport { calls: std::mem::take(&mut one.calls), columns: 0 };
-            answer.parts.push(report);
+/// Executes a query.
+///
+/// # Errors
+/// Fails if the query is invalid for the data, exceeds a limit, times out, or needs a shard that is missing.
+pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryResult, Error> {
+    let arrived = Instant::now();
+    let held = engine.admit(&request.context).await?;
+    let entered = Instant::now();
+    let cancelled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
+    let options = eval_options(engine.settings(), request, &cancelled.0);
+    let mut plan = planned(request, &options)?;
+    plan.limit(request.limit, &options);
+    let runs = plan.parts.iter().map(|part| {
+        let shards = part.target.clone().map_or(Shards::All, Shards::OfTarget);
+        run(engine, request, shards, FragmentBody::Promql(part.fragment.clone()))
+    });
+    let mut scattered = try_join_all(runs).await?;
+    let mut answer = QueryResult {
+        value: QueryValue::Vector(vec![]),
+        annotations: Annotations::default(),
+        missing: vec![],
+        parts: vec![],
+        raw: vec![],
+        stats: FragmentStats::default(),
+        evaluation: EvalStats::default(),
+        timings: Timings { queued: entered - arrived, scattered: entered.elapsed(), ..Timings::default() },
+        plan,
+        held,
+    };
+    for one in &mut scattered {
+        answer.take_costs(one);
+        let report = PartReport { calls: std::mem::take(&mut one.calls), columns: 0 };
+        answer.parts.push(report);
+    }
+    answer.refuse_absence(&request.expr)?;
+    let started = Instant::now();
+    let columns = merge_subplans(&mut answer, scattered, request.context.limits.max_samples).await?;
+    answer.timings.merged = started.elapsed();
+    let started = Instant::now();
+    match answer.plan.whole_part().filter(|id| columns.is_plain(*id)) {
+        Some(id) => finish(request, options, columns.into_part(id), &mut answer).await?,
+        None => evaluate_rest(engine, request, options, Arc::new(columns), &mut answer).await?,
+    }
+    answer.timings.evaluated = started.elapsed();
+    answer.held.resize(value_bytes(&answer.value), engine.memory())?;
+    engine.metrics().samples.inc_by(answer.stats.samples);
+    answer.missing = request.context.check_missing(answer.missing)?;
+    Ok(answer)
+}
+
+/// Returns the plan of a query as a tree, with the estimated cost of each read.
+///
+/// # Errors
+/// As [`execute`].
+pub async fn explain(engine: &Engine, request: &QueryRequest) -> Result<Step, Error> {
+    let _permit = engine.admit(&request.context).await?;
+    let cancelled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
+    let options = eval_options(engine.settings(), request, &cancelled.0);
+    let mut root = tree(&planned(request, &options)?, request.grid, &options);
+    let mut reads: Vec<&mut Read> = Vec::new();
+    root.reads_mut(&mut |read| reads.push(read));
+    let runs = reads
+        .iter()
+        .map(|read| run(engine, request, Shards::All, FragmentBody::Estimate(read.query.clone())));
+    let scattered = try_join_all(runs).await?;
+    for (read, one) in reads.into_iter().zip(scattered) {
+        read.estimated = Some(merge::lists::estimate(one.partials)?);
+    }
+    Ok(root)
+}
+
+fn eval_options(settings: &Settings, request: &QueryRequest, cancelled: &Arc<AtomicBool>) -> EvalOptions {
+    EvalOptions {
+        lookback_ms: request.lookback_ms.unwrap_or(settings.lookback_ms),
+        delayed_name_removal: settings.delayed_name_removal,
+        start_timestamps: settings.start_timestamps,
+        max_samples: request.context.limits.max_samples,
+        default_subquery_step_ms: settings.default_subquery_step_ms,
+        query_text: Some(request.text.clone()),
+        cancelled: Some(cancelled.clone()),
+        count_steps: request.count_steps,
+        ..EvalOptions::new(request.grid)
+    }
+}
+
+async fn run(
+    engine: &Engine,
+    request: &QueryRequest,
+    shards: Shards,
+    body: FragmentBody,
+) -> Result<ScatterResult, Error> {
+    if matches!(&body, FragmentBody::Promql(promql) if promql.grid.steps() == 0) {
+        return Ok(ScatterResult::default());
+    }
+    fetch(engine, &request.context, shards, ReplicaSelection::Even, body).await
+}
+
+/// The parts' columns, merged off the async threads.
+async fn merge_subplans(
+    answer: &mut QueryResult,
+    scattered: Vec<ScatterResult>,
+    max_samples: u64,
+) -> Result<Columns, Error> {
+    if answer.stats.samples > max_samples {
+        return Err(too_many_samples(max_samples));
+    }
+    let parts = answer.plan.parts.clone();
+    let steps: Vec<Option<StepSamples>> =
+        parts.iter().zip(&answer.parts).map(|(part, report)| report.steps(part)).collect();
+    let is_heavy = answer.parts.iter().flat_map(|part| &part.calls).map(|call| call.bytes).sum::<u64>()
+        > LIGHT_PARTIAL_BYTES;
+    let merged = tricord_runtime::blocking_when(is_heavy, move || {
+        let mut columns = Columns::default();
+        for ((part, steps), scattered) in parts.iter().zip(steps).zip(scattered) {
+            let (merged, notes) = merge::promql::columns(part, scattered.partials)?;
+            columns.push(MergedColumns { columns: merged, notes, steps });
         }
+        Ok::<_, Error>(columns)
+    });
+    let columns = merged.await?;
+    for (report, merged) in answer.parts.iter_mut().zip(columns.sizes()) {
+        report.columns = merged;
+    }
+    Ok(columns)
+}
+
+/// The answer where the data nodes did all there was to do.
+async fn finish(
+    request: &QueryRequest,
+    options: EvalOptions,
+    columns: Vec<Column>,
+    answer: &mut QueryResult,
+) -> Result<(), Error> {
+    let (rest, grid) = (answer.plan.rest.clone(), request.grid);
+    let is_heavy = columns.len() * grid.steps() > LIGHT_CELLS;
+    let is_ordered = has_order(&request.expr);
+    let finish = move || {
+        finish_columns(columns, &rest, grid, &options)
+            .map(|(value, stats)| (in_order(value, is_ordered), stats))
+    };
+    (answer.value, answer.evaluation) = tricord_runtime::blocking_when(is_heavy, finish).await?;
+    Ok(())
+}
+
+/// Evaluates the rest, fetching raw samples for selectors that it names until it has all it asks for.
+async fn evaluate_rest(
+    engine: &Engine,
+    request: &QueryRequest,
+    options: EvalOptions,
+    columns: Arc<Columns>,
+    answer: &mut QueryResult,
+) -> Result<(), Error> {
+    let (rest, grid) = (Arc::new(answer.plan.rest.clone()), request.grid);
+    let (options, is_ordered) = (Arc::new(options), has_order(&request.expr));
+    let mut fetched = Arc::new(RawSampleCache::default());
+    for _ in 0..MAX_ROUNDS {
+        let work = (rest.clone(), options.clone(), columns.clone(), fetched.clone());
+        let is_heavy = !fetched.is_empty() || is_heavy(&rest, columns.sizes().sum::<usize>(), grid);
+        let evaluating = tricord_runtime::blocking_when(is_heavy, move || {
+            let (rest, options, columns, fetched) = work;
+            let result = evaluate(&rest, grid, &*fetched, &*columns, &options)
+                .map(|found| Evaluated { value: in_order(found.value, is_ordered), ..found });
+            (result, fetched.take_wanted())
+        });
+        let left = request.context.deadline.saturating_duration_since(Instant::now());
+        let (result, wanted) = tokio::time::timeout(left, evaluating).await.map_err(|_| timed_out())?;
+        if wanted.is_empty() {
+            let evaluated = result?;
+            answer.value = evaluated.value;
+            answer.annotations = evaluated.annotations;
+            answer.evaluation = evaluated.stats;
+            if is_heavy {
+                drop_aside((columns, fetched));
+            }
+            return Ok(());
+        }
+        let mut more = RawSampleCache::clone(&fetched);
+        fetch_raw(engine, request, wanted, &mut more, answer).await?;
+        fetched = Arc::new(more);
+    }
+    Err(Error::Internal("the query's selectors kept changing while it was evaluated".to_owned()))
+}
+
+/// Raw samples of selectors.
+async fn fetch_raw(
+    engine: &Engine,
+    request: &QueryRequest,
+    wanted: Vec<PendingSelection>,
+    fetched: &mut RawSampleCache,
+    answer: &mut QueryResult,
+) -> Result<(), Error> {
+    // A range selector by itself is answered with its series as they are.
+    let is_bare = matches!(&answer.plan.rest.without_parens().kind, ExprKind::MatrixSelector(matrix)
+        if matrix.selector.mode == RangeMode::Default);
+    let limit = if is_bare && request.limit > 0 { request.limit.saturating_add(1) } else { 0 };
+    let runs = wanted.iter().map(|wanted| {
+        let query = LabelQuery {
+            matchers: vec![wanted.matchers.clone()],
+            start_ms: wanted.after_ms.saturating_add(1),
+            end_ms: wanted.until_ms,
+            limit,
+        };
+        run(engine, request, Shards::All, FragmentBody::Raw(query))
+    });
+    let scattered = try_join_all(runs).await?;
+    for (wanted, mut one) in wanted.into_iter().zip(scattered) {
+        answer.take_costs(&mut one);
         answer.refuse_absence(&request.expr)?;
-        let started = Instant::now();
-        let columns =
-            self.merge(&mut answer, scattered, self.bounds(&request.tenants).limits.max_samples).await?;
-        answer.timings.merged = started.elapsed();
-        let started = Instant::now();
-        match answer.plan.whole_part().filter(|id| columns.is_plain(*id)) {
-            Some(id) => self.finish(request, options, columns.into_part(id), &mut answer).await?,
-            None => self.evaluate(request, options, Arc::new(columns), &mut answer).await?,
-        }
-        answer.timings.evaluated = started.elapsed();
-        answer.held.resize(value_bytes(&answer.value), &self.memory)?;
-        self.metrics.samples.inc_by(answer.stats.samples);
-        Ok(answer)
+        answer.raw.append(&mut one.calls);
+        fetched.put(wanted, merge::lists::raw(one.partials)?);
     }
-
-    /// The plan of a query as a tree, with what its reads are estimated to cost.
-    pub(crate) async fn explain(&self, request: &QueryRequest) -> Result<Step, Error> {
-        let _permit = self.enter(&request.tenants, request.deadline).await?;
-        let cancelled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
-        let options = self.options(request, &cancelled.0);
-        let mut root = tree(&planned(request, &options)?, request.grid, &options);
-        let mut reads: Vec<&mut Read> = Vec::new();
-        root.reads_mut(&mut |read| reads.push(read));
-        let runs = reads
-            .iter()
-            .map(|read| self.run(request, Shards::All, FragmentBody::Estimate(read.query.clone())));
-        let scattered = try_join_all(runs).await?;
-        for (read, one) in reads.into_iter().zip(scattered) {
-            read.estimated = Some(merge::lists::estimate(one.partials)?);
-        }
-        Ok(root)
+    if answer.stats.samples > engine.settings().limits.max_samples {
+        return Err(too_many_samples(engine.settings().limits.max_samples));
     }
-
-    fn options(&self, request: &QueryRequest, cancelled: &Arc<AtomicBool>) -> EvalOptions {
-        let config = &self.settings.config;
-        EvalOptions {
-            lookback_ms: request.lookback_ms.unwrap_or(self.settings.lookback_ms),
-            delayed_name_removal: config.delayed_name_removal,
-            start_timestamps: config.start_timestamps,
-            max_samples: self.bounds(&request.tenants).limits.max_samples,
-            default_subquery_step_ms: self.settings.default_subquery_step_ms,
-            query_text: Some(request.text.clone()),
-            cancelled: Some(cancelled.clone()),
-            count_steps: request.count_steps,
-            ..EvalOptions::new(request.grid)
-        }
-    }
-
-    async fn run(
-        &self,
-        request: &QueryRequest,
-        shards: Shards,
-        body: FragmentBody,
-    ) -> Result<ScatterResult, Error> {
-        if matches!(&body, FragmentBody::Promql(promql) if promql.grid.steps() == 0) {
-            return Ok(ScatterResult::default());
-        }
-        let asking = Asking {
-            limits: self.bounds(&request.tenants).limits,
-            shards,
-            spread: ReplicaSelection::Even,
-            now_ms: request.now_ms,
-            deadline: request.deadline,
-        };
-        self.ask(&request.tenants, body, &asking).await
-    }
-
-    /// The parts' columns, merged off the async threads.
-    async fn merge(
-        &self,
-        answer: &mut QueryResult,
-        scattered: Vec<ScatterResult>,
-        max_samples: u64,
-    ) -> Result<Columns, Error> {
-        if answer.stats.samples > max_samples {
-            return Err(too_many_samples(max_samples));
-        }
-        let parts = answer.plan.parts.clone();
-        let steps: Vec<Option<StepSamples>> =
-            parts.iter().zip(&answer.parts).map(|(part, report)| report.steps(part)).collect();
-        let is_heavy = answer.parts.iter().flat_map(|part| &part.calls).map(|call| call.bytes).sum::<u64>()
-            > LIGHT_PARTIAL_BYTES;
-        let merged = tricord_runtime::blocking_when(is_heavy, move || {
-            let mut columns = Columns::default();
-            for ((part, steps), scattered) in parts.iter().zip(steps).zip(scattered) {
-                let (merged, notes) = merge::promql::columns(part, scattered.partials)?;
-                columns.push(MergedColumns { columns: merged, notes, steps });
-            }
-            Ok::<_, Error>(columns)
-        });
-        let columns = merged.await?;
-        for (report, merged) in answer.parts.iter_mut().zip(columns.sizes()) {
-            report.columns = merged;
-        }
-        Ok(columns)
-    }
-
-    /// The answer where the data nodes did all there was to do.
-    async fn finish(
-        &self,
-        request: &QueryRequest,
-        options: EvalOptions,
-        columns: Vec<Column>,
-        answer: &mut QueryResult,
-    ) -> Result<(), Error> {
-        let (rest, grid) = (answer.plan.rest.clone(), request.grid);
-        let is_heavy = columns.len() * grid.steps() > LIGHT_CELLS;
-        let is_ordered = has_order(&request.expr);
-        let finish = move || {
-            finish_columns(columns, &rest, grid, &options)
-                .map(|(value, stats)| (in_order(value, is_ordered), stats))
-        };
-        (answer.value, answer.evaluation) = tricord_runtime::blocking_when(is_heavy, finish).await?;
-        Ok(())
-    }
-
-    /// Evaluates the rest, fetching raw samples for selectors that it names until it has all it asks for.
-    async fn evaluate(
-        &self,
-        request: &QueryRequest,
-        options: EvalOptions,
-        columns: Arc<Columns>,
-        answer: &mut QueryResult,
-    ) -> Result<(), Error> {
-        let (rest, grid) = (Arc::new(answer.plan.rest.clone()), request.grid);
-        let (options, is_ordered) = (Arc::new(options), has_order(&request.expr));
-        let mut fetched = Arc::new(RawSampleCache::default());
-        for _ in 0..MAX_ROUNDS {
-            let work = (rest.clone(), options.clone(), columns.clone(), fetched.clone());
-            let is_heavy = !fetched.is_empty() || is_heavy(&rest, columns.sizes().sum::<usize>(), grid);
-            let evaluating = tricord_runtime::blocking_when(is_heavy, move || {
-                let (rest, options, columns, fetched) = work;
-                let result = evaluate(&rest, grid, &*fetched, &*columns, &options)
-                    .map(|found| Evaluated { value: in_order(found.value, is_ordered), ..found });
-                (result, fetched.take_wanted())
-            });
-            let left = request.deadline.saturating_duration_since(Instant::now());
-            let (result, wanted) =
-                tokio::time::timeout(left, evaluating).await.map_err(|_| crate::scatter::timed_out())?;
-            if wanted.is_empty() {
-                let evaluated = result?;
-                answer.value = evaluated.value;
-                answer.annotations = evaluated.annotations;
-                answer.evaluation = evaluated.stats;
-                if is_heavy {
-                    drop_aside((columns, fetched));
-                }
-                return Ok(());
-            }
-            let mut more = RawSampleCache::clone(&fetched);
-            self.fetch(request, wanted, &mut more, answer).await?;
-            fetched = Arc::new(more);
-        }
-        Err(Error::Internal("the query's selectors kept changing while it was evaluated".to_owned()))
-    }
-
-    /// Raw samples of selectors.
-    async fn fetch(
-        &self,
-        request: &QueryRequest,
-        wanted: Vec<PendingSelection>,
-        fetched: &mut RawSampleCache,
-        answer: &mut QueryResult,
-    ) -> Result<(), Error> {
-        // A range selector by itself is answered with its series as they are.
-        let is_bare = matches!(&answer.plan.rest.without_parens().kind, ExprKind::MatrixSelector(matrix)
-            if matrix.selector.mode == RangeMode::Default);
-        let limit = if is_bare && request.limit > 0 { request.limit.saturating_add(1) } else { 0 };
-        let runs = wanted.iter().map(|wanted| {
-            let query = LabelQuery {
-                matchers: vec![wanted.matchers.clone()],
-                start_ms: wanted.after_ms.saturating_add(1),
-                end_ms: wanted.until_ms,
-                limit,
-            };
-            self.run(request, Shards::All, FragmentBody::Raw(query))
-        });
-        let scattered = try_join_all(runs).await?;
-        for (wanted, mut one) in wanted.into_iter().zip(scattered) {
-            answer.take_costs(&mut one);
-            answer.refuse_absence(&request.expr)?;
-            answer.raw.append(&mut one.calls);
-            fetched.put(wanted, merge::lists::raw(one.partials)?);
-        }
-        if answer.stats.samples > self.settings.config.max_samples {
-            return Err(too_many_samples(self.settings.config.max_samples));
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 impl QueryResult {
@@ -390,13 +354,13 @@ impl QueryResult {
         if self.missing.is_empty() || !pushdown::uses_absent(expr) {
             return Ok(());
         }
-        let text = format!("absence cannot be told: {}", crate::api::missing_text(&self.missing));
+        let text = format!("absence cannot be told: {}", missing_text(&self.missing));
         Err(Error::Unavailable(text))
     }
 }
 
 fn planned(request: &QueryRequest, options: &EvalOptions) -> Result<Plan, EvalError> {
-    let plan = if request.tenants.are_several() { plan_for_several } else { plan };
+    let plan = if request.context.tenants.are_several() { plan_for_several } else { plan };
     plan(&request.expr, request.grid, options)
 }
 
@@ -419,8 +383,4 @@ fn in_order(value: QueryValue, is_ordered: bool) -> QueryValue {
         }
         other => other,
     }
-}
-
-pub(crate) fn too_many_samples(limit: u64) -> Error {
-    Error::Execution(format!("{TOO_MANY_SAMPLES}: more than {limit}; {TOO_MANY_SAMPLES_HINT}"))
 }

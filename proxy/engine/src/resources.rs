@@ -1,4 +1,4 @@
-//! What a query takes of the proxy until its answer has gone out: its permit, and room in memory.
+//! The permit and the memory reservation that a query holds until its result has been sent.
 
 use std::time::Duration;
 
@@ -7,9 +7,11 @@ use tricord_promql::value::{Column, QueryValue};
 use tricord_runtime::{MemoryBudget, Reservation};
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
-use super::Permit;
+use crate::admission::Permit;
 use crate::error::Error;
 
+/// Partials up to this size are merged on the async threads, which is faster than handing them to the blocking pool.
+pub(crate) const LIGHT_PARTIAL_BYTES: u64 = 32 << 10;
 /// Answers of data nodes up to this size are not counted: lookups go on while memory is short.
 const UNCOUNTED_BYTES: u64 = 64 << 10;
 /// How long an answer waits for memory that others are about to give back, and how often it looks. It keeps its permit
@@ -23,16 +25,17 @@ pub(crate) const LINE_BYTES: u64 = 64;
 /// What a native histogram takes, about.
 const HISTOGRAM_BYTES: u64 = 512;
 
-/// A turn and memory, given back when dropped. Either may be missing.
+/// A permit and a memory reservation, both optional and both released on drop.
 #[derive(Debug, Default)]
-pub(crate) struct QueryResources {
+pub struct QueryResources {
     permit: Option<Permit>,
     memory: Option<Reservation>,
 }
 
 impl QueryResources {
-    /// A turn, and nothing in memory yet.
-    pub(crate) fn new(permit: Permit) -> Self {
+    /// Holds `permit` and no memory.
+    #[must_use]
+    pub fn new(permit: Permit) -> Self {
         Self { permit: Some(permit), memory: None }
     }
 
@@ -57,7 +60,7 @@ impl QueryResources {
     }
 
     /// Lets the next query in, though this one still holds its memory.
-    pub(crate) fn release_permit(&mut self) {
+    pub fn release_permit(&mut self) {
         self.permit = None;
     }
 
@@ -65,7 +68,7 @@ impl QueryResources {
     ///
     /// # Errors
     /// [`Error::Overloaded`] where there is no room for more.
-    pub(crate) fn resize(&mut self, bytes: u64, budget: &MemoryBudget) -> Result<(), Error> {
+    pub fn resize(&mut self, bytes: u64, budget: &MemoryBudget) -> Result<(), Error> {
         let fits = match bytes {
             ..=UNCOUNTED_BYTES => {
                 self.memory = None;
@@ -126,6 +129,11 @@ impl<'a> GrowingReservation<'a> {
     pub(crate) fn held(self) -> QueryResources {
         QueryResources { permit: None, memory: self.memory }
     }
+}
+
+/// Drops a value with many allocations in the blocking pool.
+pub fn drop_aside(large: impl Send + 'static) {
+    tokio::task::spawn_blocking(move || drop(large));
 }
 
 /// The error of a query that finds no room for so many bytes.

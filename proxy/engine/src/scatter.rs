@@ -1,7 +1,5 @@
-//! Runs a fragment on one in-sync replica per shard and collects the partials: choice of replicas, retries on other
-//! ones, deadlines and bounds. What the partials mean is for `merge`.
-//!
-//! Dropping the future cancels what is in flight.
+//! Runs a fragment on one in-sync replica per shard and collects the partials. Handles replica selection, retries, hedging
+//! and deadlines. Dropping the future cancels the calls in flight.
 
 mod assign;
 mod call;
@@ -9,7 +7,7 @@ mod hedge;
 mod local;
 mod missing;
 mod progress;
-mod survivors;
+mod stale_reads;
 
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,15 +24,16 @@ use tricord_routing::{ShardMap, target_shard, trace_shard};
 use tricord_runtime::{MemoryBudget, Seldom};
 use tricord_wire::ErrorKind as WireKind;
 
-use crate::error::Error;
+use crate::error::{Error, timed_out};
 use crate::metrics::Metrics;
 use crate::plan::target::Target;
-use crate::query::QueryResources;
+use crate::resources::QueryResources;
+use call::NodeResponse;
+use progress::Progress;
 
 pub use assign::ReplicaSelection;
-use call::NodeResponse;
-pub use missing::{MissingReason, MissingShard};
-use progress::Progress;
+pub(crate) use missing::shard_numbers;
+pub use missing::{MissingReason, MissingShard, missing_text, shard_ranges};
 
 /// Which shards a fragment runs over.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -237,7 +236,7 @@ impl Scatter {
         if !missing.is_empty()
             && let Some(others) = self.told_missing.happened()
         {
-            let (absent, behind) = (crate::api::shard_numbers(&absent), crate::api::shard_numbers(&behind));
+            let (absent, behind) = (shard_numbers(&absent), shard_numbers(&behind));
             tracing::warn!(
                 absent,
                 behind,
@@ -318,13 +317,6 @@ fn shards_of(job: &Job, map: &ShardMap) -> Vec<ShardId> {
             vec![target_shard(&job.tenant, name, instance, map.shards.len() as u32)]
         }
     }
-}
-
-/// The error at a query's deadline.
-pub(crate) fn timed_out() -> Error {
-    let text = "query timed out in query execution: ask for less, or raise the request's timeout and the proxy's \
-                query_timeout (a tenant's own limit: max-query-time)";
-    Error::Timeout(text.to_owned())
 }
 
 /// One request per node, or one per shard.

@@ -1,60 +1,50 @@
-//! Asks data nodes for the data of a request's tenants. This is the one way there: what stands behind it need not know how
-//! many tenants there are.
+//! Runs a fragment for all tenants of a query. Every read goes through [`fetch`], so callers need not know how many tenants
+//! there are.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use futures::future::try_join_all;
 use tricord_fragment::{Fragment, FragmentBody, Partial, QueryLimits};
 use tricord_model::{NodeId, Tenant};
 
-use super::{Engine, LIGHT_PARTIAL_BYTES};
+use crate::context::QueryContext;
+use crate::engine::Engine;
 use crate::error::Error;
 use crate::merge::tenants::{join_traces, label};
 use crate::plan::target::Target;
 use crate::plan::tenants::{TenantFragment, ask};
+use crate::resources::LIGHT_PARTIAL_BYTES;
 use crate::scatter::{CallReport, Job, ReplicaSelection, ScatterResult, Shards};
-use crate::tenants::Tenants;
 
-/// Which data nodes are asked, and how.
-#[derive(Clone, Debug)]
-pub(crate) struct Asking {
-    /// What each may use.
-    pub(crate) limits: QueryLimits,
-    /// Where.
-    pub(crate) shards: Shards,
-    /// How it is spread over replicas.
-    pub(crate) spread: ReplicaSelection,
-    /// The time of asking, in milliseconds.
-    pub(crate) now_ms: i64,
-    /// When the asker gives up.
-    pub(crate) deadline: Instant,
+/// Runs a fragment for the tenants of `context`. With several tenants, the partials get a tenant label and then merge like
+/// those of one tenant.
+///
+/// # Errors
+/// As [`Scatter::run`](crate::scatter::Scatter::run), and [`Error::Execution`] if all tenants together exceed a limit.
+pub(crate) async fn fetch(
+    engine: &Engine,
+    context: &QueryContext,
+    shards: Shards,
+    selection: ReplicaSelection,
+    body: FragmentBody,
+) -> Result<ScatterResult, Error> {
+    let fanout = Fanout { engine, context, shards, selection };
+    match context.tenants.all() {
+        [tenant] => engine.scatter().run(&fanout.job(tenant, body)).await,
+        _ => Box::pin(fanout.fetch_all(body)).await,
+    }
 }
 
-impl Engine {
-    /// What data nodes answer for the tenants of a request. Those of several tell by a label whose they are, and merge as
-    /// those of one.
-    ///
-    /// # Errors
-    /// As [`Scatter::run`](crate::scatter::Scatter::run), and [`Error::Execution`] where all tenants together pass a limit.
-    pub(crate) async fn ask(
-        &self,
-        tenants: &Tenants,
-        body: FragmentBody,
-        asking: &Asking,
-    ) -> Result<ScatterResult, Error> {
-        match tenants.all() {
-            [tenant] => self.scatter.run(&self.job(tenant, body, asking)).await,
-            _ => Box::pin(self.ask_several(tenants, body, asking)).await,
-        }
-    }
+/// The parameters that the jobs of all tenants share.
+struct Fanout<'a> {
+    engine: &'a Engine,
+    context: &'a QueryContext,
+    shards: Shards,
+    selection: ReplicaSelection,
+}
 
-    async fn ask_several(
-        &self,
-        tenants: &Tenants,
-        body: FragmentBody,
-        asking: &Asking,
-    ) -> Result<ScatterResult, Error> {
+impl Fanout<'_> {
+    async fn fetch_all(&self, body: FragmentBody) -> Result<ScatterResult, Error> {
         let is_backward = matches!(&body, FragmentBody::LogLines(query) if !query.forward);
         let is_bounded = matches!(body, FragmentBody::Promql(_) | FragmentBody::Raw(_));
         let shown_spans = match &body {
@@ -63,64 +53,63 @@ impl Engine {
             _ => 0,
         };
         let mut runs = Vec::new();
-        for (place, tenant) in tenants.all().iter().enumerate() {
-            if let Some(asked) = ask(tenant, place, body.clone())? {
-                runs.push(self.ask_one(tenant, place, asked, asking));
+        for (place, tenant) in self.context.tenants.all().iter().enumerate() {
+            if let Some(fragment) = ask(tenant, place, body.clone())? {
+                runs.push(self.fetch_one(tenant, place, fragment));
             }
         }
-        let mut answers = try_join_all(runs).await?;
+        let mut results = try_join_all(runs).await?;
         if is_backward {
-            // Lines that nothing else tells apart are in the order of their tenants.
-            answers.reverse();
+            // The order of the tenants breaks ties between lines.
+            results.reverse();
         }
         let mut all = ScatterResult::default();
-        answers.into_iter().for_each(|answer| all.add(answer));
+        results.into_iter().for_each(|result| all.add(result));
         join_traces(&mut all.partials, shown_spans as usize);
         if is_bounded {
-            check(&all.calls, asking.limits)?;
+            check(&all.calls, self.context.limits)?;
         }
         Ok(all)
     }
 
-    /// What they answer for one of several tenants.
-    async fn ask_one(
+    /// Runs the fragment of one of several tenants and adds the tenant label to its partials.
+    async fn fetch_one(
         &self,
         tenant: &Tenant,
         place: usize,
         TenantFragment { body, label: how }: TenantFragment,
-        asking: &Asking,
     ) -> Result<ScatterResult, Error> {
-        let mut answer = self.scatter.run(&self.job(tenant, body, asking)).await?;
-        let is_heavy = answer.calls.iter().map(|call| call.bytes).sum::<u64>() > LIGHT_PARTIAL_BYTES;
-        let (mut partials, tenant) = (std::mem::take(&mut answer.partials), tenant.clone());
+        let mut result = self.engine.scatter().run(&self.job(tenant, body)).await?;
+        let is_heavy = result.calls.iter().map(|call| call.bytes).sum::<u64>() > LIGHT_PARTIAL_BYTES;
+        let (mut partials, tenant) = (std::mem::take(&mut result.partials), tenant.clone());
         let labelling = move || -> Vec<Partial> {
             partials.iter_mut().for_each(|partial| label(partial, &tenant, place, how));
             partials
         };
-        answer.partials = tricord_runtime::blocking_when(is_heavy, labelling).await;
-        Ok(answer)
+        result.partials = tricord_runtime::blocking_when(is_heavy, labelling).await;
+        Ok(result)
     }
 
-    fn job(&self, tenant: &Tenant, body: FragmentBody, asking: &Asking) -> Job {
-        let Asking { limits, shards, spread, now_ms, deadline } = asking;
+    fn job(&self, tenant: &Tenant, body: FragmentBody) -> Job {
+        let (settings, context) = (self.engine.settings(), self.context);
         let reads_logs = matches!(
             body,
             FragmentBody::LogLines(_) | FragmentBody::LogSeries(_) | FragmentBody::LogStreams(_)
         );
         let past_logs =
-            if reads_logs { self.settings.retention.past_logs(tenant, *now_ms) } else { Vec::new() };
+            if reads_logs { settings.retention.past_logs(tenant, context.now_ms) } else { Vec::new() };
         let fragment = Fragment {
-            now_ms: *now_ms,
-            horizon_ms: self.settings.horizon_ms(tenant, *now_ms),
+            now_ms: context.now_ms,
+            horizon_ms: settings.horizon_ms(tenant, context.now_ms),
             past_logs,
-            limits: *limits,
+            limits: context.limits,
             body,
         };
-        let shards = match (shards, Target::of_body(&fragment.body)) {
+        let shards = match (&self.shards, Target::of_body(&fragment.body)) {
             (Shards::All, Some(target)) => Shards::OfTarget(target),
             (shards, _) => shards.clone(),
         };
-        Job { tenant: tenant.clone(), shards, fragment, spread: *spread, deadline: *deadline }
+        Job { tenant: tenant.clone(), shards, fragment, spread: self.selection, deadline: context.deadline }
     }
 }
 

@@ -1,9 +1,8 @@
-//! Whose data a request reads.
+//! The set of tenants that a query reads.
 
 use std::fmt;
 use std::sync::Arc;
 
-use axum::http::HeaderMap;
 use tricord_model::Tenant;
 
 use crate::error::Error;
@@ -18,31 +17,20 @@ const SEPARATOR: char = '|';
 pub struct Tenants(Arc<[Tenant]>);
 
 impl Tenants {
-    /// The tenants that a request's header names, or the default one.
-    ///
-    /// # Errors
-    /// [`Error::BadData`] where a name is not valid, or there are too many of them.
-    pub(crate) fn of(headers: &HeaderMap) -> Result<Self, Error> {
-        let mut named = headers.get_all(Tenant::HEADER).iter();
-        match (named.next(), named.next()) {
-            (None, _) => Ok(Self::default()),
-            (Some(names), None) => Self::read(names.to_str().unwrap_or("\u{fffd}")),
-            _ => Err(Error::BadData(format!(
-                "X-Scope-OrgID is given twice: name several tenants in one, with {SEPARATOR} between them"
-            ))),
-        }
-    }
-
     /// These tenants.
     ///
     /// # Errors
     /// [`Error::BadData`] where there are none, or too many.
-    pub(crate) fn of_all(tenants: &[Tenant]) -> Result<Self, Error> {
+    pub(crate) fn from_slice(tenants: &[Tenant]) -> Result<Self, Error> {
         let names: Vec<&str> = tenants.iter().map(Tenant::as_str).collect();
-        Self::read(&names.join("|"))
+        Self::parse(&names.join("|"))
     }
 
-    fn read(names: &str) -> Result<Self, Error> {
+    /// Parses tenant names separated by `|`.
+    ///
+    /// # Errors
+    /// [`Error::BadData`] if a name is invalid or there are too many names.
+    pub fn parse(names: &str) -> Result<Self, Error> {
         let tenants = names.split(SEPARATOR).map(Tenant::new).collect::<Result<Vec<_>, _>>();
         let mut tenants = tenants.map_err(|error| Error::BadData(error.to_string()))?;
         tenants.sort_unstable();
@@ -71,7 +59,7 @@ impl Tenants {
     ///
     /// # Errors
     /// [`Error::BadData`] where there are several.
-    pub(crate) fn only(&self) -> Result<&Tenant, Error> {
+    pub fn only(&self) -> Result<&Tenant, Error> {
         match &*self.0 {
             [tenant] => Ok(tenant),
             _ => Err(Error::BadData(format!(
@@ -110,22 +98,22 @@ mod tests {
     fn names_are_sorted_and_count_once() {
         for (names, expected) in [("b|a|b", Some("a|b")), ("a", Some("a")), ("tricord|a", Some("a|tricord"))]
         {
-            assert_eq!(Tenants::read(names).ok().map(|tenants| tenants.to_string()).as_deref(), expected);
+            assert_eq!(Tenants::parse(names).ok().map(|tenants| tenants.to_string()).as_deref(), expected);
         }
         for wrong in ["", "|", "a|", "|a", "a||b", "a|b/c", "a |b", "a|.."] {
-            let error = Tenants::read(wrong).unwrap_err();
+            let error = Tenants::parse(wrong).unwrap_err();
             assert!(error.to_string().contains("is not valid"), "{wrong}: {error}");
         }
         let many = |count: usize| (0..count).map(|name| name.to_string()).collect::<Vec<_>>().join("|");
-        assert_eq!(Tenants::read(&many(MAX_TENANTS)).unwrap().all().len(), MAX_TENANTS);
-        assert_eq!(Tenants::read(&format!("{}|0|1", many(MAX_TENANTS))).unwrap().all().len(), MAX_TENANTS);
-        assert!(Tenants::read(&many(MAX_TENANTS + 1)).unwrap_err().to_string().contains("17 tenants"));
+        assert_eq!(Tenants::parse(&many(MAX_TENANTS)).unwrap().all().len(), MAX_TENANTS);
+        assert_eq!(Tenants::parse(&format!("{}|0|1", many(MAX_TENANTS))).unwrap().all().len(), MAX_TENANTS);
+        assert!(Tenants::parse(&many(MAX_TENANTS + 1)).unwrap_err().to_string().contains("17 tenants"));
     }
 
     #[test]
     fn one_alone_is_changed() {
         assert_eq!(Tenants::default().only().unwrap(), &Tenant::default());
-        let error = Tenants::read("shop|pay").unwrap().only().unwrap_err();
+        let error = Tenants::parse("shop|pay").unwrap().only().unwrap_err();
         assert!(error.to_string().contains("(pay|shop)"), "{error}");
     }
 }

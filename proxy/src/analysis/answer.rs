@@ -1,6 +1,7 @@
 //! The analysis of a trace, as it is answered.
 
 use serde::Serialize;
+use tricord_engine::Error;
 
 use super::Reading;
 use super::errors::Failures;
@@ -9,7 +10,6 @@ use super::marks::{Asynchronous, ClockShift, LinkLine, LostSpan};
 use super::own_time::OwnTime;
 use super::path::CriticalPath;
 use super::shown::{Limit, Overview, SpanLine};
-use crate::error::Error;
 
 /// Where the time of a trace went, and what went wrong. No list is longer than a limit; what is cut are the least of each.
 #[derive(Debug, Serialize)]

@@ -5,13 +5,13 @@ use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
 use serde::Serialize;
+use tricord_engine::Error;
 
 use super::Reading;
 use super::message::Message;
 use super::shown::{Limit, SpanLine};
 use super::spans::Text;
 use super::waits::Bond;
-use crate::error::Error;
 
 /// What has failed in a trace.
 #[derive(Debug, Default)]

@@ -2,11 +2,11 @@
 
 use opentelemetry_proto::tonic::trace::v1::Span;
 use serde::Serialize;
+use tricord_engine::Error;
 use tricord_model::SpanRecord;
 
 use super::spans::{shortened, text};
-use crate::error::Error;
-use crate::merge::trace::decode;
+use crate::stored_spans::decode;
 
 /// Why a span has failed, in its own words; what it does not say is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

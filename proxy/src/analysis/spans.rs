@@ -8,13 +8,13 @@ use foldhash::fast::RandomState;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
 use opentelemetry_proto::tonic::resource::v1::Resource;
+use tricord_engine::Error;
 use tricord_model::SpanRecord;
 use tricord_model::protobuf::{self, Fields};
 use tricord_traceql::spans::{Head, SERVICE_NAME};
 use tricord_traceql::value::{Kind, Status};
 
-use crate::error::Error;
-use crate::merge::trace::decode;
+use crate::stored_spans::decode;
 
 /// Texts are cut here: whoever wants all of them reads the trace.
 const MAX_TEXT_BYTES: usize = 1000;

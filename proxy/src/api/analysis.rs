@@ -2,14 +2,15 @@
 
 use axum::extract::{Path, State};
 use serde::Serialize;
+use tricord_engine::Error;
+use tricord_engine::resources::QueryResources;
 
+use super::context::RequestContext;
+use super::reply::{ErrorReply, Reply};
 use super::traces::trace_id;
-use super::{Reply, RequestContext};
-use crate::Proxy;
 use crate::analysis::{Analysis, BYTES_PER_SPAN, Limit, Reading, ServiceCalls};
-use crate::error::Error;
 use crate::outgoing::whole;
-use crate::query::QueryResources;
+use crate::state::Proxy;
 
 /// How many entries each list has where a request does not say.
 const DEFAULT_LIMIT: usize = 100;
@@ -52,7 +53,7 @@ pub(super) async fn analysis(
     State(proxy): State<Proxy>,
     Path(id): Path<String>,
     context: RequestContext,
-) -> Result<Reply, Error> {
+) -> Result<Reply, ErrorReply> {
     let answer = async {
         let (id, view, limit) = (trace_id(&id)?, View::read(&context)?, limit(&context)?);
         let queries = proxy.span_queries(&context).await?;
@@ -62,7 +63,7 @@ pub(super) async fn analysis(
             return Err(queries.no_trace(&id, || format!("there is no trace {id} in what is kept")));
         }
         let mut reading_takes = QueryResources::default();
-        reading_takes.resize(spans.len() as u64 * BYTES_PER_SPAN, &proxy.engine().memory)?;
+        reading_takes.resize(spans.len() as u64 * BYTES_PER_SPAN, proxy.engine().memory())?;
         let is_heavy = spans.len() > LIGHT_SPANS;
         let work = move || {
             // Whoever asked may be gone before the work is done, and its memory is taken until then.
@@ -79,7 +80,7 @@ pub(super) async fn analysis(
         let reply = Reply::parts(whole(text), queries.into()).truncated(has_cut).warned(warning);
         reply.missing(lacks, context.denies_partial())
     };
-    proxy.observe("trace", answer).await
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 fn written(answer: &impl Serialize) -> Result<Vec<u8>, Error> {

@@ -4,13 +4,13 @@ use axum::body::to_bytes;
 use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderMap, Method};
 use axum::response::Response;
+use tricord_engine::{Error, Tenants};
+use tricord_model::Tenant;
 use tricord_runtime::now_ms;
 
 use super::form::Form;
 use super::params::Params;
 use super::reply::respond;
-use crate::error::Error;
-use crate::tenants::Tenants;
 
 /// The largest form body, in bytes.
 const MAX_FORM_BYTES: usize = 4 << 20;
@@ -46,6 +46,18 @@ impl Origin {
     }
 }
 
+/// Returns the tenants that a request's header names, or the default tenant.
+pub(super) fn read_tenants(headers: &HeaderMap) -> Result<Tenants, Error> {
+    let mut named = headers.get_all(Tenant::HEADER).iter();
+    match (named.next(), named.next()) {
+        (None, _) => Ok(Tenants::default()),
+        (Some(names), None) => Tenants::parse(names.to_str().unwrap_or("\u{fffd}")),
+        _ => Err(Error::BadData(
+            "X-Scope-OrgID is given twice: name several tenants in one, with | between them".to_owned(),
+        )),
+    }
+}
+
 fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
@@ -58,7 +70,7 @@ const DENY_PARTIAL: [&str; 3] = ["deny", "false", "0"];
 impl RequestContext {
     async fn read(request: Request) -> Result<Self, Error> {
         let (parts, body) = request.into_parts();
-        let tenants = Tenants::of(&parts.headers)?;
+        let tenants = read_tenants(&parts.headers)?;
         let in_uri = parts.uri.query().unwrap_or_default().as_bytes();
         let refused = |why: &dyn std::fmt::Display| Error::BadData(format!("cannot read the form: {why}"));
         let form = match [Method::POST, Method::PUT].contains(&parts.method) {
@@ -85,7 +97,7 @@ impl RequestContext {
     /// # Errors
     /// [`Error::BadData`] where a tenant's name is not valid.
     pub(crate) fn of(headers: &HeaderMap, params: Vec<(String, String)>) -> Result<Self, Error> {
-        let (tenants, params) = (Tenants::of(headers)?, Params::with_form(params, b""));
+        let (tenants, params) = (read_tenants(headers)?, Params::with_form(params, b""));
         Ok(Self { tenants, params, origin: Origin::read(headers), now_ms: now_ms() })
     }
 

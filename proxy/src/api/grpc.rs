@@ -22,13 +22,15 @@ use tonic::server::NamedService;
 use tonic::{Code, Status};
 use tower::Service;
 use tracing::Instrument;
+use tricord_engine::scatter::MissingShard;
+use tricord_engine::{Error, ErrorKind};
 
+use super::context::RequestContext;
+use super::fallback::missing;
 use super::reply::{name_left_out, name_missing};
-use super::{RequestContext, guard_task, missing};
-use crate::Proxy;
-use crate::error::{Error, ErrorKind};
 use crate::outgoing::PATIENCE;
-use crate::scatter::MissingShard;
+use crate::panics::guard_task;
+use crate::state::Proxy;
 
 /// What is long is cut into messages of about this size.
 pub(super) const MESSAGE_BYTES: usize = 1 << 20;

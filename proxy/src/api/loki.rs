@@ -1,6 +1,5 @@
 //! The HTTP API of Loki, as Grafana's datasource, its Logs Drilldown and logcli call it.
 
-mod ask;
 mod delete;
 mod explain;
 mod export;
@@ -10,27 +9,24 @@ mod params;
 mod patterns;
 mod query;
 mod render;
+mod response;
 mod status;
+mod streams;
 mod tail;
 mod volume;
 
-use std::borrow::Borrow;
-
 use axum::Router;
 use axum::extract::OriginalUri;
-use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
-use tricord_logql::ParseError;
+use tricord_engine::Error;
+
+use super::context::RequestContext;
+use super::fallback::otlp_hint;
+use super::rules::{RuleRoutes, state_of_rules};
+use crate::state::Proxy;
+use response::Failure;
 
 pub(super) use export::export;
-pub(super) use query::{newest as newest_lines, value as numbers};
-
-use super::prometheus::state_of_rules;
-use super::reply::respond_trace;
-use super::{RequestContext, RuleRoutes, otlp_hint};
-use crate::Proxy;
-use crate::error::{Error, ErrorKind};
 
 /// The routes, relative to `/loki`.
 pub(super) fn routes(rules: Option<&RuleRoutes>) -> Router<Proxy> {
@@ -84,49 +80,4 @@ fn queries() -> Router<Proxy> {
 async fn unknown(OriginalUri(uri): OriginalUri) -> Failure {
     let path = uri.path();
     Error::NotFound(format!("there is no {path}{}", otlp_hint(path))).into()
-}
-
-/// An error as Loki tells it: a line of text, and its own choice of statuses.
-#[derive(Debug)]
-struct Failure {
-    error: Error,
-    status: StatusCode,
-}
-
-impl From<Error> for Failure {
-    fn from(error: Error) -> Self {
-        let status = match (&error, error.kind()) {
-            (Error::Overloaded { .. }, _) => StatusCode::TOO_MANY_REQUESTS,
-            (_, ErrorKind::Execution) => StatusCode::BAD_REQUEST,
-            (_, ErrorKind::Timeout) => StatusCode::GATEWAY_TIMEOUT,
-            (_, kind) => StatusCode::from_u16(kind.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
-        };
-        Self { error, status }
-    }
-}
-
-impl From<ParseError> for Failure {
-    fn from(error: ParseError) -> Self {
-        Error::from(error).into()
-    }
-}
-
-impl From<ParseError> for Error {
-    fn from(error: ParseError) -> Self {
-        Self::BadData(error.0)
-    }
-}
-
-impl Borrow<Error> for Failure {
-    fn borrow(&self) -> &Error {
-        &self.error
-    }
-}
-
-impl IntoResponse for Failure {
-    fn into_response(self) -> Response {
-        let mut response = respond_trace(&self.error, |_| self.error.to_string());
-        *response.status_mut() = self.status;
-        response
-    }
 }

@@ -9,17 +9,17 @@ use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use serde::Serialize;
 use serde_json::Value;
+use tricord_engine::Error;
+use tricord_engine::traceql::SERVICE_NAME;
 use tricord_model::protobuf::messages;
 
-use super::super::jaeger::NO_SERVICE;
-use super::super::traces::SERVICE_NAME;
-use crate::error::Error;
-use crate::merge::trace::{ResourceGroup, ScopeGroup, decode};
+use super::traces::NO_SERVICE;
 use crate::outgoing::Parts;
+use crate::stored_spans::{ResourceGroup, ScopeGroup, decode};
 
 /// Whether a trace stands alone (version 1 of Tempo's API) or in an envelope (version 2, and version 3 of Jaeger's).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::api) enum TraceEnvelope {
+pub(super) enum TraceEnvelope {
     Bare,
     Enveloped,
     /// Only in JSON.
@@ -99,7 +99,7 @@ fn write_json<T: Serialize>(out: &mut Vec<u8>, value: &T) -> Result<(), Error> {
 }
 
 /// A trace in OTLP's JSON. An envelope of Tempo says what the trace lacks.
-pub(in crate::api) fn json(groups: Vec<ResourceGroup>, form: TraceEnvelope, lack: Option<String>) -> Parts {
+pub(super) fn json(groups: Vec<ResourceGroup>, form: TraceEnvelope, lack: Option<String>) -> Parts {
     let (begin, end) = match (form, lack) {
         (TraceEnvelope::Bare, _) => ("{\"batches\":[", "]}".to_owned()),
         (TraceEnvelope::Enveloped, lack) => {
@@ -241,7 +241,7 @@ mod tests {
     use tricord_model::{SpanRecord, TraceId};
 
     use super::*;
-    use crate::merge::trace::{grouped, resource_spans};
+    use crate::stored_spans::{grouped, resource_spans};
 
     /// Spans of two resources, one of which has two scopes.
     fn records() -> Vec<SpanRecord> {

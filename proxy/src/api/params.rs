@@ -1,8 +1,7 @@
 //! Parameters of a request: query string and form body, and the texts for times and durations of Prometheus' API.
 
+use tricord_engine::Error;
 use tricord_model::units_ms;
-
-use crate::error::Error;
 
 /// Name and value pairs; those of a form body come before those of the query string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

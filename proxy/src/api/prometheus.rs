@@ -2,27 +2,21 @@
 
 mod admin;
 mod cardinality;
-pub(super) mod explain;
+mod explain;
 mod metadata;
+mod params;
 mod query;
 mod read;
 mod series;
 mod stats;
-pub(super) mod status;
+mod status;
 
 use axum::Router;
-use axum::extract::OriginalUri;
-use axum::response::Response;
 use axum::routing::{get, post};
-use tricord_fragment::FragmentBody;
-use tricord_model::{Matcher, with_regex_budget};
-use tricord_promql::parser::{ParserOptions, parse_selector};
 
-use super::{RequestContext, RuleRoutes};
-use crate::Proxy;
-use crate::error::Error;
-use crate::query::{Asking, QueryResources};
-use crate::scatter::{ReplicaSelection, ScatterResult, Shards};
+use super::fallback::not_found;
+use super::rules::{RuleRoutes, state_of_rules};
+use crate::state::Proxy;
 
 /// The routes under a base such as `/api/v1`. They are not nested: that would make a new URI for each request.
 pub(super) fn routes(base: &str, rules: Option<&RuleRoutes>) -> Router<Proxy> {
@@ -69,66 +63,5 @@ pub(super) fn routes(base: &str, rules: Option<&RuleRoutes>) -> Router<Proxy> {
         .route(&at("/admin/flush"), post(admin::flush))
         .route(&at("/admin/merge"), post(admin::merge))
         // Everything else, `status/flags` among it: Grafana takes an answer there for another product.
-        .route(&at("/{*rest}"), get(unknown).post(unknown))
-}
-
-/// What is known of rules and alerts, relative to `/api/v1`.
-pub(super) fn state_of_rules(rules: Option<&RuleRoutes>) -> Router<Proxy> {
-    match rules {
-        Some(rules) => rules.state.clone().with_state(()),
-        None => Router::new()
-            .route("/alertmanagers", get(status::alertmanagers))
-            .route("/rules", get(status::rules))
-            .route("/alerts", get(status::alerts)),
-    }
-}
-
-async fn unknown(uri: OriginalUri) -> Response {
-    super::not_found(uri).await
-}
-
-impl Proxy {
-    /// Runs a fragment over all shards for a lookup. Its turn ends with what the answer holds.
-    async fn look_up(&self, context: &RequestContext, body: FragmentBody) -> Result<ScatterResult, Error> {
-        let bounds = self.engine().bounds(&context.tenants);
-        let asking = Asking {
-            limits: bounds.limits,
-            shards: Shards::All,
-            spread: ReplicaSelection::Few,
-            now_ms: context.now_ms,
-            deadline: std::time::Instant::now() + bounds.timeout,
-        };
-        let permit = self.engine().enter(&context.tenants, asking.deadline).await?;
-        let mut scattered = self.engine().ask(&context.tenants, body, &asking).await?;
-        scattered.held.join(QueryResources::new(permit));
-        Ok(scattered)
-    }
-
-    /// What the parser takes.
-    fn parser_options(&self) -> ParserOptions {
-        ParserOptions {
-            experimental_functions: self.settings().config.experimental_functions,
-            ..ParserOptions::default()
-        }
-    }
-}
-
-/// The matchers of all `match[]`; the error is the reason, in Prometheus' words.
-fn match_sets(context: &RequestContext) -> Result<Vec<Vec<Matcher>>, String> {
-    let read = |text: &str| -> Result<Vec<Matcher>, String> {
-        let matchers = parse_selector(text).map_err(|error| error.to_string())?;
-        if matchers.iter().all(Matcher::matches_empty) {
-            return Err("match[] must contain at least one non-empty matcher".to_owned());
-        }
-        Ok(matchers)
-    };
-    let sets = with_regex_budget(|| context.params.all("match[]").map(read).collect::<Result<Vec<_>, _>>());
-    sets.map_err(|error| error.to_string())?
-}
-
-/// `start` and `end`, unbounded where not given, in milliseconds.
-fn time_range(context: &RequestContext) -> Result<(i64, i64), Error> {
-    let start = context.params.time("start")?.unwrap_or(super::params::MIN_TIME_MS);
-    let end = context.params.time("end")?.unwrap_or(super::params::MAX_TIME_MS);
-    Ok((start, end))
+        .route(&at("/{*rest}"), get(not_found).post(not_found))
 }

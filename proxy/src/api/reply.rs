@@ -3,14 +3,14 @@
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use tricord_model::ShardId;
+use tricord_engine::Error;
+use tricord_engine::resources::QueryResources;
+use tricord_engine::scatter::{MissingShard, missing_text, shard_ranges};
 use tricord_promql::value::Annotations;
 
-use crate::error::Error;
+use crate::http_status::HttpStatus;
 use crate::outgoing::{self, Parts, chain, whole};
-use crate::query::QueryResources;
 use crate::render::{Envelope, error_envelope};
-use crate::scatter::{MissingReason, MissingShard};
 
 /// Names the shards that an answer lacks.
 const MISSING_HEADER: &str = "x-tricord-missing-shards";
@@ -95,34 +95,12 @@ impl Reply {
     }
 }
 
-/// How missing shards are named in warnings and errors.
-pub(crate) fn missing_text(missing: &[MissingShard]) -> String {
-    let of = |why: MissingReason, one: &str, many: &str| {
-        let mut these: Vec<ShardId> =
-            missing.iter().filter(|missing| missing.why == why).map(|missing| missing.shard).collect();
-        these.sort_unstable();
-        these.dedup();
-        match these.as_slice() {
-            [] => None,
-            [shard] => Some(format!("shard {shard} {one}")),
-            _ => Some(format!("shards {} {many}", numbers(&these, ", "))),
-        }
-    };
-    let absent = of(MissingReason::NoReplica, "has no live replica", "have no live replica");
-    let damaged =
-        of(MissingReason::Damaged, "is damaged on its live replicas", "are damaged on their live replicas");
-    let lacks = "may lack the newest writes, as too few replicas are left";
-    let behind = of(MissingReason::PossiblyStale, lacks, lacks);
-    let texts: Vec<String> = absent.into_iter().chain(damaged).chain(behind).collect();
-    format!("partial answer: {}", texts.join(", "))
-}
-
 /// Names in an answer's headers the shards that it lacks, or may lack the newest writes of.
 pub(super) fn name_missing(headers: &mut HeaderMap, missing: &[MissingShard]) {
     let named =
         [(MISSING_HEADER, MissingShard::numbers(missing)), (BEHIND_HEADER, MissingShard::behind(missing))];
     for (name, shards) in named.into_iter().filter(|(_, shards)| !shards.is_empty()) {
-        if let Ok(value) = HeaderValue::from_str(&numbers(&shards, ",")) {
+        if let Ok(value) = HeaderValue::from_str(&shard_ranges(&shards, ",")) {
             headers.insert(name, value);
         }
     }
@@ -133,17 +111,6 @@ pub(super) fn name_left_out(headers: &mut HeaderMap, spans: u64) {
     if spans > 0 {
         headers.insert(LEFT_OUT_HEADER, HeaderValue::from(spans));
     }
-}
-
-/// Ascending shards with runs written as `0-63`: thousands of them must still fit a header.
-pub(super) fn numbers(shards: &[ShardId], separator: &str) -> String {
-    let runs = shards.chunk_by(|one, next| one.0 + 1 == next.0);
-    let texts = runs.filter_map(|run| match run {
-        [] => None,
-        [one] => Some(one.to_string()),
-        [first, .., last] => Some(format!("{first}-{last}")),
-    });
-    texts.collect::<Vec<_>>().join(separator)
 }
 
 fn json(status: StatusCode, body: Body) -> Response {
@@ -191,14 +158,26 @@ fn with_retry_after(error: &Error, mut response: Response) -> Response {
     response
 }
 
-impl IntoResponse for Error {
+/// An error in the Prometheus envelope.
+pub(super) struct ErrorReply(Error);
+
+impl From<Error> for ErrorReply {
+    fn from(error: Error) -> Self {
+        Self(error)
+    }
+}
+
+impl IntoResponse for ErrorReply {
     fn into_response(self) -> Response {
-        respond(&self)
+        respond(&self.0)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tricord_engine::scatter::MissingReason;
+    use tricord_model::ShardId;
+
     use super::*;
 
     #[test]

@@ -7,8 +7,8 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header}
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 
-use super::not_found;
-use crate::Proxy;
+use super::fallback::not_found;
+use crate::state::Proxy;
 
 /// The page loads and asks nothing but what this listener serves, and no other page may frame it.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \

@@ -1,9 +1,8 @@
 //! The messages of remote read, and what they are in Tricord's own terms.
 
+use tricord_engine::Error;
 use tricord_fragment::LabelQuery;
 use tricord_model::{BucketSpan, FloatHistogram, Labels, MatchOp, Matcher};
-
-use crate::error::Error;
 
 /// The messages, as prost generates them from `proto/`.
 #[allow(missing_docs, unreachable_pub, dead_code, clippy::all, clippy::pedantic)]
@@ -92,6 +91,7 @@ fn spans(spans: &[BucketSpan]) -> Vec<pb::BucketSpan> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http_status::HttpStatus;
 
     fn query(hints: Option<pb::ReadHints>) -> pb::Query {
         let matchers = vec![pb::LabelMatcher { r#type: 2, name: "job".into(), value: "a|b".into() }];

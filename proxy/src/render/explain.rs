@@ -6,13 +6,13 @@ mod spans;
 
 use std::fmt::Write as _;
 
+use tricord_engine::plan::tree::{ExecutionSite, Step};
+use tricord_engine::promql::{PartReport, QueryResult, Timings};
+use tricord_engine::scatter::CallReport;
 use tricord_model::moment;
 use tricord_view::many;
 
-use crate::plan::tree::{ExecutionSite, Step};
-use crate::query::{PartReport, QueryResult, Timings};
-use crate::scatter::CallReport;
-pub use parts::{ExplainedParts, RanParts, explain_parts};
+pub use parts::{ExplainedParts, explain_parts};
 
 /// What is told of a query.
 #[derive(Clone, Copy, Debug)]
@@ -144,10 +144,10 @@ fn bytes(bytes: u64, what: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tricord_engine::plan::tree::Read;
     use tricord_fragment::LabelQuery;
 
     use super::*;
-    use crate::plan::tree::Read;
 
     #[test]
     fn numbers_are_readable() {

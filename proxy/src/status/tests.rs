@@ -5,6 +5,7 @@ use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error as WireError, ErrorKind, Metadata, ResponseStream};
 
 use super::*;
+use crate::http_status::HttpStatus;
 
 /// A metadata member that counts who asks for its status, and answers as many as it is allowed to.
 struct Counting {

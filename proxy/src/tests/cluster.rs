@@ -13,6 +13,7 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tower::ServiceExt;
+use tricord_engine::Metrics;
 use tricord_fragment::trace::TraceSummary;
 use tricord_fragment::{
     Cardinality, Fragment, FragmentBody, FragmentStats, LabelQuery, Partial, PartialBody,
@@ -33,7 +34,7 @@ use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error as WireError, ErrorKind, ResponseStream};
 
 use super::logs::{Logs, Stream};
-use crate::{Config, Deps, Metrics, Proxy};
+use crate::{Config, Deps, Proxy};
 
 /// Series with their samples.
 #[derive(Clone, Default)]
@@ -375,7 +376,7 @@ impl FakeCluster {
             nodes: fakes,
             cluster,
             router: proxy.router(),
-            metrics: proxy.metrics().clone(),
+            metrics: proxy.engine().metrics().clone(),
             memory,
             proxy,
         }

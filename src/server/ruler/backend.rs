@@ -1,13 +1,15 @@
-//! The ruler's queries, answered by the proxy of the same process, and its results, written by an ingester of its own.
+//! Connects the ruler to other roles: its queries run in this process's query engine, and an ingester writes its results.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use tricord_engine::alert_evidence::{FoundTrace, newest_lines, newest_traces};
+use tricord_engine::{Error, rules};
 use tricord_ingester::{Decoded, Ingester};
 use tricord_model::{Batch, Labels, Sample, SeriesBatch, Tenant};
 use tricord_promql::value::{Grid, QueryValue};
-use tricord_proxy::{Error, FoundTrace, Proxy};
+use tricord_proxy::Proxy;
 use tricord_ruler::{Failure, Queries, Store, Trace};
 use tricord_rules::{Expression, Language};
 
@@ -22,11 +24,11 @@ impl Queries for Answers {
         expression: &Expression,
         grid: Grid,
     ) -> Result<QueryValue, Failure> {
-        let text = expression.text();
+        let (engine, text) = (self.0.engine(), expression.text());
         let answer = match (expression.language(), expression.promql()) {
-            (Language::LogQl, _) => self.0.logql(tenants, text, grid).await,
-            (Language::TraceQl, _) => self.0.traceql(tenants, text, grid).await,
-            (Language::PromQl, Some(expr)) => self.0.promql(tenants, expr, text, grid).await,
+            (Language::LogQl, _) => rules::logql(engine, tenants, text, grid).await,
+            (Language::TraceQl, _) => rules::traceql(engine, tenants, text, grid).await,
+            (Language::PromQl, Some(expr)) => rules::promql(engine, tenants, expr, text, grid).await,
             (Language::PromQl, None) => Err(Error::Internal("an expression without its tree".to_owned())),
         };
         answer.map_err(failure)
@@ -39,7 +41,7 @@ impl Queries for Answers {
         time_ms: Range<i64>,
         limit: u32,
     ) -> Result<Vec<Trace>, Failure> {
-        let found = self.0.newest_traces(tenants, query, time_ms, limit).await.map_err(failure)?;
+        let found = newest_traces(self.0.engine(), tenants, query, time_ms, limit).await.map_err(failure)?;
         let trace = |FoundTrace { id, duration_ms, attributes }| Trace { id, duration_ms, attributes };
         Ok(found.into_iter().map(trace).collect())
     }
@@ -51,7 +53,7 @@ impl Queries for Answers {
         time_ms: Range<i64>,
         limit: u32,
     ) -> Result<Vec<String>, Failure> {
-        self.0.newest_lines(tenants, query, time_ms, limit).await.map_err(failure)
+        newest_lines(self.0.engine(), tenants, query, time_ms, limit).await.map_err(failure)
     }
 }
 

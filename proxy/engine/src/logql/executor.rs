@@ -1,34 +1,35 @@
-//! A request's turn to ask data nodes for logs, and what merges of them.
+//! Runs log and metric queries on the data nodes and merges their partials.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
 
 use futures::future::try_join_all;
 use parking_lot::Mutex;
-use tricord_fragment::log::{LogLines, LogLinesQuery, LogStreamsQuery};
+use tricord_fragment::log::{LogLines, LogLinesQuery, LogStreamsQuery, LogTotals, StreamDetail};
 use tricord_fragment::{FragmentBody, Partial};
 use tricord_logql::ast::MetricExpr;
-use tricord_logql::metric::{EvalError, Part, Steps, Value, evaluate, parts};
+use tricord_logql::metric::{Part, Steps, Value, evaluate, parts};
+use tricord_model::{Labels, Matcher};
 
-use super::Failure;
-use crate::Proxy;
-use crate::api::ran::ExecutionRecorder;
-use crate::api::turn::{ApiResponse, Turn};
-use crate::api::{RequestContext, missing_text};
-use crate::error::Error;
-use crate::merge::logql as merge;
-use crate::outgoing::{Parts, chain, whole};
-use crate::plan::logql as plan;
-use crate::query::{LIGHT_PARTIAL_BYTES, LINE_BYTES, QueryResources, SERIES_BYTES};
-use crate::render::Envelope;
-use crate::scatter::{CallReport, MissingShard, ReplicaSelection, Shards, timed_out};
+use crate::context::QueryContext;
+use crate::engine::Engine;
+use crate::error::{Error, timed_out};
+use crate::execution_stats::{ExecutionRecorder, ExecutionStats};
+use crate::merge::{lists, logql as merge};
+use crate::plan::logql::explain::LogRead;
+use crate::plan::logql::{self as plan, LogRange};
+use crate::plan::tree::Step;
+use crate::resources::{LIGHT_PARTIAL_BYTES, LINE_BYTES, QueryResources, SERIES_BYTES};
+use crate::scatter::{CallReport, MissingShard, ReplicaSelection, Shards, missing_text};
+use crate::session::QuerySession;
 
-/// A request's turn to ask for logs.
-pub(super) struct LogQueryExecutor<'a> {
-    turn: Turn<'a>,
+/// An admitted query over logs. Its methods fail if they exceed a limit or the deadline, or if a shard is missing and partial
+/// results are not allowed.
+pub struct LogQueryExecutor<'a> {
+    session: QuerySession<'a>,
     /// The shards that answers have lacked so far.
     missing: Mutex<BTreeSet<MissingShard>>,
-    ran: Mutex<ExecutionRecorder>,
+    recorder: Mutex<ExecutionRecorder>,
 }
 
 /// What data nodes answered.
@@ -39,25 +40,23 @@ struct GatheredPartials {
     is_heavy: bool,
 }
 
-impl Proxy {
-    /// Waits for a permit to ask for logs.
-    pub(super) async fn logs<'a>(
-        &'a self,
-        context: &'a RequestContext,
-    ) -> Result<LogQueryExecutor<'a>, Error> {
-        Ok(LogQueryExecutor {
-            turn: self.turn(context).await?,
+impl<'a> LogQueryExecutor<'a> {
+    /// Waits for a permit, which all queries of this executor share.
+    ///
+    /// # Errors
+    /// Fails if the admission queue is full or the deadline passes.
+    pub async fn start(engine: &'a Engine, context: QueryContext) -> Result<Self, Error> {
+        Ok(Self {
+            session: QuerySession::start(engine, context).await?,
             missing: Mutex::default(),
-            ran: Mutex::default(),
+            recorder: Mutex::default(),
         })
     }
-}
 
-impl LogQueryExecutor<'_> {
     async fn gather(&self, spread: ReplicaSelection, body: FragmentBody) -> Result<GatheredPartials, Error> {
-        let scattered = self.turn.run(Shards::All, spread, body).await?;
-        self.turn.hold(scattered.held);
-        self.missing.lock().extend(self.turn.allow(scattered.missing)?);
+        let scattered = self.session.run(Shards::All, spread, body).await?;
+        self.session.hold(scattered.held);
+        self.missing.lock().extend(self.session.context.check_missing(scattered.missing)?);
         let bytes: u64 = scattered.calls.iter().map(|call| call.bytes).sum();
         let is_heavy = bytes > LIGHT_PARTIAL_BYTES;
         Ok(GatheredPartials { partials: scattered.partials, calls: scattered.calls, is_heavy })
@@ -65,36 +64,35 @@ impl LogQueryExecutor<'_> {
 
     /// Takes note of what was done for the parts of a plan.
     fn note<'g>(&self, parts: impl IntoIterator<Item = &'g mut GatheredPartials>) {
-        let mut ran = self.ran.lock();
+        let mut recorder = self.recorder.lock();
         for (id, part) in parts.into_iter().enumerate() {
-            ran.add(id, std::mem::take(&mut part.calls));
+            recorder.add(id, std::mem::take(&mut part.calls));
         }
     }
 
-    /// What data nodes did for the query so far.
-    pub(super) fn take_ran(&self) -> ExecutionRecorder {
-        std::mem::take(&mut self.ran.lock())
+    /// Returns the cost of the queries run since `started`.
+    pub fn take_execution_stats(&self, started: Instant) -> ExecutionStats {
+        self.recorder.lock().take(started)
     }
 
     /// The first lines of a query, in its order.
-    pub(super) async fn lines(&self, query: LogLinesQuery) -> Result<LogLines, Error> {
+    pub async fn lines(&self, query: LogLinesQuery) -> Result<LogLines, Error> {
         let (limit, forward) = (query.limit as usize, query.forward);
         let mut gathered = self.gather(ReplicaSelection::Even, FragmentBody::LogLines(query)).await?;
         self.note([&mut gathered]);
         let GatheredPartials { partials, is_heavy, .. } = gathered;
         let merged =
             tricord_runtime::blocking_when(is_heavy, move || merge::lines(partials, limit, forward)).await?;
-        self.turn.resize(lines_bytes(&merged))?;
+        self.session.resize(lines_bytes(&merged))?;
         Ok(merged)
     }
 
-    /// The first lines that are some time apart. Between two of them there may be any number of others, so they are asked
-    /// for page by page, each of which begins where the next line may stand.
-    pub(super) async fn spaced_lines(
-        &self,
-        mut query: LogLinesQuery,
-        interval_ns: i64,
-    ) -> Result<LogLines, Error> {
+    /// Returns the first lines that are at least `interval_ns` apart; 0 keeps every line. Any number of lines may lie between
+    /// two results, so they are fetched in pages, each starting at the earliest time that the next result can have.
+    pub async fn spaced_lines(&self, mut query: LogLinesQuery, interval_ns: i64) -> Result<LogLines, Error> {
+        if interval_ns == 0 {
+            return self.lines(query).await;
+        }
         let limit = query.limit as usize;
         let mut spaced = merge::IntervalSampler::new(interval_ns);
         while query.start_ns < query.end_ns && spaced.len() < limit {
@@ -110,12 +108,12 @@ impl LogQueryExecutor<'_> {
             query.limit = (taken * 2).min(limit - spaced.len().min(limit)).max(1) as u32;
         }
         let lines = spaced.first(limit);
-        self.turn.resize(lines_bytes(&lines))?;
+        self.session.resize(lines_bytes(&lines))?;
         Ok(lines)
     }
 
     /// The value of an expression. Whoever has all values of its answer calls [`LogQueryExecutor::settle`].
-    pub(super) async fn evaluate(&self, expr: MetricExpr, steps: Steps) -> Result<Value, Failure> {
+    pub async fn evaluate(&self, expr: MetricExpr, steps: Steps) -> Result<Value, Error> {
         let parts = parts(&expr);
         self.evaluate_parts(expr, parts, steps).await
     }
@@ -126,7 +124,7 @@ impl LogQueryExecutor<'_> {
         expr: MetricExpr,
         parts: Vec<Part>,
         steps: Steps,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Value, Error> {
         let fragments = parts.into_iter().map(|part| FragmentBody::LogSeries(plan::series(part, steps)));
         let asking = fragments.map(|fragment| self.gather(ReplicaSelection::Even, fragment));
         let mut gathered = try_join_all(asking).await?;
@@ -134,21 +132,63 @@ impl LogQueryExecutor<'_> {
         let missing = self.missing();
         if !missing.is_empty() && plan::uses_absent(&expr) {
             let text = format!("absence cannot be told: {}", missing_text(&missing));
-            return Err(Error::Unavailable(text).into());
+            return Err(Error::Unavailable(text));
         }
         let is_heavy = gathered.iter().any(|part| part.is_heavy);
         let evaluating = tricord_runtime::blocking_when(is_heavy, move || {
             let parts = gathered.into_iter().map(|part| merge::series(part.partials));
             let parts = parts.collect::<Result<_, _>>()?;
-            evaluate(&expr, steps, parts).map_err(Failure::from)
+            evaluate(&expr, steps, parts).map_err(Error::from)
         });
-        let left = self.turn.deadline.saturating_duration_since(Instant::now());
+        let left = self.session.context.deadline.saturating_duration_since(Instant::now());
         tokio::time::timeout(left, evaluating).await.map_err(|_| timed_out())?
     }
 
     /// Gives back the memory of partials: all that is held now is the value of the answer.
-    pub(super) fn settle(&self, value: &Value) -> Result<(), Error> {
-        self.turn.resize(value_bytes(value))
+    pub fn settle(&self, value: &Value) -> Result<(), Error> {
+        self.session.resize(value_bytes(value))
+    }
+
+    /// Returns the sorted values of the label `name` in the matching streams, or their label names if `name` is `None`.
+    pub async fn labels(
+        &self,
+        matchers: Vec<Vec<Matcher>>,
+        range: LogRange,
+        name: Option<String>,
+    ) -> Result<Vec<String>, Error> {
+        let query = plan::streams(matchers, range, name.map_or(StreamDetail::Names, StreamDetail::Values));
+        Ok(self.streams(query, |partials| lists::names(partials, 0)).await?.items)
+    }
+
+    /// Returns the sorted label sets of the matching streams.
+    pub async fn label_sets(
+        &self,
+        matchers: Vec<Vec<Matcher>>,
+        range: LogRange,
+    ) -> Result<Vec<Labels>, Error> {
+        let query = plan::streams(matchers, range, StreamDetail::Labels);
+        Ok(self.streams(query, |partials| lists::series(partials, 0)).await?.items)
+    }
+
+    /// Returns the matching streams with their total lines and bytes.
+    pub async fn totals(&self, matchers: Vec<Vec<Matcher>>, range: LogRange) -> Result<LogTotals, Error> {
+        self.streams(plan::streams(matchers, range, StreamDetail::Totals), merge::totals).await
+    }
+
+    /// Adds to each read of a plan the totals of the streams that it selects.
+    pub async fn estimate(&self, tree: &mut Step<LogRead>) -> Result<(), Error> {
+        let mut reads: Vec<&mut LogRead> = Vec::new();
+        tree.reads_mut(&mut |read| reads.push(read));
+        let estimates = reads.into_iter().map(|read| async move {
+            let range = LogRange { start_ns: read.start_ns, end_ns: read.end_ns };
+            read.estimated = Some(self.totals(vec![read.matchers.clone()], range).await?.into());
+            Ok(())
+        });
+        try_join_all(estimates).await.map(drop)
+    }
+
+    pub(super) fn is_multi_tenant(&self) -> bool {
+        self.session.context.tenants.are_several()
     }
 
     /// What data nodes tell of streams, merged by a function that fits the query's detail.
@@ -168,47 +208,14 @@ impl LogQueryExecutor<'_> {
     }
 
     /// Returns the warning about missing shards, if there are any.
-    pub(super) fn warning(&self) -> Option<String> {
+    pub fn warning(&self) -> Option<String> {
         let missing = self.missing();
         (!missing.is_empty()).then(|| missing_text(&missing))
     }
 
-    /// Returns a response with `status`, `data` and, if shards are missing, `warnings`.
-    pub(super) fn data_response(self, data: Parts) -> ApiResponse {
-        let envelope = Envelope { warnings: self.warning().into_iter().collect(), ..Envelope::default() };
-        let body = chain(whole(Envelope::BEGIN.to_vec()), chain(data, whole(envelope.end())));
-        self.answer(ApiResponse::parts("application/json", body))
-    }
-
-    /// Returns a JSON object without an envelope, and adds `warnings` to it if shards are missing.
-    pub(super) fn object_response(self, mut object: serde_json::Value) -> ApiResponse {
-        if let Some(warning) = self.warning() {
-            object["warnings"] = serde_json::json!([warning]);
-        }
-        self.answer(ApiResponse::json(&object))
-    }
-
-    /// An answer that names what it lacks, and keeps what was loaded for it until it has gone out.
-    pub(super) fn answer(self, answer: ApiResponse) -> ApiResponse {
-        let (missing, held) = self.finish();
-        answer.with_missing_shards(missing).holding(held)
-    }
-
     /// What the answers have lacked, and what is held for them.
-    pub(super) fn finish(self) -> (Vec<MissingShard>, QueryResources) {
-        (self.missing(), self.turn.into())
-    }
-}
-
-impl From<EvalError> for Failure {
-    fn from(error: EvalError) -> Self {
-        match error {
-            EvalError::Data(text) => Error::BadData(text).into(),
-            // It is the query's fault all the same: the proxy's own metrics must not count a bug.
-            EvalError::Matching(text) => {
-                Self { error: Error::Execution(text), status: axum::http::StatusCode::INTERNAL_SERVER_ERROR }
-            }
-        }
+    pub fn finish(self) -> (Vec<MissingShard>, QueryResources) {
+        (self.missing(), self.session.into_resources())
     }
 }
 

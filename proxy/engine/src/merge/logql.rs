@@ -1,10 +1,9 @@
 //! Merging of lines, of series made of lines, and of streams. A line lies on one shard, so lines are put in order and never
 //! compared.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
-use tricord_fragment::log::{LineLabels, LogLines, LogStreamSummary, LogTotals};
+use tricord_fragment::log::{LogLines, LogStreamSummary, LogTotals};
 use tricord_fragment::{Partial, PartialBody};
 use tricord_logql::metric::{Folded, Series};
 use tricord_model::Labels;
@@ -80,60 +79,6 @@ impl IntervalSampler {
         self.kept.lines.truncate(limit);
         self.kept
     }
-}
-
-/// Lines that share the labels under which they are answered.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Stream {
-    /// The labels, sorted by name.
-    pub labels: Vec<(String, String)>,
-    /// The lines, in the order of the query.
-    pub lines: Vec<StreamLine>,
-}
-
-/// A line of a [`Stream`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct StreamLine {
-    /// Its time, in nanoseconds.
-    pub time_ns: i64,
-    /// Its text.
-    pub text: String,
-    /// Its own labels, where they are told apart from those of the stream.
-    pub own: Option<Arc<LineLabels>>,
-}
-
-/// Lines by their labels: by those of the stream alone where `categorize` leaves the others to the lines, else by all.
-#[must_use]
-pub fn by_stream(lines: LogLines, categorize: bool) -> Vec<Stream> {
-    let mut places: HashMap<Vec<(String, String)>, usize> = HashMap::new();
-    let mut streams: Vec<Stream> = Vec::new();
-    let mut sets: Vec<Option<(usize, Option<Arc<LineLabels>>)>> = vec![None; lines.labels.len()];
-    let mut labels: Vec<LineLabels> = lines.labels;
-    for line in lines.lines {
-        let at = line.labels as usize;
-        let Some(set) = sets.get_mut(at) else { continue };
-        let (stream, own) = set.get_or_insert_with(|| {
-            let mut set = std::mem::take(&mut labels[at]);
-            let (key, own) = match categorize {
-                true => (std::mem::take(&mut set.stream), Some(Arc::new(set))),
-                false => (united(set), None),
-            };
-            let place = *places.entry(key).or_insert_with_key(|key| {
-                streams.push(Stream { labels: key.clone(), lines: vec![] });
-                streams.len() - 1
-            });
-            (place, own)
-        });
-        streams[*stream].lines.push(StreamLine { time_ns: line.time_ns, text: line.text, own: own.clone() });
-    }
-    streams.sort_by(|a, b| a.labels.cmp(&b.labels));
-    streams
-}
-
-/// All labels of a line. What the pipeline has set covers what was there before.
-fn united(set: LineLabels) -> Vec<(String, String)> {
-    let all = set.stream.into_iter().chain(set.metadata).chain(set.parsed);
-    all.collect::<BTreeMap<_, _>>().into_iter().collect()
 }
 
 /// The states of a range aggregation over all shards.

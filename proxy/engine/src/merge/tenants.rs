@@ -1,6 +1,6 @@
-//! Tells whose an answer is, where several tenants were asked, so that all answers merge as those of one.
+//! Adds the tenant label to the partials of a multi-tenant query, so that they merge like those of one tenant.
 //!
-//! What a tenant was asked, and what is to become of its answer, is for `plan::tenants`.
+//! `plan::tenants` decides how the partials of each fragment are labeled.
 
 use std::collections::HashMap;
 

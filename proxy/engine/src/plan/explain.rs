@@ -1,4 +1,4 @@
-//! A plan as people read it.
+//! Describes a PromQL plan as text.
 
 use std::fmt::Write as _;
 

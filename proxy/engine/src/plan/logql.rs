@@ -1,5 +1,4 @@
-//! From a LogQL query to fragments over logs. A pipeline runs whole on the data nodes; of a metric query they fold the
-//! range aggregations, and what stands around those is left to the proxy.
+//! Plans LogQL queries. Data nodes run the whole pipeline and the range aggregations; the engine evaluates the rest.
 
 pub mod explain;
 

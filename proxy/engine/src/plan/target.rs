@@ -1,4 +1,4 @@
-//! Queries about one target: all of its series lie on one shard, so that no other needs to be asked.
+//! Detects queries that select one scrape target. All series of a target are on one shard, so only that shard is read.
 
 use tricord_fragment::FragmentBody;
 use tricord_model::{MatchOp, Matcher};

@@ -1,7 +1,7 @@
-//! A question to several tenants as each of them is asked it.
+//! Rewrites a multi-tenant fragment for each of its tenants.
 //!
-//! Together they answer as one tenant would that has the series, streams and lines of all, with a label more that tells
-//! whose each is. No tenant stores that label: here questions lose it, and `merge::tenants` gives it to what is answered.
+//! A multi-tenant query behaves as if one tenant had all the data, with an additional label that names the original tenant.
+//! No tenant stores that label: this module removes it from queries, and `merge::tenants` adds it to partials.
 
 use tricord_fragment::log::{LogLinesQuery, LogPlace, LogSeriesQuery, LogStreamsQuery, StreamDetail};
 use tricord_fragment::{FragmentBody, LabelQuery, PromqlFragment};

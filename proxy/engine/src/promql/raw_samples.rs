@@ -1,7 +1,7 @@
-//! Raw samples that were fetched for selectors which stay at the proxy.
+//! Raw samples for the selectors that are not pushed down.
 //!
-//! Which selections an evaluation makes is known best by the engine itself: it is run over what is there, the selections
-//! that it misses are noted, fetched, and it is run again.
+//! Only the evaluator knows which selections it makes. It runs over the samples fetched so far and records the missing
+//! selections, which are fetched before it runs again.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Which replica answers for which shard: a pure choice over the shard map.
+//! Replica selection: chooses a node for each shard from the shard map.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 

@@ -11,7 +11,7 @@ use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
 use super::{CallReport, Job, Scatter};
-use crate::query::{GrowingReservation, QueryResources, partial_bytes};
+use crate::resources::{GrowingReservation, QueryResources, partial_bytes};
 
 /// From this size on a partial is decoded off the async threads.
 const DECODE_ASIDE_BYTES: usize = 256 << 10;

@@ -1,5 +1,5 @@
-//! A request to one node that does not depend on that node alone: another replica is asked when it is slow, and it is
-//! given up when the map says that it no longer counts.
+//! Hedged requests. A slow call is also sent to another replica, and a call is abandoned when its node stops being a live
+//! in-sync replica.
 
 use std::collections::{HashSet, VecDeque};
 use std::pin::pin;

@@ -1,5 +1,5 @@
-//! The short way to a data node in this process that has all shards: for a small fragment, choosing replicas, encoding it and
-//! decoding its answer take longer than to compute that.
+//! Fast path to a data node in this process that has all shards. For a small fragment, replica selection, encoding and
+//! decoding take longer than the execution.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -8,7 +8,7 @@ use tricord_fragment::LocalNode;
 use tricord_model::{NodeId, ShardId};
 
 use super::{Job, Scatter, ScatterResult, shards_of};
-use crate::query::{QueryResources, partial_bytes};
+use crate::resources::{QueryResources, partial_bytes};
 
 /// A data node in this process.
 pub(super) type Local = (NodeId, Arc<dyn LocalNode>);

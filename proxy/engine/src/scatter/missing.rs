@@ -1,4 +1,4 @@
-//! Shards that an answer lacks, wholly or in part, and why.
+//! Shards that are missing from a result, or possibly stale in it, and the warning that names them.
 
 use std::collections::HashSet;
 
@@ -60,4 +60,44 @@ impl From<ShardId> for MissingShard {
     fn from(shard: ShardId) -> Self {
         Self { why: MissingReason::NoReplica, shard }
     }
+}
+
+/// Returns the warning or error message that names `missing`.
+#[must_use]
+pub fn missing_text(missing: &[MissingShard]) -> String {
+    let of = |why: MissingReason, one: &str, many: &str| {
+        let mut these: Vec<ShardId> =
+            missing.iter().filter(|missing| missing.why == why).map(|missing| missing.shard).collect();
+        these.sort_unstable();
+        these.dedup();
+        match these.as_slice() {
+            [] => None,
+            [shard] => Some(format!("shard {shard} {one}")),
+            _ => Some(format!("shards {} {many}", shard_numbers(&these))),
+        }
+    };
+    let absent = of(MissingReason::NoReplica, "has no live replica", "have no live replica");
+    let damaged =
+        of(MissingReason::Damaged, "is damaged on its live replicas", "are damaged on their live replicas");
+    let lacks = "may lack the newest writes, as too few replicas are left";
+    let behind = of(MissingReason::PossiblyStale, lacks, lacks);
+    let texts: Vec<String> = absent.into_iter().chain(damaged).chain(behind).collect();
+    format!("partial answer: {}", texts.join(", "))
+}
+
+/// Formats ascending shards with runs written as `0-63`, so that thousands of shards still make a short text.
+#[must_use]
+pub fn shard_ranges(shards: &[ShardId], separator: &str) -> String {
+    let runs = shards.chunk_by(|one, next| one.0 + 1 == next.0);
+    let texts = runs.filter_map(|run| match run {
+        [] => None,
+        [one] => Some(one.to_string()),
+        [first, .., last] => Some(format!("{first}-{last}")),
+    });
+    texts.collect::<Vec<_>>().join(separator)
+}
+
+/// Formats ascending shards for a message.
+pub(crate) fn shard_numbers(shards: &[ShardId]) -> String {
+    shard_ranges(shards, ", ")
 }

@@ -1,4 +1,4 @@
-//! What is still to be answered of a fragment, and for how long that is waited for.
+//! Tracks the shards of a fragment that have no response yet, and decides how long to retry them.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use tricord_model::{NodeId, ShardId};
 use tricord_routing::ShardMap;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
-use super::survivors;
+use super::stale_reads;
 
 /// The waits between rounds in which nobody could answer for a shard.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
@@ -63,7 +63,7 @@ impl Progress {
         }
         let waiting = std::mem::take(&mut self.waiting).into_iter();
         let (forlorn, waiting): (Vec<_>, Vec<_>) =
-            waiting.partition(|shard| survivors::is_forlorn(map, *shard, &self.held_back));
+            waiting.partition(|shard| stale_reads::is_forlorn(map, *shard, &self.held_back));
         self.forlorn.extend(forlorn);
         waiting
     }

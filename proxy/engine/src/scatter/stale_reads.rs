@@ -1,5 +1,5 @@
-//! Shards of which so few replicas are left that none may answer as usual: the ones that are there are asked for what they
-//! have. They cannot know whether others go on without them, so the answer says that it may lack the newest writes.
+//! Reads from shards with too few live replicas to hold a lease. Such a replica cannot know whether the shard has accepted
+//! writes without it, so the result names the shard as possibly stale.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -1,29 +1,28 @@
-//! What Tempo's and Jaeger's APIs have in common: asking data nodes for spans, and trace ids.
+//! Runs queries over spans on the data nodes and merges their partials.
 
-use std::future::Future;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use tricord_fragment::FragmentBody;
 use tricord_fragment::trace::{
-    Field, Operation, SearchQuery, TraceById, TraceSummary, TraceqlSearch, TraceqlSeries, TraceqlValues,
+    Operation, SearchQuery, TraceById, TraceSummary, TraceqlSearch, TraceqlSeries, TraceqlValues,
 };
 use tricord_model::{SpanRecord, TraceId};
 use tricord_traceql::ast::Series;
 use tricord_traceql::metric::{Fold, Folded, Grid, Line, evaluate, finish};
 
-use super::RequestContext;
-use super::ran::ExecutionRecorder;
-use super::turn::{ApiResponse, Turn};
-use crate::Proxy;
+use crate::context::QueryContext;
+use crate::engine::Engine;
 use crate::error::Error;
+use crate::execution_stats::{ExecutionRecorder, ExecutionStats};
 use crate::merge;
-use crate::query::QueryResources;
+use crate::resources::QueryResources;
 use crate::scatter::{MissingReason, MissingShard, ReplicaSelection, Shards};
+use crate::session::QuerySession;
+use crate::tenant_fanout::fetch;
 
-/// The most traces that one search may ask for.
-pub(super) const MAX_TRACES: u64 = 10_000;
 /// A trace may take this part of the memory that all answers may take: what is made of it needs some, too.
 const MEMORY_SHARE: u64 = 4;
 /// Number of exemplars if the request does not specify one, as in Tempo.
@@ -31,17 +30,20 @@ const DEFAULT_EXEMPLARS: u32 = 100;
 /// Approximate number of matching spans to choose exemplars from when roll-ups provide the counts.
 const EXEMPLAR_SAMPLE_SPANS: u64 = 10_000;
 /// `service.name`, which decides what a span belongs to.
-pub(super) const SERVICE_NAME: &str = "service.name";
+pub const SERVICE_NAME: &str = "service.name";
 
 /// A list, and the shards it lacks.
-pub(super) struct PartialList<T> {
-    pub(super) items: Vec<T>,
-    pub(super) missing: Vec<MissingShard>,
+pub struct PartialList<T> {
+    /// The merged items.
+    pub items: Vec<T>,
+    /// Shards that the items do not cover completely.
+    pub missing: Vec<MissingShard>,
 }
 
 /// What a request looks for.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Search {
+pub enum Search {
+    /// By a TraceQL query.
     Traceql(TraceqlSearch),
     /// By the parameters of APIs that are older than TraceQL.
     Older(SearchQuery),
@@ -49,10 +51,7 @@ pub(super) enum Search {
 
 impl Search {
     /// The traces that are found, newest first.
-    pub(super) async fn run(
-        self,
-        queries: &TraceQueryExecutor<'_>,
-    ) -> Result<PartialList<TraceSummary>, Error> {
+    pub async fn run(self, queries: &TraceQueryExecutor<'_>) -> Result<PartialList<TraceSummary>, Error> {
         match self {
             Self::Traceql(query) => queries.traceql(query).await,
             Self::Older(query) => queries.search(query).await,
@@ -61,16 +60,16 @@ impl Search {
 }
 
 /// A trace, or as much of it as an answer may hold.
-pub(super) struct Trace {
+pub struct Trace {
     /// By start.
-    pub(super) spans: Vec<SpanRecord>,
+    pub spans: Vec<SpanRecord>,
     /// How many more there are.
-    pub(super) left_out: u64,
+    pub left_out: u64,
 }
 
 impl Trace {
     /// What to tell of a trace that is not whole.
-    pub(super) fn warning(&self) -> Option<String> {
+    pub fn warning(&self) -> Option<String> {
         let Self { spans, left_out } = self;
         (*left_out > 0).then(|| {
             let all = spans.len() as u64 + left_out;
@@ -83,9 +82,10 @@ impl Trace {
     }
 }
 
-/// A request's turn to ask data nodes for spans.
-pub(super) struct TraceQueryExecutor<'a> {
-    turn: Turn<'a>,
+/// An admitted query over spans. Its methods fail if they exceed a limit or the deadline, or if a shard is missing and partial
+/// results are not allowed.
+pub struct TraceQueryExecutor<'a> {
+    session: QuerySession<'a>,
     behind: Mutex<Vec<MissingShard>>,
     /// Spans of traces that were found and have no room in the answer.
     left_out: AtomicU64,
@@ -93,43 +93,33 @@ pub(super) struct TraceQueryExecutor<'a> {
     is_sampled_out: AtomicBool,
     /// Whether series count spans for others that sampling has left out.
     is_estimated: AtomicBool,
-    ran: Mutex<ExecutionRecorder>,
+    recorder: Mutex<ExecutionRecorder>,
 }
 
 impl From<TraceQueryExecutor<'_>> for QueryResources {
     fn from(queries: TraceQueryExecutor<'_>) -> Self {
-        queries.turn.into()
+        queries.session.into_resources()
     }
 }
 
-impl Proxy {
-    /// Waits for a permit to ask for spans.
-    pub(super) async fn span_queries<'a>(
-        &'a self,
-        context: &'a RequestContext,
-    ) -> Result<TraceQueryExecutor<'a>, Error> {
-        Ok(TraceQueryExecutor {
-            turn: self.turn(context).await?,
+impl<'a> TraceQueryExecutor<'a> {
+    /// Waits for a permit, which all queries of this executor share.
+    ///
+    /// # Errors
+    /// Fails if the admission queue is full or the deadline passes.
+    pub async fn start(engine: &'a Engine, context: QueryContext) -> Result<Self, Error> {
+        Ok(Self {
+            session: QuerySession::start(engine, context).await?,
             behind: Mutex::default(),
             left_out: AtomicU64::new(0),
             is_sampled_out: AtomicBool::new(false),
             is_estimated: AtomicBool::new(false),
-            ran: Mutex::default(),
+            recorder: Mutex::default(),
         })
     }
 
-    /// Counts a request for traces and its time by what came of it.
-    pub(super) async fn observe_traces(
-        &self,
-        answer: impl Future<Output = Result<ApiResponse, Error>>,
-    ) -> Result<ApiResponse, Error> {
-        self.observe_answer("trace", answer).await
-    }
-}
-
-impl TraceQueryExecutor<'_> {
     /// What the answer takes of memory, once all is asked: others need not wait until it has gone out.
-    pub(super) fn into_memory(self) -> QueryResources {
+    pub fn into_memory(self) -> QueryResources {
         let mut held = QueryResources::from(self);
         held.release_permit();
         held
@@ -140,20 +130,19 @@ impl TraceQueryExecutor<'_> {
     /// # Errors
     /// [`Error::Unavailable`] where the trace's shard cannot be reached, or none is found and it may lack the newest ones:
     /// then nobody knows whether the trace exists.
-    pub(super) async fn trace(&self, id: TraceId) -> Result<Trace, Error> {
+    pub async fn trace(&self, id: TraceId) -> Result<Trace, Error> {
         let (trace, held) = self.trace_with_memory(id).await?;
-        self.turn.hold(held);
+        self.session.hold(held);
         Ok(trace)
     }
 
     /// As [`TraceQueryExecutor::trace`], for spans that are dropped before the answer is made, with the memory that they take.
-    pub(super) async fn trace_with_memory(&self, id: TraceId) -> Result<(Trace, QueryResources), Error> {
+    pub async fn trace_with_memory(&self, id: TraceId) -> Result<(Trace, QueryResources), Error> {
         let body = FragmentBody::TraceById(TraceById { trace_id: id.0, start_ns: 0, end_ns: 0 });
         // What is made of it needs room beside it, and so do other answers.
-        let mut limits = self.turn.proxy.engine().bounds(&self.turn.context.tenants).limits;
-        limits.max_bytes = limits.max_bytes.min(self.turn.proxy.engine().memory.limit() / MEMORY_SHARE);
-        let scattered =
-            self.turn.run_within(limits, Shards::OfTrace(id), ReplicaSelection::Few, body).await?;
+        let (engine, mut context) = (self.session.engine, self.session.context.clone());
+        context.limits.max_bytes = context.limits.max_bytes.min(engine.memory().limit() / MEMORY_SHARE);
+        let scattered = fetch(engine, &context, Shards::OfTrace(id), ReplicaSelection::Few, body).await?;
         let is_cut = scattered.partials.iter().any(|partial| partial.truncated);
         let all: u64 = scattered.calls.iter().map(|call| call.stats.spans).sum();
         let spans = merge::trace::spans(scattered.partials)?;
@@ -172,11 +161,11 @@ impl TraceQueryExecutor<'_> {
                 "shard {shard}, where trace {id} would be, {why}: try again later"
             )));
         }
-        self.behind.lock().extend(self.turn.allow(scattered.missing)?);
+        self.behind.lock().extend(self.session.context.check_missing(scattered.missing)?);
         let left_out = if is_cut { all.saturating_sub(spans.len() as u64) } else { 0 };
         let trace = Trace { spans, left_out };
         match trace.warning() {
-            Some(warning) if self.turn.context.denies_partial() => return Err(Error::Execution(warning)),
+            Some(warning) if !context.allows_partial() => return Err(Error::Execution(warning)),
             _ => self.left_out.fetch_add(left_out, Ordering::Relaxed),
         };
         Ok((trace, scattered.held))
@@ -184,7 +173,7 @@ impl TraceQueryExecutor<'_> {
 
     /// What an answer lacks: what its search did, and shards of which the traces that were found may lack the newest
     /// spans.
-    pub(super) fn missing_shards(&self, mut missing: Vec<MissingShard>) -> Vec<MissingShard> {
+    pub fn missing_shards(&self, mut missing: Vec<MissingShard>) -> Vec<MissingShard> {
         missing.extend(self.behind.lock().iter());
         missing.sort_unstable();
         missing.dedup();
@@ -192,7 +181,7 @@ impl TraceQueryExecutor<'_> {
     }
 
     /// The error for a trace that was not found; `text` is for one that never was there, as far as anybody knows.
-    pub(super) fn no_trace(&self, id: &TraceId, text: impl FnOnce() -> String) -> Error {
+    pub fn no_trace(&self, id: &TraceId, text: impl FnOnce() -> String) -> Error {
         Error::NotFound(match self.is_sampled_out.load(Ordering::Relaxed) {
             true => format!("trace {id} was there, and was left out by the rules for sampling"),
             false => text(),
@@ -200,42 +189,42 @@ impl TraceQueryExecutor<'_> {
     }
 
     /// What to tell of series that are not exact.
-    pub(super) fn estimate(&self) -> Option<&'static str> {
+    pub fn estimate(&self) -> Option<&'static str> {
         self.is_estimated.load(Ordering::Relaxed).then_some(
             "a part of this is estimated: spans of traces that sampling has kept count for those that it has left out",
         )
     }
 
     /// How many spans of traces that were found have no room in the answer.
-    pub(super) fn left_out(&self) -> u64 {
+    pub fn left_out(&self) -> u64 {
         self.left_out.load(Ordering::Relaxed)
     }
 
     /// Traces by conditions, newest first.
-    pub(super) async fn search(&self, query: SearchQuery) -> Result<PartialList<TraceSummary>, Error> {
+    pub async fn search(&self, query: SearchQuery) -> Result<PartialList<TraceSummary>, Error> {
         let limit = query.limit as usize;
         let scattered =
-            self.turn.run(Shards::All, ReplicaSelection::Even, FragmentBody::TraceSearch(query)).await?;
-        self.turn.hold(scattered.held);
+            self.session.run(Shards::All, ReplicaSelection::Even, FragmentBody::TraceSearch(query)).await?;
+        self.session.hold(scattered.held);
         let items = merge::trace::traces(scattered.partials, limit)?;
-        Ok(PartialList { items, missing: self.turn.allow(scattered.missing)? })
+        Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
     }
 
     /// Traces by TraceQL, newest first.
-    pub(super) async fn traceql(&self, query: TraceqlSearch) -> Result<PartialList<TraceSummary>, Error> {
+    pub async fn traceql(&self, query: TraceqlSearch) -> Result<PartialList<TraceSummary>, Error> {
         let limit = query.limit as usize;
         let scattered =
-            self.turn.run(Shards::All, ReplicaSelection::Even, FragmentBody::Traceql(query)).await?;
-        self.ran.lock().add(0, scattered.calls);
-        self.turn.hold(scattered.held);
+            self.session.run(Shards::All, ReplicaSelection::Even, FragmentBody::Traceql(query)).await?;
+        self.recorder.lock().add(0, scattered.calls);
+        self.session.hold(scattered.held);
         let items = merge::trace::traces(scattered.partials, limit)?;
-        Ok(PartialList { items, missing: self.turn.allow(scattered.missing)? })
+        Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
     }
 
     /// Series made of spans. These count for those that samplers left out, if `is_weighed`.
     ///
     /// An explicit number of `exemplars` is chosen from all matching spans. The default number may come from a sample.
-    pub(super) async fn series(
+    pub async fn series(
         &self,
         series: &Series,
         grid: Grid,
@@ -260,15 +249,15 @@ impl TraceQueryExecutor<'_> {
             let query =
                 TraceqlSeries { exemplars: if has_separate_exemplars { 0 } else { exemplars }, ..query };
             let scattered = self
-                .turn
+                .session
                 .run(Shards::All, ReplicaSelection::Even, FragmentBody::TraceqlSeries(query))
                 .await?;
             if scattered.calls.iter().any(|call| call.stats.standing_spans > 0) {
                 self.is_estimated.store(true, Ordering::Relaxed);
             }
-            self.ran.lock().add(part, scattered.calls);
-            self.turn.hold(scattered.held);
-            missing.extend(self.turn.allow(scattered.missing)?);
+            self.recorder.lock().add(part, scattered.calls);
+            self.session.hold(scattered.held);
+            missing.extend(self.session.context.check_missing(scattered.missing)?);
             let mut folded = merge::trace::series(scattered.partials)?;
             if let Some(query) = exemplar_query {
                 self.add_sampled_exemplars(query, &mut folded).await;
@@ -289,20 +278,20 @@ impl TraceQueryExecutor<'_> {
             usize::try_from(counts.span_count().div_ceil(EXEMPLAR_SAMPLE_SPANS)).unwrap_or(usize::MAX);
         let Some(stride) = NonZeroUsize::new(stride) else { return };
         let body = FragmentBody::TraceqlSeries(query);
-        let scattered = self.turn.run(Shards::EveryNth(stride), ReplicaSelection::Even, body).await;
+        let scattered = self.session.run(Shards::EveryNth(stride), ReplicaSelection::Even, body).await;
         match scattered.and_then(|scattered| merge::trace::series(scattered.partials)) {
             Ok(sample) => counts.merge_exemplars(sample),
             Err(error) => tracing::debug!(%error, "omitting exemplars from TraceQL metrics response"),
         }
     }
 
-    /// What data nodes did for a query of TraceQL so far.
-    pub(super) fn take_ran(&self) -> ExecutionRecorder {
-        std::mem::take(&mut self.ran.lock())
+    /// Returns the cost of the queries run since `started`.
+    pub fn take_execution_stats(&self, started: Instant) -> ExecutionStats {
+        self.recorder.lock().take(started)
     }
 
     /// The names of all services; empty where spans have none.
-    pub(super) async fn services(&self) -> Result<PartialList<String>, Error> {
+    pub async fn services(&self) -> Result<PartialList<String>, Error> {
         let values = TraceqlValues {
             attribute: format!("resource.{SERVICE_NAME}"),
             query: "{}".to_owned(),
@@ -310,65 +299,27 @@ impl TraceQueryExecutor<'_> {
             end_ns: u64::MAX,
             limit: 0,
         };
-        let found = self.pairs(FragmentBody::TraceqlValues(values), 0).await?;
+        let found = self.tag_pairs(values).await?;
         let names = found.items.into_iter().filter(|(kind, _)| kind == "string").map(|(_, name)| name);
         Ok(PartialList { items: names.collect(), missing: found.missing })
     }
 
     /// Operations of one service or (empty) of all.
-    pub(super) async fn operations(&self, service: &str) -> Result<PartialList<Operation>, Error> {
+    pub async fn operations(&self, service: &str) -> Result<PartialList<Operation>, Error> {
         let body = FragmentBody::Operations { service: service.to_owned(), start_ns: 0, end_ns: u64::MAX };
-        let scattered = self.turn.run(Shards::All, ReplicaSelection::Even, body).await?;
+        let scattered = self.session.run(Shards::All, ReplicaSelection::Even, body).await?;
         let items = merge::trace::operations(scattered.partials)?;
-        Ok(PartialList { items, missing: self.turn.allow(scattered.missing)? })
+        Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
     }
 
-    /// Pairs of two texts: scope and tag, or type and value.
-    pub(super) async fn pairs(
-        &self,
-        body: FragmentBody,
-        limit: u64,
-    ) -> Result<PartialList<(String, String)>, Error> {
-        let scattered = self.turn.run(Shards::All, ReplicaSelection::Even, body).await?;
+    /// Returns pairs of type and value of an attribute, or pairs of scope and tag if `query` names no attribute.
+    pub async fn tag_pairs(&self, query: TraceqlValues) -> Result<PartialList<(String, String)>, Error> {
+        let limit = query.limit;
+        let body = FragmentBody::TraceqlValues(query);
+        let scattered = self.session.run(Shards::All, ReplicaSelection::Even, body).await?;
         let names = merge::lists::names(scattered.partials, limit)?;
         let pairs = names.items.iter().filter_map(|name| name.split_once('\0'));
         let items = pairs.map(|(first, second)| (first.to_owned(), second.to_owned())).collect();
-        Ok(PartialList { items, missing: self.turn.allow(scattered.missing)? })
-    }
-}
-
-/// A trace id of up to 32 hex digits; shorter ones are padded with zeros on the left.
-///
-/// # Errors
-/// [`Error::BadData`] for anything else, and for the id of zeros, which is none.
-pub(super) fn trace_id(text: &str) -> Result<TraceId, Error> {
-    let wrong = || Error::BadData(format!("{text:?} is no trace id: give 16 or 32 hex digits"));
-    if text.is_empty() || text.len() > 32 {
-        return Err(wrong());
-    }
-    let mut id = TraceId::default();
-    hex::decode_to_slice(format!("{text:0>32}"), &mut id.0).map_err(|_| wrong())?;
-    if id == TraceId::default() { Err(wrong()) } else { Ok(id) }
-}
-
-/// The field that a service's name is in.
-pub(super) fn service_field() -> Field {
-    Field::Resource(SERVICE_NAME.to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn short_ids_are_padded_and_others_refused() {
-        let shown = |text: &str| trace_id(text).map(|id| id.to_string()).ok();
-        let full = "4bf92f3577b34da6a3ce929d0e0e4736";
-        assert_eq!(shown(full).as_deref(), Some(full));
-        assert_eq!(shown("A3CE929D0E0E4736").as_deref(), Some("0000000000000000a3ce929d0e0e4736"));
-        assert_eq!(shown("f").as_deref(), Some("0000000000000000000000000000000f"));
-        for wrong in ["", "0", "xyz", "4bf92f3577b34da6a3ce929d0e0e47361", "ä"] {
-            assert_eq!(shown(wrong), None, "{wrong}");
-        }
+        Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
     }
 }

@@ -1,18 +1,19 @@
-//! A search in steps, from the newest traces to the oldest. What a step has found is final when it is done, and is shown
-//! while older spans are still being read; all steps together find what one search over the whole time does.
+//! Splits a search into steps from the newest traces to the oldest. The results of a step are final, so they can be shown while
+//! older spans are still being read. All steps together find the same traces as one search over the whole range.
 
 use std::collections::HashSet;
 
 use tricord_fragment::trace::{TraceSummary, TraceqlSearch};
 
-use super::super::traces::Search;
+use super::executor::Search;
 
 /// How long the first step is: data nodes look as far back for the begin of a trace anyway.
 const FIRST_NS: u64 = 3600 * 1_000_000_000;
 /// How many times as long as the one before each further step is.
 const GROWTH: u64 = 4;
 
-pub(super) struct IncrementalSearch {
+/// The state of a search that runs in steps.
+pub struct IncrementalSearch {
     search: Search,
     /// Where each step begins, in nanoseconds, the latest first.
     starts: Vec<u64>,
@@ -24,7 +25,8 @@ pub(super) struct IncrementalSearch {
 }
 
 impl IncrementalSearch {
-    pub(super) fn new(search: Search, now_ns: u64) -> Self {
+    /// Plans the steps of `search`. A search without an end starts at `now_ns`.
+    pub fn new(search: Search, now_ns: u64) -> Self {
         let (starts, wanted) = match &search {
             Search::Traceql(query) => (starts(query, now_ns), query.limit),
             // It counts the spans of its own time alone.
@@ -34,7 +36,7 @@ impl IncrementalSearch {
     }
 
     /// What the next step looks for; nothing where all is found.
-    pub(super) fn next(&self) -> Option<Search> {
+    pub fn next_step(&self) -> Option<Search> {
         let start_ns = *self.starts.get(self.done).filter(|_| self.wanted > 0)?;
         let mut search = self.search.clone();
         if let Search::Traceql(query) = &mut search {
@@ -48,7 +50,7 @@ impl IncrementalSearch {
     }
 
     /// Takes what the step has found; answers the traces that no further step can change or displace, newest first.
-    pub(super) fn take(&mut self, found: Vec<TraceSummary>) -> Vec<TraceSummary> {
+    pub fn take(&mut self, found: Vec<TraceSummary>) -> Vec<TraceSummary> {
         let start_ns = self.starts.get(self.done).copied().unwrap_or_default();
         self.done += 1;
         let is_last = self.done >= self.starts.len();
@@ -69,7 +71,7 @@ impl IncrementalSearch {
     }
 
     /// How many steps are done, and how many there are.
-    pub(super) fn progress(&self) -> (u32, u32) {
+    pub fn progress(&self) -> (u32, u32) {
         let all = self.starts.len() as u32;
         (if self.wanted == 0 { all } else { self.done as u32 }, all)
     }
@@ -148,7 +150,7 @@ mod tests {
                 let whole = search(start * HOUR, end * HOUR, limit);
                 let mut steps = IncrementalSearch::new(Search::Traceql(whole.clone()), 1000 * HOUR);
                 let mut found = Vec::new();
-                while let Some(Search::Traceql(query)) = steps.next() {
+                while let Some(Search::Traceql(query)) = steps.next_step() {
                     assert!(query.start_ns >= whole.start_ns && query.limit <= limit);
                     found.extend(steps.take(find(&query)));
                 }

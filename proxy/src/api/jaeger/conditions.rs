@@ -3,18 +3,22 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use tricord_engine::Error;
+use tricord_engine::traceql::Search;
 use tricord_fragment::trace::{Comparison, Condition, Field, Operand, SearchQuery, TraceqlSearch};
 use tricord_traceql::value::read_duration;
 
-use super::super::traces::{Search, service_field};
-use super::storage::pb::Call;
-use super::{asked_service, filter};
-use crate::error::Error;
+use super::filter;
+use super::pb::Call;
+use super::service_name::asked_service;
+use crate::api::traces::service_field;
 
 /// What Jaeger answers where a request does not say.
 const DEFAULT_LIMIT: u64 = 100;
 /// The most traces in one answer.
 pub(super) const MAX_TRACES: u64 = 1500;
+/// How many traces are loaded at once.
+pub(super) const MAX_CONCURRENT_LOADS: usize = 16;
 /// The most tags that one search may ask for.
 const MAX_TAGS: usize = 64;
 

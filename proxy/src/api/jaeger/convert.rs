@@ -10,13 +10,13 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
 use serde_json::{Map, Value, json};
+use tricord_engine::Error;
+use tricord_engine::traceql::SERVICE_NAME;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::traces::SERVICE_NAME;
-use super::shown_service;
-use crate::error::Error;
-use crate::merge::trace::decode;
+use super::service_name::shown_service;
 use crate::outgoing::{Parts, chain, whole};
+use crate::stored_spans::decode;
 
 /// A trace, whose spans are decoded and written one by one as the answer is sent.
 pub(super) struct Trace {
@@ -364,7 +364,7 @@ mod tests {
         let trace = trace(TraceId([1; 16]), &records);
         let of: Vec<_> = trace["spans"].as_array().unwrap().iter().map(|span| &span["processID"]).collect();
         assert_eq!(of, ["p1", "p1", "p2"]);
-        assert_eq!(trace["processes"]["p2"]["serviceName"], super::super::NO_SERVICE);
+        assert_eq!(trace["processes"]["p2"]["serviceName"], crate::api::traces::NO_SERVICE);
     }
 
     #[test]

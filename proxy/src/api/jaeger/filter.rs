@@ -4,16 +4,18 @@
 //! beside a field they are what the field is, beside an attribute whatever they can be read as, unless they say so themselves.
 
 mod constants;
+mod error;
 mod words;
 
+use tricord_engine::Error;
 use tricord_model::{compile_search, with_regex_budget};
 use tricord_traceql::ast::{Attribute, Expr, Intrinsic, Op, Scope, Spans, Stage};
 use tricord_traceql::spans::service_name;
 use tricord_traceql::value::Value;
 
-use super::storage::pb;
-use crate::error::Error;
+use super::pb;
 use constants::{FIELDS, KINDS, STATUSES, Type, readings};
+use error::wrong;
 use pb::expression::Term;
 
 /// The levels that attributes and fields are at; `instrumentation` is an older name of `scope`.
@@ -35,10 +37,6 @@ pub(super) const OPERATORS: [&str; 16] = [
 const SHOWN: usize = 300;
 /// More texts of a list are one pattern, as each operator counts.
 const MAX_COMPARED: usize = 16;
-
-fn wrong(why: impl std::fmt::Display) -> Error {
-    Error::parameter("filter", why)
-}
 
 /// The query that finds what a filter does.
 ///

@@ -1,25 +1,26 @@
-//! `GET /api/traces` and `GET /api/dependencies`.
+//! Finds traces by id or by conditions, and counts the calls between services.
 
 use std::collections::{BTreeMap, HashMap};
 
-use axum::extract::State;
+use axum::extract::{Path, State};
 use futures::{StreamExt, TryStreamExt};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use serde_json::{Value, json};
+use tricord_engine::Error;
+use tricord_engine::traceql::{PartialList, TraceQueryExecutor};
 use tricord_fragment::trace::SearchQuery;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::traces::{PartialList, TraceQueryExecutor, trace_id};
-use super::super::turn::ApiResponse;
-use super::conditions::{self, MAX_TRACES, Wanted, all_of, duration, limit};
+use super::conditions::{self, MAX_CONCURRENT_LOADS, MAX_TRACES, Wanted, all_of, duration, limit};
 use super::convert::Trace;
-use super::{
-    Failure, MAX_CONCURRENT_LOADS, RequestContext, enveloped, enveloped_traces, load, shown_service,
-};
-use crate::Proxy;
-use crate::error::Error;
-use crate::merge::trace::decode;
+use super::envelope::{Failure, enveloped, enveloped_traces};
+use super::service_name::shown_service;
+use crate::api::context::RequestContext;
+use crate::api::response::ApiResponse;
+use crate::api::traces::trace_id;
+use crate::state::Proxy;
+use crate::stored_spans::decode;
 
 /// Traces that the dependencies are counted over, the newest ones.
 const DEPENDENCY_TRACES: u32 = 500;
@@ -50,7 +51,37 @@ pub(super) async fn traces(
         let answer = enveloped_traces(traces, limit, queries.missing_shards(missing));
         Ok(answer.leaving_out(queries.left_out()).holding(queries))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
+}
+
+/// `GET /api/traces/{id}`. A range of time that comes along is a hint for storages that need one. It is not heeded here:
+/// Grafana sends it in milliseconds, while Jaeger's own clients have microseconds.
+pub(super) async fn trace(
+    State(proxy): State<Proxy>,
+    Path(id): Path<String>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
+    let answer = async {
+        let id = trace_id(&id)?;
+        let queries = proxy.span_queries(&context).await?;
+        match load(&queries, id).await? {
+            Some(trace) => Ok(enveloped_traces(vec![trace], 0, queries.missing_shards(vec![]))
+                .leaving_out(queries.left_out())
+                .holding(queries)),
+            None => Err(queries.no_trace(&id, || "trace not found".to_owned())),
+        }
+    };
+    Ok(proxy.observe("trace", answer).await?)
+}
+
+/// A trace in Jaeger's form; `None` where there is none.
+async fn load(queries: &TraceQueryExecutor<'_>, id: TraceId) -> Result<Option<Trace>, Error> {
+    let found = queries.trace(id).await?;
+    if found.spans.is_empty() {
+        return Ok(None);
+    }
+    let trace = Trace::new(id, &found.spans)?;
+    Ok(Some(trace.warned(found.warning())))
 }
 
 pub(super) fn query(context: &RequestContext) -> Result<SearchQuery, Error> {
@@ -120,7 +151,7 @@ pub(super) async fn dependencies(
             .collect();
         Ok(enveloped(&links, 0, calls.missing))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 /// How often one service calls another, counted over the newest traces of a range of nanoseconds.
@@ -183,8 +214,9 @@ mod tests {
     use tricord_fragment::trace::{Comparison, Operand};
 
     use super::*;
-    use crate::api::Origin;
+    use crate::api::context::Origin;
     use crate::api::params::Params;
+    use crate::http_status::HttpStatus;
 
     fn ask(text: &str) -> Result<SearchQuery, Error> {
         let params = Params::parse(&[text.as_bytes()]);

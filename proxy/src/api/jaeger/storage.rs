@@ -4,33 +4,30 @@
 use std::collections::{BTreeMap, HashSet};
 
 use futures::{StreamExt, TryStreamExt};
-use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value::Value as Any};
+use opentelemetry_proto::tonic::common::v1::KeyValue;
+use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
 use prost::Message;
 use prost_types::{Duration, Timestamp};
 use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
+use tricord_engine::Error;
+use tricord_engine::scatter::MissingShard;
+use tricord_engine::traceql::Search;
 use tricord_fragment::trace::TraceSummary;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::grpc::{self, MESSAGE_BYTES, Messages, Outbox, parts};
-use super::super::traces::Search;
-use super::conditions::{MAX_TRACES, Wanted, all_of, filtered, limit};
+use super::conditions::{MAX_CONCURRENT_LOADS, MAX_TRACES, Wanted, all_of, filtered, limit};
+use super::pb::capabilities_server::{Capabilities, CapabilitiesServer};
+use super::pb::dependency_reader_server::{DependencyReader, DependencyReaderServer};
+use super::pb::trace_reader_server::{TraceReader, TraceReaderServer};
 use super::search::calls;
+use super::service_name::{root_service, service_names, shown_service};
 use super::v3::operations_of;
-use super::{MAX_CONCURRENT_LOADS, RequestContext, filter, root_service, service_names, shown_service};
-use crate::Proxy;
-use crate::error::Error;
-use crate::merge::trace::grouped;
-use crate::scatter::MissingShard;
-use pb::capabilities_server::{Capabilities, CapabilitiesServer};
-use pb::dependency_reader_server::{DependencyReader, DependencyReaderServer};
-use pb::trace_reader_server::{TraceReader, TraceReaderServer};
-
-/// The messages and services, as prost and tonic generate them from `proto/`.
-#[allow(missing_docs, unreachable_pub, dead_code, clippy::all, clippy::pedantic)]
-pub(super) mod pb {
-    tonic::include_proto!("jaeger.storage.v2");
-}
+use super::{filter, pb};
+use crate::api::context::RequestContext;
+use crate::api::grpc::{self, MESSAGE_BYTES, Messages, Outbox, parts};
+use crate::state::Proxy;
+use crate::stored_spans::grouped;
 
 /// The services at their paths.
 pub(in crate::api) fn routes(proxy: &Proxy) -> axum::Router {
@@ -344,7 +341,8 @@ mod tests {
     use tricord_fragment::trace::{Comparison, Field, SearchQuery};
 
     use super::*;
-    use crate::merge::trace::resource_spans;
+    use crate::http_status::HttpStatus;
+    use crate::stored_spans::resource_spans;
 
     fn record(id: u16, bytes: usize, resource: &'static [u8]) -> SpanRecord {
         let span = opentelemetry_proto::tonic::trace::v1::Span {
@@ -433,7 +431,7 @@ mod tests {
         ];
         assert_eq!(shown, expected);
         let nameless =
-            ask(pb::TraceQuery { service_name: super::super::NO_SERVICE.into(), ..Default::default() });
+            ask(pb::TraceQuery { service_name: crate::api::traces::NO_SERVICE.into(), ..Default::default() });
         let condition = &nameless.unwrap().conditions[0];
         assert_eq!(
             (&condition.field, condition.op),

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use axum::body::{Body, to_bytes};
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
+use tricord_engine::Error;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::turn::ApiResponse;
 use super::convert::Trace;
-use super::{Failure, enveloped_traces};
-use crate::error::Error;
+use super::envelope::{Failure, enveloped_traces};
+use crate::api::response::ApiResponse;
 
 /// The largest file, in bytes.
 const MAX_BYTES: usize = 32 << 20;

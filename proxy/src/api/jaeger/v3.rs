@@ -8,21 +8,21 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
+use tricord_engine::Error;
+use tricord_engine::traceql::{PartialList, Search};
 use tricord_fragment::trace::TraceSummary;
 use tricord_model::TraceId;
 
-use super::super::reply::respond_trace;
-use super::super::tempo::otlp;
-use super::super::traces::{PartialList, Search, trace_id};
-use super::super::turn::ApiResponse;
-use super::conditions::{self, Wanted, all_of, duration, filtered, limit};
-use super::{
-    MAX_CONCURRENT_LOADS, RequestContext, asked_service, root_service, service_names, shown_service,
-};
-use crate::Proxy;
+use super::conditions::{self, MAX_CONCURRENT_LOADS, Wanted, all_of, duration, filtered, limit};
+use super::service_name::{asked_service, root_service, service_names, shown_service};
+use crate::api::context::RequestContext;
+use crate::api::otlp;
 use crate::api::params::rfc3339;
-use crate::error::Error;
-use crate::merge::trace::{ResourceGroup, grouped};
+use crate::api::reply::respond_trace;
+use crate::api::response::ApiResponse;
+use crate::api::traces::trace_id;
+use crate::state::Proxy;
+use crate::stored_spans::{ResourceGroup, grouped};
 
 /// The routes, relative to `/jaeger/api/v3`.
 pub(super) fn routes() -> Router<Proxy> {
@@ -77,7 +77,7 @@ async fn services(State(proxy): State<Proxy>, context: RequestContext) -> Result
         Ok(ApiResponse::json(&json!({ "services": service_names(&found.items) }))
             .with_missing_shards(found.missing))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 /// `GET /operations?service=…&spanKind=…`
@@ -89,7 +89,7 @@ async fn operations(State(proxy): State<Proxy>, context: RequestContext) -> Resu
             found.items.iter().map(|(name, kind)| json!({ "name": name, "spanKind": kind })).collect();
         Ok(ApiResponse::json(&json!({ "operations": operations })).with_missing_shards(found.missing))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 /// Names and kinds of a service's operations, of one kind or (empty) of all. Behind the kind that is wanted stands what spans
@@ -123,7 +123,7 @@ async fn summaries(State(proxy): State<Proxy>, context: RequestContext) -> Resul
         let summaries: Vec<Value> = found.items.iter().map(summary).collect();
         Ok(ApiResponse::json(&json!({ "summaries": summaries })).with_missing_shards(found.missing))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 fn summary(trace: &TraceSummary) -> Value {
@@ -158,7 +158,7 @@ async fn traces(State(proxy): State<Proxy>, context: RequestContext) -> Result<A
         let answer = enveloped(groups)?.with_missing_shards(queries.missing_shards(found.missing));
         Ok(answer.leaving_out(queries.left_out()).holding(queries))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 /// `GET /traces/{id}`. As in the older API a range of time is not heeded.
@@ -174,7 +174,7 @@ async fn trace(
         let answer = enveloped(groups)?.with_missing_shards(queries.missing_shards(vec![]));
         Ok(answer.leaving_out(queries.left_out()).holding(queries))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 fn enveloped(groups: Vec<ResourceGroup>) -> Result<ApiResponse, Error> {
@@ -235,8 +235,9 @@ mod tests {
     use tricord_fragment::trace::SearchQuery;
 
     use super::*;
-    use crate::api::Origin;
+    use crate::api::context::Origin;
     use crate::api::params::Params;
+    use crate::http_status::HttpStatus;
 
     fn ask(text: &str) -> Result<SearchQuery, Error> {
         let params = Params::parse(&[text.as_bytes()]);
@@ -298,7 +299,7 @@ mod tests {
             "spanCount": 3, "errorSpanCount": 1, "orphanSpanCount": 1,
             "services": [
                 { "name": "shop", "spanCount": 2, "errorSpanCount": 1 },
-                { "name": super::super::NO_SERVICE, "spanCount": 1, "errorSpanCount": 0 },
+                { "name": crate::api::traces::NO_SERVICE, "spanCount": 1, "errorSpanCount": 0 },
             ],
         });
         assert_eq!(summary(&trace), expected);

@@ -3,17 +3,18 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
+use tricord_engine::Error;
+use tricord_engine::delete::delete;
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
 use tricord_model::Deletion;
 
-use super::{Failure, params};
-use crate::Proxy;
-use crate::api::RequestContext;
-use crate::api::turn::ApiResponse;
-use crate::delete::delete;
-use crate::error::Error;
+use super::params;
+use super::response::Failure;
+use crate::api::context::RequestContext;
+use crate::api::response::ApiResponse;
 use crate::outgoing::whole;
+use crate::state::Proxy;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
@@ -40,7 +41,7 @@ pub(super) async fn begin(
         logs: Some(log.to_string()),
         ..Deletion::default()
     };
-    delete(&proxy, tenant, &deletion).await?;
+    delete(proxy.engine(), tenant, &deletion).await?;
     tracing::info!(
         %tenant, start_ms = deletion.start_ms, end_ms = deletion.end_ms,
         query = deletion.logs.as_deref().unwrap_or_default(),

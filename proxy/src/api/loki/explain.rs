@@ -3,28 +3,27 @@
 use std::time::Instant;
 
 use axum::extract::State;
-use futures::future::try_join_all;
 use serde_json::{Value, json};
+use tricord_engine::Error;
+use tricord_engine::execution_stats::ExecutionStats;
+use tricord_engine::logql::LogQueryExecutor;
+use tricord_engine::plan::logql as plan;
+use tricord_engine::plan::logql::explain::{self as plan_of, LogRead};
+use tricord_engine::plan::tree::Step;
 use tricord_fragment::FragmentStats;
-use tricord_fragment::log::{LogLinesQuery, StreamDetail};
+use tricord_fragment::log::LogLinesQuery;
 use tricord_logql::ast::{Expr, LogExpr, MetricExpr};
 use tricord_logql::metric::Steps;
 use tricord_logql::{ParseError, parse};
 
-use super::ask::LogQueryExecutor;
-use super::{Failure, params};
-use crate::Proxy;
-use crate::api::RequestContext;
-use crate::api::prometheus::explain::{TEXT, analyzes, wants_text};
-use crate::api::ran::ExecutionStats;
-use crate::api::turn::ApiResponse;
-use crate::error::Error;
-use crate::merge::logql as merge;
+use super::params;
+use super::response::{Failure, data_response, finish_response};
+use crate::api::context::RequestContext;
+use crate::api::explain::{TEXT, analyzes, wants_text, write_stats};
+use crate::api::response::ApiResponse;
 use crate::outgoing::whole;
-use crate::plan::logql::explain::{self as plan_of, LogRead};
-use crate::plan::logql::{self as plan, LogRange};
-use crate::plan::tree::Step;
 use crate::render::{ExplainedParts, explain_parts};
+use crate::state::Proxy;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
@@ -79,9 +78,8 @@ impl ExplainQuery {
     }
 
     /// Runs the query as it runs when its answer is wanted.
-    async fn run(self, logs: &LogQueryExecutor<'_>) -> Result<(), Failure> {
+    async fn run(self, logs: &LogQueryExecutor<'_>) -> Result<(), Error> {
         match self {
-            Self::Lines { query, interval_ns: 0, .. } => drop(logs.lines(query).await?),
             Self::Lines { query, interval_ns, .. } => drop(logs.spaced_lines(query, interval_ns).await?),
             Self::Numbers { expr, steps } => drop(logs.evaluate(expr, steps).await?),
         }
@@ -102,16 +100,16 @@ pub(super) async fn explain(
         let (query, steps) = (question.text(), question.steps());
         let mut tree = question.tree(params::now_ns(&context))?;
         let logs = proxy.logs(&context).await?;
-        estimate(&logs, &mut tree).await?;
+        logs.estimate(&mut tree).await?;
         let ran = if runs { Some(measure(&logs, question).await?) } else { None };
         let text = explain_parts(&ExplainedParts {
             query: &query,
             steps: steps.map(|steps| steps.count()),
             tree: &tree,
-            ran: ran.as_ref().map(ExecutionStats::shown),
+            ran: ran.as_ref(),
         });
         if as_text {
-            return Ok(logs.answer(ApiResponse::parts(TEXT, whole(text.into_bytes()))));
+            return Ok(finish_response(logs, ApiResponse::parts(TEXT, whole(text.into_bytes()))));
         }
         let mut data = json!({ "query": query, "analyzed": runs, "tree": tree, "text": text });
         if let Some(steps) = steps {
@@ -123,30 +121,17 @@ pub(super) async fn explain(
             });
         }
         if let Some(ran) = &ran {
-            ran.write(&tree, &mut data, costs);
+            write_stats(ran, &tree, &mut data, costs);
         }
-        Ok(logs.data_response(whole(data.to_string().into_bytes())))
+        Ok(data_response(logs, whole(data.to_string().into_bytes())))
     };
-    proxy.observe_answer("explain", answer).await
+    Ok(proxy.observe("explain", answer).await?)
 }
 
-/// Asks what the streams have that the query reads.
-async fn estimate(logs: &LogQueryExecutor<'_>, tree: &mut Step<LogRead>) -> Result<(), Error> {
-    let mut reads: Vec<&mut LogRead> = Vec::new();
-    tree.reads_mut(&mut |read| reads.push(read));
-    let asking = reads.into_iter().map(|read| async move {
-        let range = LogRange { start_ns: read.start_ns, end_ns: read.end_ns };
-        let query = plan::streams(vec![read.matchers.clone()], range, StreamDetail::Totals);
-        read.estimated = Some(logs.streams(query, merge::totals).await?.into());
-        Ok(())
-    });
-    try_join_all(asking).await.map(drop)
-}
-
-async fn measure(logs: &LogQueryExecutor<'_>, question: ExplainQuery) -> Result<ExecutionStats, Failure> {
+async fn measure(logs: &LogQueryExecutor<'_>, question: ExplainQuery) -> Result<ExecutionStats, Error> {
     let started = Instant::now();
     question.run(logs).await?;
-    Ok(logs.take_ran().measured(started))
+    Ok(logs.take_execution_stats(started))
 }
 
 fn costs(stats: &FragmentStats) -> Value {

@@ -13,17 +13,18 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{Stream, stream};
 use serde_json::{Value, json};
+use tricord_engine::Error;
+use tricord_engine::plan::logql::{self as plan, LogRange};
+use tricord_engine::resources::QueryResources;
+use tricord_engine::scatter::{MissingShard, missing_text};
 use tricord_fragment::log::{LogLine, LogLines, LogLinesQuery, LogPlace};
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
 
 use super::{params, render};
-use crate::Proxy;
-use crate::api::{RequestContext, missing_text};
-use crate::error::Error;
-use crate::plan::logql::{self as plan, LogRange};
-use crate::query::QueryResources;
-use crate::scatter::MissingShard;
+use crate::api::context::RequestContext;
+use crate::api::reply::ErrorReply;
+use crate::state::Proxy;
 
 /// The most lines of the first page. Further ones take as much time as has about so many bytes of text.
 const FIRST_PAGE: u32 = 2000;
@@ -76,7 +77,7 @@ enum Next {
 pub(in crate::api) async fn export(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Response, Error> {
+) -> Result<Response, ErrorReply> {
     let mut export = Export::read(&proxy, context)?;
     // What fails before the first line is an error as any other.
     let first = export.text().await.inspect_err(|error| export.count(error.kind().as_str()))?;
@@ -152,7 +153,7 @@ impl Export {
             tricord_runtime::blocking(move || render::exported(lines, |line| write_cursor(place(line))))
                 .await;
         held.release_permit();
-        held.resize(text.len() as u64, &self.proxy.engine().memory)?;
+        held.resize(text.len() as u64, self.proxy.engine().memory())?;
         self.held = held;
         self.missing.extend(missing);
         self.missing.sort_unstable();

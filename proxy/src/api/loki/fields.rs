@@ -5,25 +5,26 @@ mod kind;
 
 use axum::extract::{Path, State};
 use serde_json::json;
+use tricord_engine::Error;
+use tricord_engine::logql::LogQueryExecutor;
+use tricord_engine::plan::logql as plan;
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
 
-use self::detect::Detector;
-use super::ask::LogQueryExecutor;
-use super::{Failure, params};
-use crate::Proxy;
-use crate::api::RequestContext;
-use crate::api::turn::ApiResponse;
-use crate::error::Error;
-use crate::plan::logql as plan;
+use super::params;
+use super::response::{Failure, object_response};
+use crate::api::context::RequestContext;
+use crate::api::response::ApiResponse;
+use crate::state::Proxy;
+use detect::Detector;
 
 /// How many fields, or values of one, are answered where a request does not say.
 const DEFAULT_LIMIT: u64 = 1000;
 
 /// Looks for fields in the newest lines that a query finds.
-async fn detect(logs: &LogQueryExecutor<'_>, context: &RequestContext) -> Result<Detector, Failure> {
+async fn detect(logs: &LogQueryExecutor<'_>, context: &RequestContext) -> Result<Detector, Error> {
     let Expr::Log(log) = parse(context.params.get("query"))? else {
-        return Err(Error::BadData("fields are found in lines: give a selector".to_owned()).into());
+        return Err(Error::BadData("fields are found in lines: give a selector".to_owned()));
     };
     let (range, limit) = (params::range(context)?, params::lines(&context.params, "line_limit")?);
     let lines = logs.lines(plan::lines(&log, range, limit, false)).await?;
@@ -34,7 +35,7 @@ async fn detect(logs: &LogQueryExecutor<'_>, context: &RequestContext) -> Result
         detector.look_at(&lines);
         Ok::<_, Error>(detector)
     });
-    Ok(detector.await?)
+    detector.await
 }
 
 /// `GET|POST /detected_fields`
@@ -49,9 +50,9 @@ pub(super) async fn fields(
         let fields: Vec<_> =
             detector.fields().take(limit as usize).map(|(name, field)| field.json(name)).collect();
         let found = if fields.is_empty() { json!({}) } else { json!({ "fields": fields, "limit": limit }) };
-        Ok(logs.object_response(found))
+        Ok(object_response(logs, found))
     };
-    proxy.observe_answer("logs", answer).await
+    Ok(proxy.observe("logs", answer).await?)
 }
 
 /// `GET|POST /detected_field/{name}/values`
@@ -72,7 +73,7 @@ pub(super) async fn values(
             }
             None => json!({}),
         };
-        Ok(logs.object_response(found))
+        Ok(object_response(logs, found))
     };
-    proxy.observe_answer("logs", answer).await
+    Ok(proxy.observe("logs", answer).await?)
 }

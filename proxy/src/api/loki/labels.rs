@@ -4,19 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::{Path, State};
 use serde_json::json;
-use tricord_fragment::log::StreamDetail;
+use tricord_engine::Error;
 use tricord_logql::{ParseError, parse_selector};
 use tricord_model::{Labels, Matcher, with_regex_budget};
 
-use super::{Failure, params};
-use crate::Proxy;
-use crate::api::RequestContext;
-use crate::api::turn::ApiResponse;
-use crate::error::Error;
-use crate::merge::lists;
+use super::params;
+use super::response::{Failure, data_response, object_response};
+use crate::api::context::RequestContext;
+use crate::api::response::ApiResponse;
 use crate::outgoing::list;
-use crate::plan::logql as plan;
 use crate::render::{write_labels, write_string};
+use crate::state::Proxy;
 
 /// Labels that say where something runs: they are offered whatever their values look like.
 const PLACES: [&str; 4] = ["cluster", "namespace", "instance", "pod"];
@@ -38,20 +36,20 @@ pub(super) fn parse_selector_or_all(text: &str) -> Result<Vec<Matcher>, ParseErr
     }
 }
 
-/// Sorted texts out of the labels of streams.
+/// Responds with the values of the label `name`, or with all label names.
 async fn texts(
     proxy: &Proxy,
     context: &RequestContext,
-    detail: StreamDetail,
+    name: Option<String>,
 ) -> Result<ApiResponse, Failure> {
     let answer = async {
-        let query = plan::streams(selector(context)?, params::range(context)?, detail);
+        let (matchers, range) = (selector(context)?, params::range(context)?);
         let logs = proxy.logs(context).await?;
-        let texts = logs.streams(query, |partials| lists::names(partials, 0)).await?.items;
+        let texts = logs.labels(matchers, range, name).await?;
         let texts = list(texts, |out, text| write_string(out, &text));
-        Ok(logs.data_response(texts))
+        Ok(data_response(logs, texts))
     };
-    proxy.observe_answer("logs", answer).await
+    Ok(proxy.observe("logs", answer).await?)
 }
 
 /// `GET|POST /labels`
@@ -59,7 +57,7 @@ pub(super) async fn names(
     State(proxy): State<Proxy>,
     context: RequestContext,
 ) -> Result<ApiResponse, Failure> {
-    texts(&proxy, &context, StreamDetail::Names).await
+    texts(&proxy, &context, None).await
 }
 
 /// `GET|POST /label/{name}/values`
@@ -68,7 +66,7 @@ pub(super) async fn values(
     Path(name): Path<String>,
     context: RequestContext,
 ) -> Result<ApiResponse, Failure> {
-    texts(&proxy, &context, StreamDetail::Values(name)).await
+    texts(&proxy, &context, Some(name)).await
 }
 
 /// `GET|POST /series`
@@ -81,13 +79,13 @@ pub(super) async fn series(
         let matchers =
             with_regex_budget(|| selectors.map(parse_selector_or_all).collect::<Result<Vec<_>, _>>());
         let matchers = matchers.map_err(|error| Error::BadData(error.to_string()))??;
-        let query = plan::streams(matchers, params::range(&context)?, StreamDetail::Labels);
+        let range = params::range(&context)?;
         let logs = proxy.logs(&context).await?;
-        let streams = logs.streams(query, |partials| lists::series(partials, 0)).await?.items;
+        let streams = logs.label_sets(matchers, range).await?;
         let streams = list(streams, |out, labels| write_labels(out, &labels));
-        Ok(logs.data_response(streams))
+        Ok(data_response(logs, streams))
     };
-    proxy.observe_answer("logs", answer).await
+    Ok(proxy.observe("logs", answer).await?)
 }
 
 /// `GET|POST /detected_labels`: those worth choosing from, with how many values each has.
@@ -96,9 +94,9 @@ pub(super) async fn detected(
     context: RequestContext,
 ) -> Result<ApiResponse, Failure> {
     let answer = async {
-        let query = plan::streams(selector(&context)?, params::range(&context)?, StreamDetail::Labels);
+        let (matchers, range) = (selector(&context)?, params::range(&context)?);
         let logs = proxy.logs(&context).await?;
-        let streams = logs.streams(query, |partials| lists::series(partials, 0)).await?.items;
+        let streams = logs.label_sets(matchers, range).await?;
         let mut values: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for (name, value) in streams.iter().flat_map(Labels::iter) {
             values.entry(name).or_default().insert(value);
@@ -109,9 +107,9 @@ pub(super) async fn detected(
             .map(|(name, values)| json!({ "label": name, "cardinality": values.len() }))
             .collect();
         let found = if labels.is_empty() { json!({}) } else { json!({ "detectedLabels": labels }) };
-        Ok(logs.object_response(found))
+        Ok(object_response(logs, found))
     };
-    proxy.observe_answer("logs", answer).await
+    Ok(proxy.observe("logs", answer).await?)
 }
 
 /// Whether a value is a number or a UUID, which nobody picks from a list.

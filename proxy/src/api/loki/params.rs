@@ -1,9 +1,10 @@
 //! Times, steps and limits as Loki's clients send them.
 
-use crate::api::RequestContext;
+use tricord_engine::Error;
+use tricord_engine::plan::logql::LogRange;
+
+use crate::api::context::RequestContext;
 use crate::api::params::{Params, rfc3339};
-use crate::error::Error;
-use crate::plan::logql::LogRange;
 
 /// The most lines that one query may ask for.
 pub(super) const MAX_LINES: u64 = 50_000;
@@ -132,7 +133,7 @@ pub(super) fn is_forward(params: &Params) -> Result<bool, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Origin;
+    use crate::api::context::Origin;
 
     const NOW_MS: i64 = 1_700_000_000_000;
 

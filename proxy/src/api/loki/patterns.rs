@@ -1,33 +1,21 @@
 //! `patterns`: the shapes that the lines of a query have, and how often they came.
 
-mod mine;
-
-use std::borrow::Borrow;
-
 use axum::extract::State;
 use serde_json::json;
-use tricord_fragment::log::LineLabels;
-use tricord_logql::ast::{Expr, LogExpr};
-use tricord_logql::metric::{Series, Value};
+use tricord_engine::Error;
+use tricord_engine::logql::find_patterns;
+use tricord_logql::ast::Expr;
 use tricord_logql::parse;
-use tricord_model::logs::{DETECTED_LEVEL, PATTERN};
 
-use self::mine::Miner;
-use super::ask::LogQueryExecutor;
-use super::{Failure, params};
-use crate::Proxy;
-use crate::api::RequestContext;
-use crate::api::turn::ApiResponse;
-use crate::error::Error;
+use super::params;
+use super::response::{Failure, data_response};
+use crate::api::context::RequestContext;
+use crate::api::response::ApiResponse;
 use crate::outgoing::whole;
-use crate::plan::logql::{self as plan, LogRange};
+use crate::state::Proxy;
 
-/// How many lines are looked at where not all of them can be counted by their pattern.
-const LINES: u32 = 10_000;
 /// How many patterns are answered.
 const MAX_PATTERNS: usize = 300;
-/// The labels that tell a line's level, the surer one first.
-const LEVELS: [&str; 2] = ["detected_level", "level"];
 
 /// `GET|POST /patterns`
 pub(super) async fn patterns(
@@ -36,84 +24,17 @@ pub(super) async fn patterns(
 ) -> Result<ApiResponse, Failure> {
     let answer = async {
         let Expr::Log(log) = parse(context.params.get("query"))? else {
-            return Err(Error::BadData("lines have patterns: give a selector".to_owned()).into());
+            return Err(Error::BadData("lines have patterns: give a selector".to_owned()));
         };
         let range = params::range(&context)?;
         let step_ns = params::step(&context, range)?;
         let logs = proxy.logs(&context).await?;
-        let miner = match counted(&logs, &log, range, step_ns).await? {
-            Some(miner) => miner,
-            None => newest(&logs, &log, range, step_ns).await?,
-        };
-        let found = tricord_runtime::blocking_when(miner.is_heavy(), move || miner.patterns(MAX_PATTERNS));
+        let found = find_patterns(&logs, &log, range, step_ns, MAX_PATTERNS).await?;
         let json = found
-            .await
             .into_iter()
             .map(|found| json!({ "pattern": found.text, "level": found.level, "samples": found.samples }));
         let text = serde_json::Value::from_iter(json).to_string();
-        Ok(logs.data_response(whole(text.into_bytes())))
+        Ok(data_response(logs, whole(text.into_bytes())))
     };
-    proxy.observe_answer("logs", answer).await
-}
-
-/// The shapes of all lines, out of what data nodes count by pattern; none where these are too many, or nobody knows them.
-async fn counted(
-    logs: &LogQueryExecutor<'_>,
-    log: &LogExpr,
-    range: LogRange,
-    step_ns: i64,
-) -> Result<Option<Miner>, Failure> {
-    let series = match logs.evaluate(plan::patterns(log, step_ns), plan::volume_steps(range, step_ns)).await {
-        Ok(Value::Series(series)) => series,
-        Ok(Value::Scalar(_)) => vec![],
-        // They pass a limit of queries.
-        Err(error) if matches!(error.borrow(), Error::Execution(_)) => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let of = |series: &Series, name: &str| {
-        series.labels.iter().find(|(label, _)| label == name).map(|(_, value)| value.clone())
-    };
-    if !series.is_empty() && series.iter().all(|series| of(series, PATTERN).is_none()) {
-        return Ok(None);
-    }
-    let is_heavy = series.len() > 100;
-    let mining = move || {
-        let mut miner = Miner::new(step_ns);
-        for series in series {
-            let pattern = of(&series, PATTERN).unwrap_or_default();
-            let level = of(&series, DETECTED_LEVEL).unwrap_or_default();
-            // A window has its end for a time, and a pattern its start.
-            let samples = series.points.iter().map(|(end_ns, lines)| (end_ns - step_ns + 1, *lines as u64));
-            miner.take(&level, &pattern, samples);
-        }
-        miner
-    };
-    Ok(Some(tricord_runtime::blocking_when(is_heavy, mining).await))
-}
-
-/// The shapes of the newest lines.
-async fn newest(
-    logs: &LogQueryExecutor<'_>,
-    log: &LogExpr,
-    range: LogRange,
-    step_ns: i64,
-) -> Result<Miner, Failure> {
-    let lines = logs.lines(plan::lines(log, range, LINES, false)).await?;
-    let is_heavy = lines.lines.len() > 100;
-    let mining = move || {
-        let levels: Vec<&str> = lines.labels.iter().map(level).collect();
-        let mut miner = Miner::new(step_ns);
-        for line in &lines.lines {
-            let level = levels.get(line.labels as usize).copied().unwrap_or_default();
-            miner.take(level, &line.text, [(line.time_ns, 1)]);
-        }
-        miner
-    };
-    Ok(tricord_runtime::blocking_when(is_heavy, mining).await)
-}
-
-fn level(labels: &LineLabels) -> &str {
-    let all = || labels.metadata.iter().chain(&labels.stream).chain(&labels.parsed);
-    let of = |name: &&str| all().find(|(label, _)| label == name).map(|(_, value)| value.as_str());
-    LEVELS.iter().find_map(of).unwrap_or_default()
+    Ok(proxy.observe("logs", answer).await?)
 }

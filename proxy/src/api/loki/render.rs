@@ -2,15 +2,42 @@
 
 use std::io::Write as _;
 
+use axum::http::HeaderMap;
 use tricord_fragment::log::{LineLabels, LogLine, LogLines};
 use tricord_logql::metric::{Series, Steps, Value};
 
-use super::query::EncodingFlags;
-use crate::merge::logql::{Stream, StreamLine};
+use super::streams::{Stream, StreamLine};
 use crate::outgoing::{Parts, chain, list, lists, whole};
 use crate::render::{write_pairs, write_point, write_string};
 
 const NANOS_PER_MS: i64 = 1_000_000;
+/// How a client asks for answers of another form: names with commas between them.
+const ENCODING_FLAGS: &str = "x-loki-response-encoding-flags";
+/// Labels of a line by where they come from. Clients that do not ask for it break on it.
+const CATEGORIZE: &str = "categorize-labels";
+
+/// In which form a client wants lines.
+pub(super) struct EncodingFlags {
+    flags: Vec<String>,
+}
+
+impl EncodingFlags {
+    pub(super) fn read(headers: &HeaderMap) -> Self {
+        let flags = headers.get(ENCODING_FLAGS).and_then(|flags| flags.to_str().ok()).unwrap_or_default();
+        let flags = flags.split(',').map(str::trim).filter(|flag| !flag.is_empty());
+        Self { flags: flags.map(str::to_owned).collect() }
+    }
+
+    /// Whether labels of lines stand beside them and not among those of the stream.
+    pub(super) fn categorizes(&self) -> bool {
+        self.flags.iter().any(|flag| flag == CATEGORIZE)
+    }
+
+    /// The flags as the client gave them, which the answer repeats.
+    pub(super) fn flags(&self) -> &[String] {
+        &self.flags
+    }
+}
 
 /// The data of a query.
 fn result(kind: &str, form: Option<&EncodingFlags>, result: Parts) -> Parts {

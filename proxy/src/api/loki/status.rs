@@ -8,9 +8,9 @@ use tricord_logql::{parse, pretty};
 use tricord_model::logs::LEVEL_NAMES;
 
 use super::params::MAX_LINES;
-use crate::Proxy;
-use crate::api::RequestContext;
-use crate::api::turn::ApiResponse;
+use crate::api::context::RequestContext;
+use crate::api::response::ApiResponse;
+use crate::state::Proxy;
 
 /// The version of Loki whose API this is: Logs Drilldown does without some of it before 3.2.
 const LOKI_VERSION: &str = "3.5.0";
@@ -51,14 +51,14 @@ pub(super) async fn drilldown_limits(State(proxy): State<Proxy>, context: Reques
             "max_query_length": "0s",
             "max_query_lookback": "0s",
             "max_query_range": "0s",
-            "max_query_series": settings.config.max_series,
+            "max_query_series": settings.limits.max_series,
             "metric_aggregation_enabled": false,
             "pattern_persistence_enabled": false,
             "query_timeout": format!("{}s", settings.query_timeout.as_secs()),
             "retention_period": format!("{}s", kept_ms / 1000),
             "retention_stream": streams,
             "volume_enabled": true,
-            "volume_max_series": settings.config.max_series,
+            "volume_max_series": settings.limits.max_series,
         },
         "pattern_ingester_enabled": true,
         "version": LOKI_VERSION,

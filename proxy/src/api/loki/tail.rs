@@ -13,20 +13,22 @@ use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use tokio::sync::OwnedSemaphorePermit;
+use tricord_engine::Error;
+use tricord_engine::plan::logql::{self as plan, LogRange};
 use tricord_fragment::log::LogLines;
 use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::parse;
 use tricord_runtime::now_ms;
 
-use self::seen::Seen;
-use super::query::EncodingFlags;
-use super::{Failure, params, render};
-use crate::Proxy;
-use crate::api::{RequestContext, guard_task};
-use crate::error::Error;
-use crate::merge::logql::by_stream;
+use super::params;
+use super::render::{self, EncodingFlags};
+use super::response::Failure;
+use super::streams::by_stream;
+use crate::api::context::RequestContext;
 use crate::outgoing::Parts;
-use crate::plan::logql::{self as plan, LogRange};
+use crate::panics::guard_task;
+use crate::state::Proxy;
+use seen::Seen;
 
 /// How long a round waits for the next one.
 const PAUSE: Duration = Duration::from_secs(1);

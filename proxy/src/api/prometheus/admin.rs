@@ -4,43 +4,33 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use futures::future::join_all;
 use serde_json::json;
+use tricord_engine::Error;
+use tricord_engine::delete::delete;
 use tricord_model::{Deletion, NodeId};
 use tricord_wire::proto::datanode::{FlushRequest, FlushResponse};
 
-use super::{match_sets, time_range};
-use crate::Proxy;
-use crate::api::{Reply, RequestContext};
-use crate::delete::delete;
-use crate::error::Error;
-
-impl Proxy {
-    /// Refuses what is off unless it is enabled, in Prometheus' words.
-    pub(in crate::api) fn check_admin(&self) -> Result<(), Error> {
-        if self.settings().config.enable_admin_api {
-            return Ok(());
-        }
-        let text = "admin APIs disabled: start the proxy with --proxy-enable-admin-api";
-        Err(Error::Unavailable(text.to_owned()))
-    }
-}
+use super::params::{match_sets, time_range};
+use crate::api::context::RequestContext;
+use crate::api::reply::{ErrorReply, Reply};
+use crate::state::Proxy;
 
 /// `POST|PUT /admin/tsdb/delete_series`: deletes the samples of series between two times.
 pub(super) async fn delete_series(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<StatusCode, Error> {
+) -> Result<StatusCode, ErrorReply> {
     proxy.check_admin()?;
     let tenant = context.tenants.only()?;
     let selectors = match_sets(&context).map_err(|why| Error::parameter("match[]", why))?;
     if selectors.is_empty() {
-        return Err(Error::BadData("no match[] parameter provided".to_owned()));
+        return Err(Error::BadData("no match[] parameter provided".to_owned()).into());
     }
     let (start_ms, end_ms) = time_range(&context)?;
     if end_ms < start_ms {
-        return Err(Error::parameter("end", "end timestamp must not be before start time"));
+        return Err(Error::parameter("end", "end timestamp must not be before start time").into());
     }
     let deletion = Deletion { selectors, start_ms, end_ms, ..Deletion::default() };
-    delete(&proxy, tenant, &deletion).await?;
+    delete(proxy.engine(), tenant, &deletion).await?;
     tracing::info!(
         %tenant, start_ms, end_ms,
         selectors = context.params.all("match[]").collect::<Vec<_>>().join(" "),
@@ -50,7 +40,7 @@ pub(super) async fn delete_series(
 }
 
 /// `POST|PUT /admin/tsdb/clean_tombstones`: every data node removes from its disk what was deleted.
-pub(super) async fn clean_tombstones(State(proxy): State<Proxy>) -> Result<StatusCode, Error> {
+pub(super) async fn clean_tombstones(State(proxy): State<Proxy>) -> Result<StatusCode, ErrorReply> {
     proxy.check_admin()?;
     let (nodes, sum) = order(&proxy, FlushRequest { clean: true, ..FlushRequest::default() }).await?;
     if sum.deletes_left > 0 {
@@ -59,25 +49,25 @@ pub(super) async fn clean_tombstones(State(proxy): State<Proxy>) -> Result<Statu
              try again",
             sum.deletes_left
         );
-        return Err(Error::Unavailable(text));
+        return Err(Error::Unavailable(text).into());
     }
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// `POST|PUT /admin/tsdb/snapshot`: not offered.
-pub(super) async fn snapshot(State(proxy): State<Proxy>) -> Error {
+pub(super) async fn snapshot(State(proxy): State<Proxy>) -> ErrorReply {
     let text = "snapshots are not offered: copy the data directory of a node that is stopped";
-    proxy.check_admin().err().unwrap_or_else(|| Error::NotFound(text.to_owned()))
+    proxy.check_admin().err().unwrap_or_else(|| Error::NotFound(text.to_owned())).into()
 }
 
 /// `POST /admin/flush`: every data node seals and writes out what it has in memory.
-pub(super) async fn flush(State(proxy): State<Proxy>) -> Result<Reply, Error> {
+pub(super) async fn flush(State(proxy): State<Proxy>) -> Result<Reply, ErrorReply> {
     let (nodes, sum) = order(&proxy, FlushRequest::default()).await?;
     Ok(Reply::json(&json!({ "nodes": nodes, "windows": sum.windows, "bytes": sum.bytes })))
 }
 
 /// `POST /admin/merge`: as `flush`, and then every data node merges what it can into longer windows, at full speed.
-pub(super) async fn merge(State(proxy): State<Proxy>) -> Result<Reply, Error> {
+pub(super) async fn merge(State(proxy): State<Proxy>) -> Result<Reply, ErrorReply> {
     let (nodes, sum) = order(&proxy, FlushRequest { merge: true, ..FlushRequest::default() }).await?;
     Ok(Reply::json(&json!({
         "nodes": nodes,

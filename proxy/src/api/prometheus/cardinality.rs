@@ -5,21 +5,22 @@ use std::collections::HashMap;
 
 use axum::extract::State;
 use serde_json::{Value, json};
-use tricord_fragment::{FragmentBody, LabelQuery};
+use tricord_engine::promql::{self, QueryRequest};
+use tricord_engine::resources::QueryResources;
+use tricord_engine::scatter::MissingShard;
+use tricord_engine::{Error, lookup};
+use tricord_fragment::LabelQuery;
 use tricord_model::{Labels, METRIC_NAME, Matcher};
 use tricord_promql::format::quote;
 use tricord_promql::parser::{parse, parse_selector};
 use tricord_promql::value::{Column, Grid, QueryValue};
 
-use super::query::{deadline, lookback};
-use crate::Proxy;
-use crate::api::{Reply, RequestContext};
-use crate::error::Error;
-use crate::merge::lists;
+use super::query::{context_with_timeout, lookback};
+use crate::api::context::RequestContext;
+use crate::api::reply::{ErrorReply, Reply};
 use crate::outgoing::{chain, list, whole};
-use crate::query::{QueryRequest, QueryResources};
 use crate::render::write_labels;
-use crate::scatter::MissingShard;
+use crate::state::Proxy;
 
 /// Items in an answer where no limit is given, and at most.
 const DEFAULT_LIMIT: u64 = 20;
@@ -80,20 +81,18 @@ impl Counted {
         (text, t_ms): (&str, i64),
         missing: &mut Vec<MissingShard>,
     ) -> Result<(Vec<Column>, QueryResources), Error> {
-        let expr = parse(text, &proxy.parser_options())
+        let expr = parse(text, &proxy.settings().parser_options())
             .map_err(|error| Error::Internal(format!("a query of cardinality does not read: {error}")))?;
         let request = QueryRequest {
-            tenants: context.tenants.clone(),
+            context: context_with_timeout(proxy, context)?,
             expr,
             text: text.into(),
             grid: Grid::instant(t_ms),
             lookback_ms: Some(self.lookback_ms),
-            now_ms: context.now_ms,
-            deadline: deadline(proxy, context)?,
             count_steps: false,
             limit: 0,
         };
-        let answer = proxy.engine().answer(&request).await?;
+        let answer = promql::execute(proxy.engine(), &request).await?;
         missing.extend(answer.missing);
         match answer.value {
             QueryValue::Vector(columns) => Ok((columns, answer.held)),
@@ -103,20 +102,25 @@ impl Counted {
 }
 
 /// `GET|POST /cardinality/label_names`: the labels with most values.
-pub(super) async fn label_names(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, Error> {
+pub(super) async fn label_names(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<Reply, ErrorReply> {
     let answer = async {
         let counted = Counted::read(&proxy, &context)?;
-        let scattered = proxy.look_up(&context, FragmentBody::LabelNames(counted.labels(MAX_NAMES))).await?;
-        let mut missing = scattered.missing;
-        let names = lists::names(scattered.partials, MAX_NAMES)?;
+        let found =
+            lookup::label_names(proxy.engine(), &proxy.query_context(&context), counted.labels(MAX_NAMES))
+                .await?;
+        let (names, mut missing) = (found.value, found.missing);
         // Each of the lookups that follow takes a permit of its own.
-        drop(scattered.held);
+        drop(found.held);
         let mut counts = Vec::with_capacity(names.items.len());
         for name in names.items {
-            let body = FragmentBody::LabelValues { name: name.clone(), query: counted.labels(0) };
-            let scattered = proxy.look_up(&context, body).await?;
-            missing.extend(scattered.missing);
-            counts.push((name, lists::names(scattered.partials, 0)?.items.len()));
+            let query = proxy.query_context(&context);
+            let values =
+                lookup::label_values(proxy.engine(), &query, name.clone(), counted.labels(0)).await?;
+            missing.extend(values.missing);
+            counts.push((name, values.value.items.len()));
         }
         counts.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
         let total: usize = counts.iter().map(|(_, values)| values).sum();
@@ -131,14 +135,14 @@ pub(super) async fn label_names(State(proxy): State<Proxy>, context: RequestCont
         let reply = Reply::fields(&fields).truncated(names.truncated);
         reply.missing(missing, context.denies_partial())
     };
-    proxy.observe("cardinality", answer).await
+    Ok(proxy.observe("cardinality", answer).await?)
 }
 
 /// `GET|POST /cardinality/label_values`: the values of some labels with most series.
 pub(super) async fn label_values(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Reply, Error> {
+) -> Result<Reply, ErrorReply> {
     let answer = async {
         let counted = Counted::read(&proxy, &context)?;
         let names: Vec<&str> = context.params.all("label_names[]").collect();
@@ -155,14 +159,14 @@ pub(super) async fn label_values(
         let fields = json!({ "series_count_total": total, "labels": labels });
         Reply::fields(&fields).missing(missing, context.denies_partial())
     };
-    proxy.observe("cardinality", answer).await
+    Ok(proxy.observe("cardinality", answer).await?)
 }
 
 /// `GET|POST /cardinality/active_series`: the label sets of the series in force.
 pub(super) async fn active_series(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Reply, Error> {
+) -> Result<Reply, ErrorReply> {
     let answer = async {
         if context.params.get("selector").is_empty() {
             return Err(Error::BadData("no selector parameter provided".to_owned()));
@@ -178,7 +182,7 @@ pub(super) async fn active_series(
         let reply = Reply::parts(chain(whole(b"{\"data\":".to_vec()), sets), held);
         Reply { is_bare: true, ..reply }.truncated(cut).missing(missing, context.denies_partial())
     };
-    proxy.observe("cardinality", answer).await
+    Ok(proxy.observe("cardinality", answer).await?)
 }
 
 impl Counted {

@@ -6,23 +6,25 @@ use axum::extract::State;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
+use tricord_engine::Error;
+use tricord_engine::plan::explain::{describe, merge};
+use tricord_engine::promql::{self, QueryRequest, QueryResult};
+use tricord_engine::scatter::CallReport;
 
 use super::query::{instant_request, range_request};
-use crate::Proxy;
-use crate::api::{Reply, RequestContext};
-use crate::error::Error;
+use crate::api::context::RequestContext;
+use crate::api::explain::{TEXT, analyzes, wants_text};
+use crate::api::reply::{ErrorReply, Reply};
 use crate::outgoing::whole;
-use crate::plan::explain::{describe, merge};
-use crate::query::{QueryRequest, QueryResult};
 use crate::render::{Explained, explain_text};
-use crate::scatter::CallReport;
-
-/// The type of a tree alone.
-pub(in crate::api) const TEXT: &str = "text/plain; charset=utf-8";
+use crate::state::Proxy;
 
 /// `GET|POST /explain`: a range query where `start` is given, else an instant one. It is run where a time is given,
 /// unless `analyze` says otherwise; `format=text` answers the tree alone, as text.
-pub(super) async fn explain(State(proxy): State<Proxy>, context: RequestContext) -> Result<Response, Error> {
+pub(super) async fn explain(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<Response, ErrorReply> {
     let as_text = wants_text(&context)?;
     let mut text = String::new();
     let answer = async {
@@ -47,9 +49,9 @@ async fn explained(
     text: &mut String,
 ) -> Result<Reply, Error> {
     let run = analyzes(context, &["time", "start"])?;
-    let tree = proxy.engine().explain(request).await?;
+    let tree = promql::explain(proxy.engine(), request).await?;
     let started = Instant::now();
-    let mut answer = if run { Some(proxy.engine().answer(request).await?) } else { None };
+    let mut answer = if run { Some(promql::execute(proxy.engine(), request).await?) } else { None };
     let micros = if run { started.elapsed().as_micros() as u64 } else { 0 };
     let (query, steps) = (request.expr.to_string(), request.grid.steps());
     *text = explain_text(&Explained { query: &query, steps, tree: &tree, answer: answer.as_ref(), micros });
@@ -73,25 +75,6 @@ async fn explained(
     }
     reply.data = whole(data.to_string().into_bytes());
     Ok(reply)
-}
-
-/// Whether the tree is wanted alone, as text.
-pub(in crate::api) fn wants_text(context: &RequestContext) -> Result<bool, Error> {
-    match context.params.get("format") {
-        "" | "json" => Ok(false),
-        "text" => Ok(true),
-        other => Err(Error::BadData(format!("format is {other:?}: use json or text"))),
-    }
-}
-
-/// Whether the query is to be run; unless that is said, it is where one of some times is given.
-pub(in crate::api) fn analyzes(context: &RequestContext, times: &[&str]) -> Result<bool, Error> {
-    match context.params.get("analyze") {
-        "" => Ok(times.iter().any(|name| !context.params.get(name).is_empty())),
-        "true" | "1" => Ok(true),
-        "false" | "0" => Ok(false),
-        other => Err(Error::BadData(format!("analyze is {other:?}: use true or false"))),
-    }
 }
 
 fn measured(data: &mut Value, answer: &QueryResult, micros: u64) {

@@ -1,20 +1,23 @@
 //! `metadata` and `query_exemplars`.
 
 use axum::extract::State;
-use tricord_fragment::{FragmentBody, LabelQuery};
+use tricord_engine::{Error, lookup};
+use tricord_fragment::LabelQuery;
 use tricord_model::{Exemplar, Labels};
 use tricord_promql::parser::parse;
 
-use crate::Proxy;
+use crate::api::context::RequestContext;
 use crate::api::params::{MAX_TIME_MS, MIN_TIME_MS};
-use crate::api::{Reply, RequestContext};
-use crate::error::Error;
-use crate::merge::lists;
+use crate::api::reply::{ErrorReply, Reply};
 use crate::outgoing::{list, whole};
 use crate::render::{metadata_json, write_exemplars};
+use crate::state::Proxy;
 
 /// `GET /metadata`
-pub(super) async fn metadata(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, Error> {
+pub(super) async fn metadata(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<Reply, ErrorReply> {
     let answer = async {
         let (limit, per_family) = (bound(&context, "limit")?, bound(&context, "limit_per_metric")?);
         // As in Prometheus, no families are none, while 0 entries of each family are all of them.
@@ -23,12 +26,13 @@ pub(super) async fn metadata(State(proxy): State<Proxy>, context: RequestContext
         }
         let (limit, per_family) = (limit.unwrap_or(0), per_family.unwrap_or(0));
         let family = context.params.get("metric").to_owned();
-        let scattered = proxy.look_up(&context, FragmentBody::Metadata { family, limit }).await?;
-        let families = lists::metadata(scattered.partials, limit, per_family)?;
-        Reply::parts(whole(metadata_json(&families)), scattered.held)
-            .missing(scattered.missing, context.denies_partial())
+        let found =
+            lookup::metadata(proxy.engine(), &proxy.query_context(&context), family, limit, per_family)
+                .await?;
+        Reply::parts(whole(metadata_json(&found.value)), found.held)
+            .missing(found.missing, context.denies_partial())
     };
-    proxy.observe("metadata", answer).await
+    Ok(proxy.observe("metadata", answer).await?)
 }
 
 /// A bound that may be left out or negative, which both mean none.
@@ -43,14 +47,17 @@ fn bound(context: &RequestContext, name: &str) -> Result<Option<u64>, Error> {
 }
 
 /// `GET|POST /query_exemplars`
-pub(super) async fn exemplars(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, Error> {
+pub(super) async fn exemplars(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<Reply, ErrorReply> {
     let answer = async {
         let (start_ms, end_ms) = (exemplar_time(&context, "start")?, exemplar_time(&context, "end")?);
         let (start_ms, end_ms) = (start_ms.unwrap_or(MIN_TIME_MS), end_ms.unwrap_or(MAX_TIME_MS));
         if end_ms < start_ms {
             return Err(Error::BadData("end timestamp must not be before start timestamp".to_owned()));
         }
-        let expr = parse(context.params.get("query"), &proxy.parser_options());
+        let expr = parse(context.params.get("query"), &proxy.settings().parser_options());
         let expr = expr.map_err(|error| Error::BadData(error.to_string()))?;
         let matchers: Vec<_> =
             expr.selectors().into_iter().map(|selector| selector.matchers.clone()).collect();
@@ -58,14 +65,13 @@ pub(super) async fn exemplars(State(proxy): State<Proxy>, context: RequestContex
             return Ok(Reply::new(b"[]".to_vec()));
         }
         let query = LabelQuery { matchers, start_ms, end_ms, limit: 0 };
-        let scattered = proxy.look_up(&context, FragmentBody::Exemplars(query)).await?;
-        let series = lists::exemplars(scattered.partials)?;
+        let found = lookup::exemplars(proxy.engine(), &proxy.query_context(&context), query).await?;
         let write = |out: &mut Vec<u8>, (labels, exemplars): (Labels, Vec<Exemplar>)| {
             write_exemplars(out, &labels, &exemplars)
         };
-        Reply::parts(list(series, write), scattered.held).missing(scattered.missing, context.denies_partial())
+        Reply::parts(list(found.value, write), found.held).missing(found.missing, context.denies_partial())
     };
-    proxy.observe("exemplars", answer).await
+    Ok(proxy.observe("exemplars", answer).await?)
 }
 
 /// Grafana's probe sends milliseconds where the API has seconds: what would lie beyond the year 5000 is taken so.

@@ -3,6 +3,8 @@
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
+use tricord_engine::promql::{self, QueryRequest, QueryResult};
+use tricord_engine::{Error, QueryContext};
 use tricord_promql::ast::{Expr, ValueType};
 use tricord_promql::format::pretty;
 use tricord_promql::json::to_json;
@@ -10,12 +12,12 @@ use tricord_promql::parser::parse;
 use tricord_promql::value::{Grid, QueryValue};
 
 use super::stats;
-use crate::Proxy;
-use crate::api::{Reply, RequestContext};
-use crate::error::Error;
+use crate::api::context::RequestContext;
+use crate::api::params::parse_duration;
+use crate::api::reply::{ErrorReply, Reply};
 use crate::outgoing::{Parts, chain, whole};
-use crate::query::{QueryRequest, QueryResult};
 use crate::render::{ResultShape, ResultWriter};
+use crate::state::Proxy;
 
 /// The most points per series that one range query may have.
 const MAX_POINTS: i64 = 11_000;
@@ -23,31 +25,34 @@ const MAX_POINTS: i64 = 11_000;
 const MAX_NOTES: usize = 10;
 
 /// `GET|POST /query`
-pub(super) async fn instant(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, Error> {
+pub(super) async fn instant(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<Reply, ErrorReply> {
     let answer =
         async { answer(&proxy, &context, instant_request(&proxy, &context)?, ResultShape::Instant).await };
-    proxy.observe("instant", answer).await
+    Ok(proxy.observe("instant", answer).await?)
 }
 
 /// `GET|POST /query_range`
-pub(super) async fn range(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, Error> {
+pub(super) async fn range(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, ErrorReply> {
     let answer =
         async { answer(&proxy, &context, range_request(&proxy, &context)?, ResultShape::Range).await };
-    proxy.observe("range", answer).await
+    Ok(proxy.observe("range", answer).await?)
 }
 
 /// `GET|POST /format_query`
-pub(super) async fn format(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, Error> {
+pub(super) async fn format(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, ErrorReply> {
     Ok(Reply::json(&serde_json::json!(pretty(&expression(&proxy, &context)?))))
 }
 
 /// `GET|POST /parse_query`
-pub(super) async fn parsed(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, Error> {
+pub(super) async fn parsed(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, ErrorReply> {
     Ok(Reply::json(&to_json(&expression(&proxy, &context)?)))
 }
 
 fn expression(proxy: &Proxy, context: &RequestContext) -> Result<Expr, Error> {
-    parse(context.params.get("query"), &proxy.parser_options())
+    parse(context.params.get("query"), &proxy.settings().parser_options())
         .map_err(|error| Error::parameter("query", error))
 }
 
@@ -55,12 +60,11 @@ fn expression(proxy: &Proxy, context: &RequestContext) -> Result<Expr, Error> {
 pub(super) fn instant_request(proxy: &Proxy, context: &RequestContext) -> Result<QueryRequest, Error> {
     let limit = context.params.count("limit")?;
     let t_ms = context.params.time("time")?.unwrap_or(context.now_ms);
-    let (deadline, lookback_ms) = (deadline(proxy, context)?, lookback(context)?);
+    let (query, lookback_ms) = (context_with_timeout(proxy, context)?, lookback(context)?);
     let expr = expression(proxy, context)?;
-    let (tenants, text, now_ms) =
-        (context.tenants.clone(), context.params.get("query").into(), context.now_ms);
+    let text = context.params.get("query").into();
     let (grid, count_steps) = (Grid::instant(t_ms), stats::are_wanted(context));
-    Ok(QueryRequest { tenants, expr, text, grid, lookback_ms, now_ms, deadline, count_steps, limit })
+    Ok(QueryRequest { context: query, expr, text, grid, lookback_ms, count_steps, limit })
 }
 
 /// The question of a range query.
@@ -70,7 +74,7 @@ pub(super) fn range_request(proxy: &Proxy, context: &RequestContext) -> Result<Q
     if end_ms < start_ms {
         return Err(Error::parameter("end", "end timestamp must not be before start time"));
     }
-    let step = super::super::params::parse_duration(context.params.get("step"));
+    let step = parse_duration(context.params.get("step"));
     let step_ms = step.map_err(|why| Error::parameter("step", why))?;
     if step_ms <= 0 {
         let why = "zero or negative query resolution step widths are not accepted. Try a positive integer";
@@ -81,7 +85,7 @@ pub(super) fn range_request(proxy: &Proxy, context: &RequestContext) -> Result<Q
                     resolution (?step=XX)";
         return Err(Error::BadData(text.to_owned()));
     }
-    let (deadline, lookback_ms) = (deadline(proxy, context)?, lookback(context)?);
+    let (query, lookback_ms) = (context_with_timeout(proxy, context)?, lookback(context)?);
     let expr = expression(proxy, context)?;
     let kind = expr.value_type();
     if !matches!(kind, ValueType::Scalar | ValueType::Vector) {
@@ -91,25 +95,25 @@ pub(super) fn range_request(proxy: &Proxy, context: &RequestContext) -> Result<Q
         );
         return Err(Error::parameter("query", why));
     }
-    let (tenants, text, now_ms) =
-        (context.tenants.clone(), context.params.get("query").into(), context.now_ms);
+    let text = context.params.get("query").into();
     let (grid, count_steps) = (Grid { start_ms, end_ms, step_ms }, stats::are_wanted(context));
-    Ok(QueryRequest { tenants, expr, text, grid, lookback_ms, now_ms, deadline, count_steps, limit })
+    Ok(QueryRequest { context: query, expr, text, grid, lookback_ms, count_steps, limit })
 }
 
-/// When the asker gives up.
-pub(super) fn deadline(proxy: &Proxy, context: &RequestContext) -> Result<Instant, Error> {
-    let longest = proxy.engine().bounds(&context.tenants).timeout;
-    let timeout =
-        context.params.duration("timeout")?.map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
-    Ok(Instant::now() + timeout.map_or(longest, |timeout| timeout.min(longest)))
+/// Returns the query context, with the request's `timeout` applied.
+pub(super) fn context_with_timeout(proxy: &Proxy, context: &RequestContext) -> Result<QueryContext, Error> {
+    let query = proxy.query_context(context);
+    Ok(match context.params.duration("timeout")? {
+        Some(ms) => query.with_timeout(Duration::from_millis(u64::try_from(ms).unwrap_or(0))),
+        None => query,
+    })
 }
 
 /// How far instant selectors look back, in milliseconds, where that is said.
 pub(super) fn lookback(context: &RequestContext) -> Result<Option<i64>, Error> {
     match context.params.get("lookback_delta") {
         "" => Ok(None),
-        text => match super::super::params::parse_duration(text) {
+        text => match parse_duration(text) {
             Ok(ms) if ms > 0 => Ok(Some(ms)),
             Ok(_) => Ok(None),
             Err(why) => Err(Error::BadData(format!("error parsing lookback delta duration: {why}"))),
@@ -124,7 +128,7 @@ async fn answer(
     shape: ResultShape,
 ) -> Result<Reply, Error> {
     let started = Instant::now();
-    let result = proxy.engine().answer(&request).await;
+    let result = promql::execute(proxy.engine(), &request).await;
     let took = started.elapsed();
     note_if_slow(proxy, context, &request, result.as_ref(), took);
     let mut answer = result?;
@@ -165,7 +169,7 @@ fn note_if_slow(
     result: Result<&QueryResult, &Error>,
     took: Duration,
 ) {
-    if proxy.settings().slow_query.is_none_or(|limit| took < limit) {
+    if proxy.config().slow_query_threshold().is_none_or(|limit| took < limit) {
         return;
     }
     let text: String = context.params.get("query").chars().take(2000).collect();

@@ -4,19 +4,20 @@ use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
+use tricord_engine::Error;
 
-use crate::Proxy;
-use crate::error::Error;
+use crate::api::context::read_tenants;
+use crate::api::reply::ErrorReply;
 use crate::remote_read::{self, Form, ReadRequest};
-use crate::tenants::Tenants;
+use crate::state::Proxy;
 
 /// The largest body, in bytes.
 const MAX_BODY_BYTES: usize = 4 << 20;
 
 /// `POST /read`
-pub(super) async fn read(State(proxy): State<Proxy>, request: Request) -> Result<Response, Error> {
+pub(super) async fn read(State(proxy): State<Proxy>, request: Request) -> Result<Response, ErrorReply> {
     let (parts, body) = request.into_parts();
-    let tenants = Tenants::of(&parts.headers)?;
+    let tenants = read_tenants(&parts.headers)?;
     let body = to_bytes(body, MAX_BODY_BYTES).await;
     let body = body.map_err(|error| Error::BadData(format!("cannot read the request: {error}")))?;
     let request = ReadRequest::decode(tenants, &body)?;

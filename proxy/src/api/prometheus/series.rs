@@ -1,15 +1,15 @@
 //! `series`, `labels` and `label/…/values`.
 
 use axum::extract::{Path, State};
-use tricord_fragment::{FragmentBody, LabelQuery};
+use tricord_engine::{Error, lookup};
+use tricord_fragment::LabelQuery;
 
-use super::{match_sets, time_range};
-use crate::Proxy;
-use crate::api::{Reply, RequestContext};
-use crate::error::Error;
-use crate::merge::lists;
+use super::params::{match_sets, time_range};
+use crate::api::context::RequestContext;
+use crate::api::reply::{ErrorReply, Reply};
 use crate::outgoing::list;
 use crate::render::{write_labels, write_string};
+use crate::state::Proxy;
 
 /// What is asked; a `match[]` that cannot be used is refused with `refuse`.
 fn label_query(context: &RequestContext, refuse: impl Fn(String) -> Error) -> Result<LabelQuery, Error> {
@@ -19,34 +19,30 @@ fn label_query(context: &RequestContext, refuse: impl Fn(String) -> Error) -> Re
 }
 
 /// `GET|POST /series`
-pub(super) async fn series(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, Error> {
+pub(super) async fn series(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, ErrorReply> {
     let answer = async {
         if context.params.all("match[]").next().is_none() {
             return Err(Error::BadData("no match[] parameter provided".to_owned()));
         }
         let query = label_query(&context, |why| Error::parameter("match[]", why))?;
-        let limit = query.limit;
-        let scattered = proxy.look_up(&context, FragmentBody::Series(query)).await?;
-        let merged = lists::series(scattered.partials, limit)?;
-        Reply::parts(list(merged.items, |out, labels| write_labels(out, &labels)), scattered.held)
-            .truncated(merged.truncated)
-            .missing(scattered.missing, context.denies_partial())
+        let found = lookup::series(proxy.engine(), &proxy.query_context(&context), query).await?;
+        Reply::parts(list(found.value.items, |out, labels| write_labels(out, &labels)), found.held)
+            .truncated(found.value.truncated)
+            .missing(found.missing, context.denies_partial())
     };
-    proxy.observe("series", answer).await
+    Ok(proxy.observe("series", answer).await?)
 }
 
 /// `GET|POST /labels`
-pub(super) async fn names(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, Error> {
+pub(super) async fn names(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, ErrorReply> {
     let answer = async {
         let query = label_query(&context, Error::BadData)?;
-        let limit = query.limit;
-        let scattered = proxy.look_up(&context, FragmentBody::LabelNames(query)).await?;
-        let merged = lists::names(scattered.partials, limit)?;
-        Reply::parts(list(merged.items, |out, text| write_string(out, &text)), scattered.held)
-            .truncated(merged.truncated)
-            .missing(scattered.missing, context.denies_partial())
+        let found = lookup::label_names(proxy.engine(), &proxy.query_context(&context), query).await?;
+        Reply::parts(list(found.value.items, |out, text| write_string(out, &text)), found.held)
+            .truncated(found.value.truncated)
+            .missing(found.missing, context.denies_partial())
     };
-    proxy.observe("labels", answer).await
+    Ok(proxy.observe("labels", answer).await?)
 }
 
 /// `GET /label/{name}/values`
@@ -54,21 +50,19 @@ pub(super) async fn values(
     State(proxy): State<Proxy>,
     Path(name): Path<String>,
     context: RequestContext,
-) -> Result<Reply, Error> {
+) -> Result<Reply, ErrorReply> {
     let answer = async {
         let name = unescape(&name);
         if name.is_empty() {
             return Err(Error::BadData(format!("invalid label name: {name:?}")));
         }
         let query = label_query(&context, Error::BadData)?;
-        let limit = query.limit;
-        let scattered = proxy.look_up(&context, FragmentBody::LabelValues { name, query }).await?;
-        let merged = lists::names(scattered.partials, limit)?;
-        Reply::parts(list(merged.items, |out, text| write_string(out, &text)), scattered.held)
-            .truncated(merged.truncated)
-            .missing(scattered.missing, context.denies_partial())
+        let found = lookup::label_values(proxy.engine(), &proxy.query_context(&context), name, query).await?;
+        Reply::parts(list(found.value.items, |out, text| write_string(out, &text)), found.held)
+            .truncated(found.value.truncated)
+            .missing(found.missing, context.denies_partial())
     };
-    proxy.observe("labels", answer).await
+    Ok(proxy.observe("labels", answer).await?)
 }
 
 /// The name behind Prometheus' `U__` escaping; a name that does not follow its rules stays as it is.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tricord_engine::promql::QueryResult;
 use tricord_promql::value::Grid;
 
-use crate::api::RequestContext;
-use crate::query::QueryResult;
+use crate::api::context::RequestContext;
 
 /// The values of `stats` that have a meaning; any other counts as [`TOTALS`].
 const TOTALS: &str = "true";

@@ -4,14 +4,13 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
 use serde_json::{Value, json};
-use tricord_fragment::FragmentBody;
+use tricord_engine::{Error, lookup};
 use tricord_model::HumanDuration;
 use tricord_promql::functions::Function;
 
-use crate::Proxy;
-use crate::api::{Reply, RequestContext};
-use crate::error::Error;
-use crate::merge::lists;
+use crate::api::context::RequestContext;
+use crate::api::reply::{ErrorReply, Reply};
+use crate::state::Proxy;
 
 /// The release of Prometheus whose API and language this is. Clients choose features by it.
 const PROMETHEUS_VERSION: &str = "3.14.0";
@@ -31,24 +30,9 @@ pub(super) async fn scrape_pools() -> Reply {
     Reply::json(&json!({ "scrapePools": [] }))
 }
 
-/// `GET /alertmanagers`
-pub(super) async fn alertmanagers() -> Reply {
-    Reply::json(&json!({ "activeAlertmanagers": [], "droppedAlertmanagers": [] }))
-}
-
-/// `GET /rules`
-pub(super) async fn rules() -> Reply {
-    Reply::json(&json!({ "groups": [] }))
-}
-
-/// `GET /alerts`
-pub(super) async fn alerts() -> Reply {
-    Reply::json(&json!({ "alerts": [] }))
-}
-
 /// `GET /features`
 pub(super) async fn features(State(proxy): State<Proxy>) -> Reply {
-    let config = &proxy.settings().config;
+    let config = proxy.config();
     let functions: serde_json::Map<String, Value> = Function::ALL
         .iter()
         .map(|f| (f.as_str().to_owned(), json!(!f.signature().experimental || config.experimental_functions)))
@@ -85,15 +69,15 @@ pub(super) async fn buildinfo(can_change_rules: bool) -> Reply {
 }
 
 /// `GET /status/cluster`: Tricord's own, as `tricord cluster status --json`.
-pub(super) async fn cluster(State(proxy): State<Proxy>) -> Result<impl IntoResponse, Error> {
+pub(super) async fn cluster(State(proxy): State<Proxy>) -> Result<impl IntoResponse, ErrorReply> {
     let view = proxy.cluster_status().view().await?;
     Ok(([(header::CACHE_CONTROL, "no-store")], Reply::new(view.to_vec())))
 }
 
 /// `GET /status/config`
-pub(super) async fn config(State(proxy): State<Proxy>) -> Result<Reply, Error> {
+pub(super) async fn config(State(proxy): State<Proxy>) -> Result<Reply, ErrorReply> {
     // JSON is YAML too.
-    let config = &proxy.settings().config;
+    let config = proxy.config();
     let text = serde_json::to_value(config).and_then(|mut settings| {
         // Set for the whole process, and so no part of the proxy's own section.
         settings["retention"] = config.retention.to_string().into();
@@ -142,7 +126,7 @@ pub(super) async fn walreplay(State(proxy): State<Proxy>) -> Reply {
 }
 
 /// `GET /status/tsdb`
-pub(super) async fn tsdb(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, Error> {
+pub(super) async fn tsdb(State(proxy): State<Proxy>, context: RequestContext) -> Result<Reply, ErrorReply> {
     let answer = async {
         let top =
             match context.params.get("limit") {
@@ -151,10 +135,8 @@ pub(super) async fn tsdb(State(proxy): State<Proxy>, context: RequestContext) ->
                     || Error::BadData("limit must be a positive number, at most 10000".to_owned()),
                 )?,
             };
-        // Each shard tells more than is shown, as what is great over all shards may be small on each.
-        let body = FragmentBody::Cardinality { top: top.saturating_mul(10) };
-        let scattered = proxy.look_up(&context, body).await?;
-        let counts = lists::cardinality(scattered.partials, top as usize)?;
+        let found = lookup::cardinality(proxy.engine(), &proxy.query_context(&context), top).await?;
+        let counts = &found.value;
         let list = |entries: &[(String, u64)]| -> Vec<Value> {
             entries.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect()
         };
@@ -171,9 +153,9 @@ pub(super) async fn tsdb(State(proxy): State<Proxy>, context: RequestContext) ->
             "memoryInBytesByLabelName": list(&counts.bytes_by_label),
             "seriesCountByLabelValuePair": list(&counts.by_pair),
         });
-        Reply::json(&data).missing(scattered.missing, context.denies_partial())
+        Reply::json(&data).missing(found.missing, context.denies_partial())
     };
-    proxy.observe("status", answer).await
+    Ok(proxy.observe("status", answer).await?)
 }
 
 #[cfg(test)]

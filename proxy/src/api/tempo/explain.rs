@@ -6,20 +6,23 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
+use tricord_engine::Error;
+use tricord_engine::plan::traceql::{self as plan, SpanRead};
+use tricord_engine::plan::tree::Step;
+use tricord_engine::scatter::MissingShard;
+use tricord_engine::traceql::TraceQueryExecutor;
 use tricord_fragment::FragmentStats;
 use tricord_fragment::trace::TraceqlSearch;
 use tricord_traceql::ast::{Body, Query, Series};
 use tricord_traceql::metric::Grid;
 
-use super::{Failure, metrics, search, wrong_query};
-use crate::Proxy;
-use crate::api::prometheus::explain::{TEXT, analyzes, wants_text};
-use crate::api::traces::TraceQueryExecutor;
-use crate::api::{Reply, RequestContext};
-use crate::error::Error;
-use crate::plan::traceql::{self as plan, SpanRead};
-use crate::plan::tree::Step;
+use super::error::{Failure, wrong_query};
+use super::{metrics, search};
+use crate::api::context::RequestContext;
+use crate::api::explain::{TEXT, analyzes, wants_text, write_stats};
+use crate::api::reply::Reply;
 use crate::render::{ExplainedParts, explain_parts};
+use crate::state::Proxy;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
@@ -57,7 +60,7 @@ impl ExplainQuery {
     }
 
     /// Runs the query as it runs when its answer is wanted; answers which shards that lacks.
-    async fn run(self, queries: &TraceQueryExecutor<'_>) -> Result<Vec<crate::scatter::MissingShard>, Error> {
+    async fn run(self, queries: &TraceQueryExecutor<'_>) -> Result<Vec<MissingShard>, Error> {
         Ok(match self {
             Self::Traces(query) => queries.traceql(query).await?.missing,
             Self::Series(series, grid, is_weighed) => {
@@ -93,13 +96,13 @@ async fn explained(proxy: &Proxy, context: &RequestContext, text: &mut String) -
         let queries = proxy.span_queries(context).await?;
         let started = Instant::now();
         missing = question.run(&queries).await?;
-        ran = Some(queries.take_ran().measured(started));
+        ran = Some(queries.take_execution_stats(started));
     }
     *text = explain_parts(&ExplainedParts {
         query: &shown,
         steps: grid.map(|grid| grid.points as u64),
         tree: &tree,
-        ran: ran.as_ref().map(|ran| ran.shown()),
+        ran: ran.as_ref(),
     });
     let mut data = json!({ "query": shown, "analyzed": runs, "tree": tree, "text": text });
     if let Some(grid) = grid {
@@ -112,7 +115,7 @@ async fn explained(proxy: &Proxy, context: &RequestContext, text: &mut String) -
         });
     }
     if let Some(ran) = &ran {
-        ran.write(&tree, &mut data, costs);
+        write_stats(ran, &tree, &mut data, costs);
     }
     Reply::json(&data).missing(missing, context.denies_partial())
 }

@@ -1,8 +1,7 @@
-//! The `tags` of Tempo's older search.
+//! Parses the `tags` parameter of Tempo's legacy search.
 
+use tricord_engine::Error;
 use tricord_fragment::trace::{Comparison, Condition, Field, Operand};
-
-use crate::error::Error;
 
 /// The most conditions that one search may have.
 const MAX_CONDITIONS: usize = 64;
@@ -11,7 +10,7 @@ const MAX_CONDITIONS: usize = 64;
 ///
 /// # Errors
 /// [`Error::BadData`] where a pair lacks its `=` or a quote is not closed.
-pub fn legacy_tags(text: &str) -> Result<Vec<Condition>, Error> {
+pub(super) fn legacy_tags(text: &str) -> Result<Vec<Condition>, Error> {
     let bad = |why: &str| Error::parameter("tags", why);
     let mut conditions = Vec::new();
     let mut rest = text.trim();

@@ -2,17 +2,19 @@
 
 use axum::extract::State;
 use serde_json::Value as Json;
+use tricord_engine::Error;
+use tricord_engine::traceql::{PartialList, TraceQueryExecutor};
 use tricord_traceql::ast::{Body, Series};
 use tricord_traceql::metric::{Grid, Line};
 use tricord_traceql::value::{Value, duration_text, read_duration};
 
-use super::super::params::{parse_duration, rfc3339};
-use super::super::traces::{PartialList, TraceQueryExecutor};
-use super::super::turn::ApiResponse;
-use super::{Failure, RequestContext, messages, render, wrong_query};
-use crate::Proxy;
-use crate::error::Error;
+use super::error::{Failure, wrong_query};
+use super::{messages, render};
+use crate::api::context::RequestContext;
+use crate::api::params::{parse_duration, rfc3339};
+use crate::api::response::ApiResponse;
 use crate::outgoing::{chain, list, whole};
+use crate::state::Proxy;
 
 const SECOND_NS: i64 = 1_000_000_000;
 /// How far back a query goes that does not say.
@@ -105,7 +107,7 @@ pub(super) async fn query_range(
 ) -> Result<ApiResponse, Failure> {
     let render = |grid: &Grid, line: &Line| render::series(&messages::series(grid, line));
     let answer = async { answer(&proxy, &context, MetricsQuery::range(&context)?, &render).await };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 /// `GET /api/metrics/query`
@@ -115,7 +117,7 @@ pub(super) async fn query(
 ) -> Result<ApiResponse, Failure> {
     let render = |_: &Grid, line: &Line| render::instant(&messages::instant(line));
     let answer = async { answer(&proxy, &context, MetricsQuery::instant(&context)?, &render).await };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 async fn answer(
@@ -206,7 +208,7 @@ fn step(context: &RequestContext, range_ns: i64) -> Result<i64, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Origin;
+    use crate::api::context::Origin;
     use crate::api::params::Params;
 
     fn context(text: &str) -> RequestContext {

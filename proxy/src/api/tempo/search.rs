@@ -1,16 +1,20 @@
 //! Searching traces: TraceQL, or the older parameters `tags`, `minDuration` and `maxDuration`.
 
 use axum::extract::State;
+use tricord_engine::Error;
+use tricord_engine::traceql::Search;
 use tricord_fragment::trace::{SearchQuery, TraceqlSearch};
 use tricord_traceql::ast::{Body, Stage};
 use tricord_traceql::value::read_duration;
 
-use super::super::traces::{MAX_TRACES, Search};
-use super::super::turn::ApiResponse;
-use super::{Failure, RequestContext, render, time_range, wrong_query};
-use crate::Proxy;
-use crate::error::Error;
-use crate::plan::trace::legacy_tags;
+use super::error::{Failure, wrong_query};
+use super::legacy_tags::legacy_tags;
+use super::params::time_range;
+use super::render;
+use crate::api::context::RequestContext;
+use crate::api::response::ApiResponse;
+use crate::api::traces::MAX_TRACES;
+use crate::state::Proxy;
 
 /// What Tempo answers where a request does not say.
 const DEFAULT_LIMIT: u64 = 20;
@@ -28,7 +32,7 @@ pub(super) async fn search(
         let answer = ApiResponse::parts("application/json", render::search(found.items));
         Ok(answer.with_missing_shards(found.missing).holding(queries))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 /// The stages that choose spans; of a query that makes series, those before that.
@@ -97,8 +101,9 @@ pub(super) fn read(context: &RequestContext) -> Result<Search, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Origin;
+    use crate::api::context::Origin;
     use crate::api::params::Params;
+    use crate::http_status::HttpStatus;
 
     fn ask(text: &str) -> Result<Search, Error> {
         let params = Params::parse(&[text.as_bytes()]);

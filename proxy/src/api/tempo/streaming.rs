@@ -4,18 +4,16 @@
 use prost::Message;
 use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
+use tricord_engine::Error;
+use tricord_engine::scatter::{MissingShard, missing_text};
+use tricord_engine::traceql::{IncrementalSearch, Search};
 
-use super::super::grpc::{self, MAX_MESSAGE_BYTES, Messages, Outbox, parts};
-use super::super::reply::missing_text;
-use super::super::traces::Search;
 use super::messages::{self, pb};
 use super::metrics::MetricsQuery;
-use super::search;
-use super::steps::IncrementalSearch;
-use super::{RequestContext, tags};
-use crate::Proxy;
-use crate::error::Error;
-use crate::scatter::MissingShard;
+use super::{search, tags};
+use crate::api::context::RequestContext;
+use crate::api::grpc::{self, MAX_MESSAGE_BYTES, Messages, Outbox, parts};
+use crate::state::Proxy;
 use pb::streaming_querier_server::{StreamingQuerier, StreamingQuerierServer};
 
 /// The service at its path, which has no prefix: clients know host and port of a URL only.
@@ -237,7 +235,7 @@ async fn send_traces(
 ) -> Result<Vec<MissingShard>, Error> {
     let now_ns = u64::try_from(context.now_ms).unwrap_or(0).saturating_mul(1_000_000);
     let (mut steps, mut missing) = (IncrementalSearch::new(search, now_ns), Vec::new());
-    while let Some(step) = steps.next() {
+    while let Some(step) = steps.next_step() {
         let queries = proxy.span_queries(context).await?;
         let found = step.run(&queries).await?;
         let _memory = queries.into_memory();
@@ -324,7 +322,7 @@ mod tests {
         let tags = [("a".to_owned(), "b \"c\\".to_owned()), ("d".to_owned(), "e".to_owned())];
         let text = logfmt(tags.iter().map(|(key, value)| (key, value)));
         assert_eq!(text, r#"a="b \"c\\" d="e""#);
-        assert_eq!(crate::plan::trace::legacy_tags(&text).unwrap().len(), 2);
+        assert_eq!(crate::api::tempo::legacy_tags::legacy_tags(&text).unwrap().len(), 2);
         assert_eq!([seconds(15_000_000_000), seconds(50_000_000), seconds(0)], ["15", "0.05", ""]);
     }
 }

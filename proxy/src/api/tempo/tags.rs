@@ -4,18 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::{Path, State};
 use serde_json::json;
-use tricord_fragment::FragmentBody;
+use tricord_engine::Error;
+use tricord_engine::scatter::MissingShard;
+use tricord_engine::traceql::PartialList;
 use tricord_fragment::trace::TraceqlValues;
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Scope, Stage};
 use tricord_traceql::spans::service_name;
 use tricord_traceql::{parse, parse_attribute};
 
-use super::super::traces::PartialList;
-use super::super::turn::ApiResponse;
-use super::{Failure, RequestContext, partial_query, time_range, wrong_query};
-use crate::Proxy;
-use crate::error::Error;
-use crate::scatter::MissingShard;
+use super::error::{Failure, wrong_query};
+use super::params::time_range;
+use super::partial_query;
+use crate::api::context::RequestContext;
+use crate::api::response::ApiResponse;
+use crate::state::Proxy;
 
 /// Values of one tag where a request does not say how many.
 const DEFAULT_VALUES: u64 = 1000;
@@ -50,9 +52,8 @@ pub(super) async fn scopes(
     if wanted != "intrinsic" {
         let attribute = String::new();
         let query = narrowing(context.params.get("q"));
-        let body =
-            FragmentBody::TraceqlValues(TraceqlValues { attribute, query, start_ns, end_ns, limit: 0 });
-        let found = proxy.span_queries(context).await?.pairs(body, 0).await?;
+        let values = TraceqlValues { attribute, query, start_ns, end_ns, limit: 0 };
+        let found = proxy.span_queries(context).await?.tag_pairs(values).await?;
         missing = found.missing;
         for (scope, tag) in found.items {
             scopes.entry(scope).or_default().push(tag);
@@ -76,7 +77,7 @@ pub(super) async fn tags_v2(
             scopes.iter().map(|(name, tags)| json!({ "name": name, "tags": tags })).collect();
         Ok(ApiResponse::json(&json!({ "scopes": scopes })).with_missing_shards(missing))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 /// Tags without their scopes, and the shards that the list lacks.
@@ -100,7 +101,7 @@ pub(super) async fn tags_v1(
         let (names, missing) = names(&proxy, &context).await?;
         Ok(ApiResponse::json(&json!({ "tagNames": names })).with_missing_shards(missing))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 /// Returns the pipeline that narrows a tag list, or an empty string for all spans. Editors send the query as typed so far,
@@ -154,8 +155,8 @@ async fn values(
         limit => limit,
     };
     let attribute = attribute.to_string();
-    let body = FragmentBody::TraceqlValues(TraceqlValues { attribute, query, start_ns, end_ns, limit });
-    proxy.span_queries(context).await?.pairs(body, limit).await
+    let values = TraceqlValues { attribute, query, start_ns, end_ns, limit };
+    proxy.span_queries(context).await?.tag_pairs(values).await
 }
 
 /// `GET /api/v2/search/tag/{tag}/values`
@@ -170,7 +171,7 @@ pub(super) async fn values_v2(
             found.items.iter().map(|(kind, value)| json!({ "type": kind, "value": value })).collect();
         Ok(ApiResponse::json(&json!({ "tagValues": values })).with_missing_shards(found.missing))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 /// `GET /api/search/tag/{tag}/values`, where a tag has no scope.
@@ -183,5 +184,5 @@ pub(super) async fn values_v1(
         let (values, missing) = plain_values(&proxy, &context, tag).await?;
         Ok(ApiResponse::json(&json!({ "tagValues": values })).with_missing_shards(missing))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }

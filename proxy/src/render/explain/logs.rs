@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use tricord_engine::plan::logql::explain::LogRead;
 use tricord_fragment::FragmentStats;
 use tricord_logql::pipeline::Needle;
 use tricord_model::moment;
@@ -9,7 +10,6 @@ use tricord_view::many;
 
 use super::bytes;
 use super::parts::Told;
-use crate::plan::logql::explain::LogRead;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
@@ -61,13 +61,14 @@ fn needle_text(needle: &Needle) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::plan::logql::explain::StreamEstimate;
+    use tricord_engine::execution_stats::ExecutionStats;
+    use tricord_engine::plan::logql::explain::StreamEstimate;
+    use tricord_engine::plan::tree::{ExecutionSite, Step};
+    use tricord_engine::scatter::CallReport;
     use tricord_model::{NodeId, ShardId};
 
-    use super::super::{ExplainedParts, RanParts, explain_parts};
+    use super::super::{ExplainedParts, explain_parts};
     use super::*;
-    use crate::plan::tree::{ExecutionSite, Step};
-    use crate::scatter::CallReport;
 
     #[test]
     fn a_tree_tells_what_was_looked_for_read_and_skipped() {
@@ -105,9 +106,8 @@ mod tests {
             micros: 8,
             bytes: 1,
         };
-        let parts = [vec![call]];
-        let ran = RanParts { parts: &parts, stats: &stats, scattered_micros: 8, micros: 10 };
-        let text = explain_parts(&ExplainedParts { query: "q", steps: None, tree: &tree, ran: Some(ran) });
+        let ran = ExecutionStats { parts: vec![vec![call]], stats, scattered_micros: 8, micros: 10 };
+        let text = explain_parts(&ExplainedParts { query: "q", steps: None, tree: &tree, ran: Some(&ran) });
         let costs = "5 lines read, 9 bytes inflated; 1,995 lines skipped, 0 bytes of them";
         let expected = format!(
             "q\nlines; 10 µs in all: data nodes 8 µs, merging and evaluating the rest 2 µs\n{costs}\n\n\

@@ -2,12 +2,13 @@
 
 use std::fmt::Write as _;
 
+use tricord_engine::execution_stats::ExecutionStats;
+use tricord_engine::plan::tree::Step;
+use tricord_engine::scatter::CallReport;
 use tricord_fragment::FragmentStats;
 use tricord_view::many;
 
 use super::{Beside, bytes, time, write_step};
-use crate::plan::tree::Step;
-use crate::scatter::CallReport;
 
 /// What is told of such a query.
 #[derive(Clone, Copy, Debug)]
@@ -19,20 +20,7 @@ pub struct ExplainedParts<'a, R> {
     /// The plan.
     pub tree: &'a Step<R>,
     /// What running it took; nothing where it was only planned.
-    pub ran: Option<RanParts<'a>>,
-}
-
-/// What running it took.
-#[derive(Clone, Copy, Debug)]
-pub struct RanParts<'a> {
-    /// What data nodes did for each part of the plan.
-    pub parts: &'a [Vec<CallReport>],
-    /// All of that together.
-    pub stats: &'a FragmentStats,
-    /// Until the last data node had answered, in microseconds.
-    pub scattered_micros: u64,
-    /// The whole time, in microseconds.
-    pub micros: u64,
+    pub ran: Option<&'a ExecutionStats>,
 }
 
 /// What a data node reads for a query, in words.
@@ -69,11 +57,11 @@ pub fn explain_parts<R: Told>(explained: &ExplainedParts<'_, R>) -> String {
                 time(ran.micros),
                 time(ran.scattered_micros),
                 time(rest),
-                R::costs(ran.stats),
+                R::costs(&ran.stats),
             );
         }
     }
-    let parts = explained.ran.map_or(&[][..], |ran| ran.parts);
+    let parts = explained.ran.map_or(&[][..], |ran| &ran.parts);
     let beside = |step: &Step<R>| {
         let calls = step.part.and_then(|id| parts.get(id)).into_iter().flatten();
         let below = calls.map(call_text::<R>).chain(step.read.iter().flat_map(Told::below));

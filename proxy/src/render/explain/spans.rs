@@ -1,12 +1,12 @@
 //! What is told of reading spans.
 
+use tricord_engine::plan::traceql::{FullTraceReads, SpanRead};
 use tricord_fragment::FragmentStats;
 use tricord_model::moment;
 use tricord_view::many;
 
 use super::bytes;
 use super::parts::Told;
-use crate::plan::traceql::{FullTraceReads, SpanRead};
 
 const NANOS_PER_MS: u64 = 1_000_000;
 

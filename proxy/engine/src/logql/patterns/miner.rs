@@ -17,13 +17,15 @@ const MAX_PATTERN_BYTES: usize = 8 << 10;
 /// How many clusters a line is compared with. Further clusters are combined only if their patterns are equal.
 const MAX_CANDIDATES: usize = 100;
 
-/// A pattern, as it is answered.
+/// A pattern with its line counts.
 #[derive(Debug, PartialEq)]
-pub(super) struct Pattern {
-    pub(super) level: String,
-    pub(super) text: String,
+pub struct Pattern {
+    /// The level of the lines.
+    pub level: String,
+    /// The pattern, with `<_>` as the wildcard.
+    pub text: String,
     /// Seconds, and how many lines came in the step that they begin.
-    pub(super) samples: Vec<(i64, u64)>,
+    pub samples: Vec<(i64, u64)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

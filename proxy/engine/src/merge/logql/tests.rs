@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use tricord_fragment::log::LogLine;
+use tricord_fragment::log::{LineLabels, LogLine};
 
 use super::*;
 
@@ -54,26 +54,6 @@ fn lines_of_shards_are_put_in_order_and_keep_their_labels() {
     let merged = lines(partials(false).to_vec(), 3, false).unwrap();
     assert_eq!(texts(&merged), ["last", "arrived next", "arrived first"]);
     assert!(streams(partials(true).to_vec()).is_err());
-}
-
-#[test]
-fn lines_are_grouped_by_all_labels_or_by_those_of_the_stream() {
-    let found = LogLines {
-        labels: vec![
-            labels(&[("app", "x")], &[("level", "info")], &[]),
-            labels(&[("app", "x")], &[], &[("level", "info")]),
-            labels(&[("app", "x")], &[("level", "warn")], &[("code", "5")]),
-        ],
-        lines: vec![line(1, 1, 2, "a"), line(2, 1, 0, "b"), line(3, 1, 1, "c")],
-    };
-    let merged = by_stream(found.clone(), false);
-    let shown: Vec<_> = merged.iter().map(|stream| (stream.labels.len(), stream.lines.len())).collect();
-    assert_eq!(shown, [(3, 1), (2, 2)], "equal labels are one stream wherever they come from");
-    assert!(merged.iter().flat_map(|stream| &stream.lines).all(|line| line.own.is_none()));
-    let apart = by_stream(found, true);
-    assert_eq!((apart.len(), apart[0].labels.len(), apart[0].lines.len()), (1, 1, 3));
-    let own = apart[0].lines[0].own.as_deref().unwrap();
-    assert_eq!((own.metadata[0].1.as_str(), own.parsed[0].0.as_str()), ("warn", "code"));
 }
 
 #[test]

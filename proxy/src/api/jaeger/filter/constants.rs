@@ -1,11 +1,11 @@
 //! Fields that filters name, and constants beside them.
 
+use tricord_engine::Error;
 use tricord_traceql::ast::Intrinsic;
 use tricord_traceql::value::{Kind, Status, Value, read_duration};
 
-use super::wrong;
+use super::error::wrong;
 use crate::api::params::rfc3339;
-use crate::error::Error;
 
 /// What a field holds, which constants beside it are read as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,10 +2,10 @@
 //!
 //! Words are runs of letters, marks and digits; whatever stands between them only parts them. Case does not count.
 
+use tricord_engine::Error;
 use tricord_model::compile_anchored;
 
-use super::wrong;
-use crate::error::Error;
+use super::error::wrong;
 
 /// What words are made of, and what parts them.
 const WORD: &str = r"[\p{L}\p{M}\p{N}]";

@@ -5,13 +5,13 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use serde_json::{Value, json};
+use tricord_engine::Error;
 use tricord_fragment::log::{LogLine, LogLines};
 use tricord_logql::ast::{LogExpr, Parser, Stage};
 use tricord_logql::pipeline::{Category, Needs, Pipeline, Record, push_name};
 use tricord_model::Labels;
 
 use super::kind::{KINDS, Kind};
-use crate::error::Error;
 
 /// Set where a parser fails with a line.
 const ERROR: &str = "__error__";

@@ -1,4 +1,4 @@
-//! What all routes of the proxy have around them, as one layer: each further one costs every request some microseconds.
+//! The middleware of all HTTP routes, as a single layer because each layer adds microseconds to every request.
 
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
@@ -23,14 +23,14 @@ use tower_http::cors::CorsLayer;
 use tricord_model::Tenant;
 use tricord_runtime::{Cors, fair};
 
-use super::panics::{guard_body, record_panic};
-use super::respond;
+use super::reply::respond;
+use crate::panics::{guard_body, record_panic};
 
 /// Has what requests compute count for their tenant, so that no other one waits for that; turns panics into answers, and counts
 /// them; compresses answers for those who take that; and tells browsers which pages may read them.
 pub(super) fn around(routes: Router, cors: Option<CorsLayer>, panics: Counter) -> Router {
     let cors = cors.map(Arc::new);
-    routes.layer(layer_fn(move |route| Serving {
+    routes.layer(layer_fn(move |route| ProxyMiddleware {
         route: Compression::new(MapResponse::new(route, fuse_body as FuseBodyFn)).gzip(true),
         cors: cors.clone(),
         panics: panics.clone(),
@@ -45,13 +45,13 @@ fn fuse_body(response: Response) -> Response<Fuse<Body>> {
 }
 
 #[derive(Clone)]
-struct Serving {
+struct ProxyMiddleware {
     route: Compression<MapResponse<Route, FuseBodyFn>>,
     cors: Option<Arc<CorsLayer>>,
     panics: Counter,
 }
 
-impl Service<Request> for Serving {
+impl Service<Request> for ProxyMiddleware {
     type Response = Response;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Response, Infallible>>;

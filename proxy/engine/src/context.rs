@@ -1,0 +1,59 @@
+//! The parameters that queries in all languages share.
+
+use std::time::{Duration, Instant};
+
+use tricord_fragment::QueryLimits;
+
+use crate::error::Error;
+use crate::limits::TenantQueryLimits;
+use crate::scatter::{MissingShard, missing_text};
+use crate::tenants::Tenants;
+
+/// The tenants, limits and deadline of one query. [`Engine::context`](crate::Engine::context) resolves the limits once, so
+/// a change to a tenant's overrides does not affect running queries.
+#[derive(Clone, Debug)]
+pub struct QueryContext {
+    pub(crate) tenants: Tenants,
+    pub(crate) now_ms: i64,
+    pub(crate) deadline: Instant,
+    pub(crate) limits: QueryLimits,
+    pub(crate) max_concurrent: usize,
+    allows_partial: bool,
+}
+
+impl QueryContext {
+    pub(crate) fn new(tenants: Tenants, now_ms: i64, limits: TenantQueryLimits) -> Self {
+        let TenantQueryLimits { limits, timeout, max_concurrent } = limits;
+        let deadline = Instant::now() + timeout;
+        Self { tenants, now_ms, deadline, limits, max_concurrent, allows_partial: false }
+    }
+
+    /// Shortens the timeout to `timeout` from now. A longer timeout has no effect.
+    #[must_use]
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        if let Some(deadline) = Instant::now().checked_add(timeout) {
+            self.deadline = self.deadline.min(deadline);
+        }
+        self
+    }
+
+    /// Sets whether a result may be partial. By default, a missing shard fails the query. If partial results are allowed, the
+    /// caller must report the missing shards that come with the result.
+    #[must_use]
+    pub fn with_partial_results(mut self, allowed: bool) -> Self {
+        self.allows_partial = allowed;
+        self
+    }
+
+    pub(crate) fn allows_partial(&self) -> bool {
+        self.allows_partial
+    }
+
+    /// Returns `missing` unchanged, or an error if shards are missing and partial results are not allowed.
+    pub(crate) fn check_missing(&self, missing: Vec<MissingShard>) -> Result<Vec<MissingShard>, Error> {
+        match missing.is_empty() || self.allows_partial {
+            true => Ok(missing),
+            false => Err(Error::Unavailable(missing_text(&missing))),
+        }
+    }
+}

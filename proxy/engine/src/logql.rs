@@ -1,0 +1,9 @@
+//! Executes LogQL queries, and the volume and pattern queries that are built on them.
+
+mod executor;
+mod patterns;
+mod volume;
+
+pub use executor::LogQueryExecutor;
+pub use patterns::{Pattern, find_patterns};
+pub use volume::VolumeRequest;

@@ -1,0 +1,118 @@
+//! Lookups in the index of metrics: series, labels, metadata, exemplars and cardinality.
+
+use tricord_fragment::{Cardinality, FragmentBody, LabelQuery, Partial};
+use tricord_model::{Exemplar, Labels, MetricMetadata};
+
+use crate::context::QueryContext;
+use crate::engine::Engine;
+use crate::error::Error;
+use crate::merge::lists::{self, LimitedList};
+use crate::resources::QueryResources;
+use crate::scatter::{MissingShard, ReplicaSelection, Shards};
+use crate::tenant_fanout::fetch;
+
+/// The result of a lookup.
+#[derive(Debug)]
+pub struct LookupResult<T> {
+    /// The merged value.
+    pub value: T,
+    /// Shards that the value does not cover completely.
+    pub missing: Vec<MissingShard>,
+    /// The lookup's permit and memory.
+    pub held: QueryResources,
+}
+
+/// Returns the sorted label sets of the matching series.
+///
+/// # Errors
+/// Fails if the lookup exceeds a limit or times out, or if a shard is missing and partial results are not allowed.
+pub async fn series(
+    engine: &Engine,
+    context: &QueryContext,
+    query: LabelQuery,
+) -> Result<LookupResult<LimitedList<Vec<Labels>>>, Error> {
+    let limit = query.limit;
+    look_up(engine, context, FragmentBody::Series(query), |partials| lists::series(partials, limit)).await
+}
+
+/// Returns the sorted label names of the matching series.
+///
+/// # Errors
+/// As [`series`].
+pub async fn label_names(
+    engine: &Engine,
+    context: &QueryContext,
+    query: LabelQuery,
+) -> Result<LookupResult<LimitedList<Vec<String>>>, Error> {
+    let limit = query.limit;
+    look_up(engine, context, FragmentBody::LabelNames(query), |partials| lists::names(partials, limit)).await
+}
+
+/// Returns the sorted values of the label `name` in the matching series.
+///
+/// # Errors
+/// As [`series`].
+pub async fn label_values(
+    engine: &Engine,
+    context: &QueryContext,
+    name: String,
+    query: LabelQuery,
+) -> Result<LookupResult<LimitedList<Vec<String>>>, Error> {
+    let limit = query.limit;
+    let body = FragmentBody::LabelValues { name, query };
+    look_up(engine, context, body, |partials| lists::names(partials, limit)).await
+}
+
+/// Returns the metadata of `family`, or of all metric families if it is empty. A limit of 0 means no limit.
+///
+/// # Errors
+/// As [`series`].
+pub async fn metadata(
+    engine: &Engine,
+    context: &QueryContext,
+    family: String,
+    limit: u64,
+    limit_per_family: u64,
+) -> Result<LookupResult<Vec<(String, Vec<MetricMetadata>)>>, Error> {
+    let body = FragmentBody::Metadata { family, limit };
+    look_up(engine, context, body, |partials| lists::metadata(partials, limit, limit_per_family)).await
+}
+
+/// Returns the exemplars of the matching series.
+///
+/// # Errors
+/// As [`series`].
+pub async fn exemplars(
+    engine: &Engine,
+    context: &QueryContext,
+    query: LabelQuery,
+) -> Result<LookupResult<Vec<(Labels, Vec<Exemplar>)>>, Error> {
+    look_up(engine, context, FragmentBody::Exemplars(query), lists::exemplars).await
+}
+
+/// Returns cardinality statistics with the `top` largest entries in each list.
+///
+/// # Errors
+/// As [`series`].
+pub async fn cardinality(
+    engine: &Engine,
+    context: &QueryContext,
+    top: u32,
+) -> Result<LookupResult<Cardinality>, Error> {
+    // Each shard returns more entries than requested: an entry that is large in total may be small on every shard.
+    let body = FragmentBody::Cardinality { top: top.saturating_mul(10) };
+    look_up(engine, context, body, |partials| lists::cardinality(partials, top as usize)).await
+}
+
+async fn look_up<T>(
+    engine: &Engine,
+    context: &QueryContext,
+    body: FragmentBody,
+    merge: impl FnOnce(Vec<Partial>) -> Result<T, Error>,
+) -> Result<LookupResult<T>, Error> {
+    let mut held = engine.admit(context).await?;
+    let scattered = fetch(engine, context, Shards::All, ReplicaSelection::Few, body).await?;
+    held.join(scattered.held);
+    let value = merge(scattered.partials)?;
+    Ok(LookupResult { value, missing: context.check_missing(scattered.missing)?, held })
+}

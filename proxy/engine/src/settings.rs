@@ -1,0 +1,64 @@
+//! Settings of the engine.
+
+use std::time::Duration;
+
+use tricord_fragment::QueryLimits;
+use tricord_model::{Retention, Tenant};
+use tricord_promql::parser::ParserOptions;
+
+use crate::tenants::Tenants;
+
+/// Validated settings of the engine. A tenant's limit overrides in the shard map take precedence.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Maximum number of running queries.
+    pub max_concurrent_queries: usize,
+    /// Maximum number of queries that wait for a permit.
+    pub max_queued_queries: usize,
+    /// Maximum duration of a query, including the wait for its permit.
+    pub query_timeout: Duration,
+    /// Limits on samples, series and bytes, sent with each fragment.
+    pub limits: QueryLimits,
+    /// Maximum number of requests to data nodes in flight, over all queries.
+    pub max_fragments_in_flight: usize,
+    /// How long to retry before a shard counts as missing.
+    pub missing_shard_wait: Duration,
+    /// Maximum delay before a slow fragment is also sent to another replica. `None` disables hedging.
+    pub hedge_after: Option<Duration>,
+    /// Default lookback of PromQL instant selectors.
+    pub lookback_ms: i64,
+    /// Step of PromQL subqueries that specify none.
+    pub default_subquery_step_ms: i64,
+    /// Retention of each tenant. Must match that of the data nodes.
+    pub retention: Retention,
+    /// Whether experimental PromQL functions are allowed.
+    pub experimental_functions: bool,
+    /// Whether metric names are dropped only at the end of a PromQL query.
+    pub delayed_name_removal: bool,
+    /// Whether start timestamps are used to detect counter resets.
+    pub start_timestamps: bool,
+}
+
+impl Settings {
+    /// Returns the time before which a tenant's data is past retention.
+    #[must_use]
+    pub fn horizon_ms(&self, tenant: &Tenant, now_ms: i64) -> i64 {
+        self.retention.of(tenant).horizon_ms(now_ms)
+    }
+
+    /// Returns the longest retention of `tenants`, or `None` if it is unlimited.
+    #[must_use]
+    pub fn keep_ms(&self, tenants: &Tenants) -> Option<i64> {
+        let mut longest = Some(0);
+        for tenant in tenants.all() {
+            longest = longest.zip(self.retention.of(tenant).keep_ms).map(|(one, other)| one.max(other));
+        }
+        longest
+    }
+
+    /// Returns the options with which clients must parse PromQL.
+    #[must_use]
+    pub fn parser_options(&self) -> ParserOptions {
+        ParserOptions { experimental_functions: self.experimental_functions, ..ParserOptions::default() }
+    }
+}

@@ -1,0 +1,61 @@
+//! Parameters and JSON fields that the `explain` routes of all languages share.
+
+use serde::Serialize;
+use serde_json::{Value, json};
+use tricord_engine::Error;
+use tricord_engine::execution_stats::ExecutionStats;
+use tricord_engine::plan::tree::Step;
+use tricord_engine::scatter::CallReport;
+use tricord_fragment::FragmentStats;
+
+use super::context::RequestContext;
+
+/// The type of a tree alone.
+pub(super) const TEXT: &str = "text/plain; charset=utf-8";
+
+/// Whether the tree is wanted alone, as text.
+pub(super) fn wants_text(context: &RequestContext) -> Result<bool, Error> {
+    match context.params.get("format") {
+        "" | "json" => Ok(false),
+        "text" => Ok(true),
+        other => Err(Error::BadData(format!("format is {other:?}: use json or text"))),
+    }
+}
+
+/// Whether the query is to be run; unless that is said, it is where one of some times is given.
+pub(super) fn analyzes(context: &RequestContext, times: &[&str]) -> Result<bool, Error> {
+    match context.params.get("analyze") {
+        "" => Ok(times.iter().any(|name| !context.params.get(name).is_empty())),
+        "true" | "1" => Ok(true),
+        "false" | "0" => Ok(false),
+        other => Err(Error::BadData(format!("analyze is {other:?}: use true or false"))),
+    }
+}
+
+/// Adds `parts` and `totals` to an answer; `costs` tells what counts in the language.
+pub(super) fn write_stats<R: Serialize>(
+    measured: &ExecutionStats,
+    tree: &Step<R>,
+    data: &mut Value,
+    costs: fn(&FragmentStats) -> Value,
+) {
+    let call = |call: &CallReport| {
+        let mut value = costs(&call.stats);
+        value["node"] = call.node.0.into();
+        value["shards"] = call.shards.iter().map(|shard| shard.0).collect::<Vec<_>>().into();
+        value["node_micros"] = call.stats.micros.into();
+        value["micros"] = call.micros.into();
+        value["bytes"] = call.bytes.into();
+        value
+    };
+    let part = |(id, calls): (usize, &Vec<CallReport>)| {
+        let ran: Vec<Value> = calls.iter().map(call).collect();
+        json!({ "part": id, "pushed": tree.pushed(id), "ran": ran })
+    };
+    data["parts"] = measured.parts.iter().enumerate().map(part).collect::<Vec<_>>().into();
+    let mut totals = costs(&measured.stats);
+    totals["micros"] = measured.micros.into();
+    totals["scatter_micros"] = measured.scattered_micros.into();
+    totals["evaluate_micros"] = measured.micros.saturating_sub(measured.scattered_micros).into();
+    data["totals"] = totals;
+}

@@ -1,0 +1,7 @@
+//! The error for an invalid filter.
+
+use tricord_engine::Error;
+
+pub(super) fn wrong(why: impl std::fmt::Display) -> Error {
+    Error::parameter("filter", why)
+}

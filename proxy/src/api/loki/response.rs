@@ -1,0 +1,61 @@
+//! Responses in Loki's formats: data with warnings about missing shards, and errors as plain text.
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use tricord_engine::logql::LogQueryExecutor;
+use tricord_engine::{Error, ErrorKind};
+use tricord_logql::ParseError;
+
+use crate::api::reply::respond_trace;
+use crate::api::response::ApiResponse;
+use crate::outgoing::{Parts, chain, whole};
+use crate::render::Envelope;
+
+/// Returns a response with `status`, `data` and, if shards are missing, `warnings`.
+pub(super) fn data_response(logs: LogQueryExecutor<'_>, data: Parts) -> ApiResponse {
+    let envelope = Envelope { warnings: logs.warning().into_iter().collect(), ..Envelope::default() };
+    let body = chain(whole(Envelope::BEGIN.to_vec()), chain(data, whole(envelope.end())));
+    finish_response(logs, ApiResponse::parts("application/json", body))
+}
+
+/// Returns a JSON object without an envelope, and adds `warnings` to it if shards are missing.
+pub(super) fn object_response(logs: LogQueryExecutor<'_>, mut object: serde_json::Value) -> ApiResponse {
+    if let Some(warning) = logs.warning() {
+        object["warnings"] = serde_json::json!([warning]);
+    }
+    finish_response(logs, ApiResponse::json(&object))
+}
+
+/// Names the missing shards in `response`, and keeps the query's resources until the response has been sent.
+pub(super) fn finish_response(logs: LogQueryExecutor<'_>, response: ApiResponse) -> ApiResponse {
+    let (missing, held) = logs.finish();
+    response.with_missing_shards(missing).holding(held)
+}
+
+/// An error as a line of text, with Loki's status codes.
+pub(super) struct Failure(Error);
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self(error)
+    }
+}
+
+impl From<ParseError> for Failure {
+    fn from(error: ParseError) -> Self {
+        Self(error.into())
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        let mut response = respond_trace(&self.0, |_| self.0.to_string());
+        *response.status_mut() = match (&self.0, self.0.kind()) {
+            (Error::Overloaded { .. }, _) => StatusCode::TOO_MANY_REQUESTS,
+            (Error::LogqlMatching(_), _) => StatusCode::INTERNAL_SERVER_ERROR,
+            (_, ErrorKind::Timeout) => StatusCode::GATEWAY_TIMEOUT,
+            _ => response.status(),
+        };
+        response
+    }
+}

@@ -1,0 +1,28 @@
+//! Selectors and time ranges in requests to the Prometheus API.
+
+use tricord_engine::Error;
+use tricord_model::{Matcher, with_regex_budget};
+use tricord_promql::parser::parse_selector;
+
+use crate::api::context::RequestContext;
+use crate::api::params::{MAX_TIME_MS, MIN_TIME_MS};
+
+/// The matchers of all `match[]`; the error is the reason, in Prometheus' words.
+pub(super) fn match_sets(context: &RequestContext) -> Result<Vec<Vec<Matcher>>, String> {
+    let read = |text: &str| -> Result<Vec<Matcher>, String> {
+        let matchers = parse_selector(text).map_err(|error| error.to_string())?;
+        if matchers.iter().all(Matcher::matches_empty) {
+            return Err("match[] must contain at least one non-empty matcher".to_owned());
+        }
+        Ok(matchers)
+    };
+    let sets = with_regex_budget(|| context.params.all("match[]").map(read).collect::<Result<Vec<_>, _>>());
+    sets.map_err(|error| error.to_string())?
+}
+
+/// `start` and `end`, unbounded where not given, in milliseconds.
+pub(super) fn time_range(context: &RequestContext) -> Result<(i64, i64), Error> {
+    let start = context.params.time("start")?.unwrap_or(MIN_TIME_MS);
+    let end = context.params.time("end")?.unwrap_or(MAX_TIME_MS);
+    Ok((start, end))
+}

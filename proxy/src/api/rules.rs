@@ -1,0 +1,44 @@
+//! The ruler's routes, and the empty lists that replace them in a process without a ruler.
+
+use axum::Router;
+use axum::routing::get;
+use serde_json::json;
+
+use super::reply::Reply;
+use crate::state::Proxy;
+
+/// The routes of a ruler in this process.
+pub struct RuleRoutes {
+    /// `/rules`, `/alerts` and `/alertmanagers`, relative to `/api/v1`.
+    pub state: Router,
+    /// Loki's rule group API, relative to `/loki/api/v1/rules`.
+    pub loki: Router,
+    /// Whether rule groups can be changed over HTTP. Grafana checks this before it offers editing.
+    pub can_change: bool,
+}
+
+/// What is known of rules and alerts, relative to `/api/v1`.
+pub(super) fn state_of_rules(rules: Option<&RuleRoutes>) -> Router<Proxy> {
+    match rules {
+        Some(rules) => rules.state.clone().with_state(()),
+        None => Router::new()
+            .route("/alertmanagers", get(alertmanagers))
+            .route("/rules", get(rule_groups))
+            .route("/alerts", get(alerts)),
+    }
+}
+
+/// `GET /alertmanagers`
+async fn alertmanagers() -> Reply {
+    Reply::json(&json!({ "activeAlertmanagers": [], "droppedAlertmanagers": [] }))
+}
+
+/// `GET /rules`
+async fn rule_groups() -> Reply {
+    Reply::json(&json!({ "groups": [] }))
+}
+
+/// `GET /alerts`
+async fn alerts() -> Reply {
+    Reply::json(&json!({ "alerts": [] }))
+}

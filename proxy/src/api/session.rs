@@ -1,0 +1,69 @@
+//! Starts queries in the engine on behalf of a request, and records their outcomes.
+
+use std::time::Instant;
+
+use tricord_engine::logql::LogQueryExecutor;
+use tricord_engine::traceql::TraceQueryExecutor;
+use tricord_engine::{Error, QueryContext};
+
+use super::context::RequestContext;
+use super::reply::Reply;
+use super::response::ApiResponse;
+use crate::state::Proxy;
+
+/// A successful response that may lack data.
+pub(super) trait MaybePartial {
+    fn is_partial(&self) -> bool;
+}
+
+impl MaybePartial for Reply {
+    fn is_partial(&self) -> bool {
+        !self.missing.is_empty()
+    }
+}
+
+impl MaybePartial for ApiResponse {
+    fn is_partial(&self) -> bool {
+        !self.missing.is_empty() || self.left_out > 0
+    }
+}
+
+impl Proxy {
+    /// Returns the context for a PromQL query or a lookup. It allows partial results, because a reply may combine several
+    /// results: [`Reply::missing`] applies `partial_response` to all of them.
+    pub(super) fn query_context(&self, context: &RequestContext) -> QueryContext {
+        self.engine().context(context.tenants.clone(), context.now_ms).with_partial_results(true)
+    }
+
+    /// Waits for a permit to query logs.
+    pub(super) async fn logs(&self, context: &RequestContext) -> Result<LogQueryExecutor<'_>, Error> {
+        let context = self.query_context(context).with_partial_results(!context.denies_partial());
+        LogQueryExecutor::start(self.engine(), context).await
+    }
+
+    /// Waits for a permit to query spans.
+    pub(super) async fn span_queries(
+        &self,
+        context: &RequestContext,
+    ) -> Result<TraceQueryExecutor<'_>, Error> {
+        let context = self.query_context(context).with_partial_results(!context.denies_partial());
+        TraceQueryExecutor::start(self.engine(), context).await
+    }
+
+    /// Runs a handler, and records its duration and outcome under `kind`.
+    pub(super) async fn observe<T: MaybePartial>(
+        &self,
+        kind: &'static str,
+        handler: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let started = Instant::now();
+        let result = handler.await;
+        let outcome = match &result {
+            Ok(response) if response.is_partial() => "partial",
+            Ok(_) => "ok",
+            Err(error) => error.kind().as_str(),
+        };
+        self.count(kind, outcome, started);
+        result
+    }
+}

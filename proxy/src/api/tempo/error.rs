@@ -1,0 +1,26 @@
+//! Errors in Tempo's format.
+
+use axum::response::{IntoResponse, Response};
+use tricord_engine::Error;
+
+use crate::api::reply::respond_trace;
+
+/// An error as Tempo tells it: a line of text.
+pub(super) struct Failure(pub(super) Error);
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self(error)
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        respond_trace(&self.0, |_| self.0.to_string())
+    }
+}
+
+/// The error of a query that cannot be read.
+pub(super) fn wrong_query(error: tricord_traceql::ParseError) -> Error {
+    Error::BadData(format!("invalid TraceQL query: {error}"))
+}

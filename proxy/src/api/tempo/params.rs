@@ -1,0 +1,20 @@
+//! Time ranges in requests to Tempo's API.
+
+use tricord_engine::Error;
+
+use crate::api::context::RequestContext;
+
+/// `start` and `end` in seconds, as nanoseconds; an end of whole seconds includes its second, and 0 is no bound.
+pub(super) fn time_range(context: &RequestContext) -> Result<(u64, u64), Error> {
+    let nanos = |ms: i64| u64::try_from(ms).unwrap_or(0).saturating_mul(1_000_000);
+    let start_ns = context.params.time("start")?.map_or(0, nanos);
+    let end_ns = match context.params.time("end")? {
+        None | Some(0) => 0,
+        Some(ms) if ms % 1000 == 0 => nanos(ms).saturating_add(999_999_999),
+        Some(ms) => nanos(ms).saturating_add(999_999),
+    };
+    if end_ns > 0 && start_ns > end_ns {
+        return Err(Error::parameter("end", "end must not be before start"));
+    }
+    Ok((start_ns, end_ns))
+}

@@ -1,0 +1,47 @@
+//! Trace ids, limits and names that the Tempo and Jaeger APIs share.
+
+use tricord_engine::Error;
+use tricord_engine::traceql::SERVICE_NAME;
+use tricord_fragment::trace::Field;
+use tricord_model::TraceId;
+
+/// The most traces that one search may ask for.
+pub(super) const MAX_TRACES: u64 = 10_000;
+/// How spans without `service.name` are called, as Jaeger does.
+pub(super) const NO_SERVICE: &str = "OTLPResourceNoServiceName";
+
+/// A trace id of up to 32 hex digits; shorter ones are padded with zeros on the left.
+///
+/// # Errors
+/// [`Error::BadData`] for anything else, and for the id of zeros, which is none.
+pub(super) fn trace_id(text: &str) -> Result<TraceId, Error> {
+    let wrong = || Error::BadData(format!("{text:?} is no trace id: give 16 or 32 hex digits"));
+    if text.is_empty() || text.len() > 32 {
+        return Err(wrong());
+    }
+    let mut id = TraceId::default();
+    hex::decode_to_slice(format!("{text:0>32}"), &mut id.0).map_err(|_| wrong())?;
+    if id == TraceId::default() { Err(wrong()) } else { Ok(id) }
+}
+
+/// The field that a service's name is in.
+pub(super) fn service_field() -> Field {
+    Field::Resource(SERVICE_NAME.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_ids_are_padded_and_others_refused() {
+        let shown = |text: &str| trace_id(text).map(|id| id.to_string()).ok();
+        let full = "4bf92f3577b34da6a3ce929d0e0e4736";
+        assert_eq!(shown(full).as_deref(), Some(full));
+        assert_eq!(shown("A3CE929D0E0E4736").as_deref(), Some("0000000000000000a3ce929d0e0e4736"));
+        assert_eq!(shown("f").as_deref(), Some("0000000000000000000000000000000f"));
+        for wrong in ["", "0", "xyz", "4bf92f3577b34da6a3ce929d0e0e47361", "ä"] {
+            assert_eq!(shown(wrong), None, "{wrong}");
+        }
+    }
+}
