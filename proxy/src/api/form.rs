@@ -1,4 +1,7 @@
 //! The body of a form: pairs as in a query string, or parts as `curl -F` sends them. What parameters mean is for others.
+//!
+//! The multipart parser is hand-written because `multer` returns the same error for a truncated body and for a part without
+//! the empty line after its headers, and clients get a different message for each.
 
 use axum::http::{HeaderMap, header};
 

@@ -1,5 +1,6 @@
 //! Parameters of a request: query string and form body, and the texts for times and durations of Prometheus' API.
 
+use percent_encoding::percent_decode;
 use tricord_engine::Error;
 use tricord_model::units_ms;
 
@@ -92,21 +93,8 @@ pub(super) fn decode_pairs(text: &[u8]) -> impl Iterator<Item = (String, String)
 }
 
 fn decode(text: &[u8]) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut at = 0;
-    while let Some(byte) = text.get(at) {
-        let hex = |offset: usize| text.get(at + offset).and_then(|digit| (*digit as char).to_digit(16));
-        match (byte, hex(1), hex(2)) {
-            (b'%', Some(high), Some(low)) => {
-                bytes.push((high * 16 + low) as u8);
-                at += 2;
-            }
-            (b'+', ..) => bytes.push(b' '),
-            _ => bytes.push(*byte),
-        }
-        at += 1;
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    let spaced: Vec<u8> = text.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
+    percent_decode(&spaced).decode_utf8_lossy().into_owned()
 }
 
 /// A time as float seconds or RFC 3339, in milliseconds.

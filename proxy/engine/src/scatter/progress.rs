@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use tricord_model::{NodeId, ShardId};
 use tricord_routing::ShardMap;
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
@@ -36,7 +37,7 @@ pub(super) struct Progress {
     began: Instant,
     /// When a shard was first found changing: its fragment may have run for long before that.
     changing_since: Option<Instant>,
-    wait: Duration,
+    backoff: ExponentialBackoff,
 }
 
 impl Progress {
@@ -52,7 +53,11 @@ impl Progress {
             last_error: None,
             began,
             changing_since: None,
-            wait: INITIAL_BACKOFF,
+            backoff: ExponentialBuilder::new()
+                .with_min_delay(INITIAL_BACKOFF)
+                .with_max_delay(MAX_BACKOFF)
+                .without_max_times()
+                .build(),
         }
     }
 
@@ -97,9 +102,7 @@ impl Progress {
             return None;
         }
         self.tried.clear();
-        let wait = self.wait;
-        self.wait = (wait * 2).min(MAX_BACKOFF);
-        Some(wait)
+        self.backoff.next()
     }
 
     /// Whether all in-sync replicas of a shard are there, and only between two configurations.

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
@@ -211,15 +212,10 @@ fn attribute(attribute: &KeyValue) -> Value {
         Some(Any::DoubleValue(number)) if number.is_finite() => ("float64", json!(number)),
         // JSON has no such number.
         Some(Any::DoubleValue(number)) => ("string", json!(number.to_string())),
-        Some(Any::BytesValue(_)) => ("binary", base64(attribute.value.as_ref())),
+        Some(Any::BytesValue(bytes)) => ("binary", json!(BASE64_STANDARD.encode(bytes))),
         Some(other) => ("string", json!(plain(Some(other)).to_string())),
     };
     json!({ "key": attribute.key, "type": kind, "value": value })
-}
-
-/// Bytes as OTLP's JSON writes them.
-fn base64(value: Option<&AnyValue>) -> Value {
-    serde_json::to_value(value).ok().and_then(|value| value.get("bytesValue").cloned()).unwrap_or_default()
 }
 
 /// Arrays and maps as plain JSON.
@@ -239,7 +235,7 @@ fn plain(value: Option<&Any>) -> Value {
                 .map(|pair| (pair.key.clone(), pair.value.as_ref().map_or(Value::Null, inner)));
             Value::Object(pairs.collect())
         }
-        Some(bytes @ Any::BytesValue(_)) => base64(Some(&AnyValue { value: Some(bytes.clone()) })),
+        Some(Any::BytesValue(bytes)) => json!(BASE64_STANDARD.encode(bytes)),
         // An index into a table that only profiles have.
         Some(Any::StringValueStrindex(_)) => Value::Null,
     }
