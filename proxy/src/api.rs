@@ -9,7 +9,6 @@ mod form;
 mod grpc;
 mod jaeger;
 mod loki;
-mod middleware;
 mod otlp;
 pub mod params;
 mod pin;
@@ -17,6 +16,7 @@ mod prometheus;
 mod reply;
 mod response;
 mod rules;
+mod serving;
 mod session;
 mod tempo;
 mod traces;
@@ -65,6 +65,6 @@ fn router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
         .merge(ui::routes())
         .with_state(proxy.clone())
         .method_not_allowed_fallback(fallback::wrong_method);
-    let routes = middleware::around(routes, proxy.config().cors().layer(), proxy.metrics().panics.clone());
+    let routes = serving::around(routes, proxy.config().cors().layer(), proxy.metrics().panics.clone());
     routes.merge(tempo::streaming::route(proxy)).merge(jaeger::storage::routes(proxy))
 }

@@ -48,13 +48,13 @@ impl Proxy {
     /// # Errors
     /// [`Error::BadData`] where a setting makes no sense.
     pub fn new(config: Config, deps: Deps) -> Result<Self, Error> {
-        let Deps { cluster, metrics, memory } = deps;
-        let engine = Engine::new(config.engine_settings()?, cluster.clone(), &metrics, &memory);
+        let engine =
+            Engine::new(config.engine_settings()?, deps.cluster.clone(), &deps.metrics, &deps.memory);
         Ok(Self(Arc::new(Inner {
             engine,
             config,
-            metrics: Metrics::new(&metrics),
-            status: ClusterStatus::new(cluster),
+            metrics: Metrics::new(&deps.metrics),
+            status: ClusterStatus::new(deps.cluster),
             started_ms: tricord_runtime::now_ms(),
             tails: Arc::new(Semaphore::new(MAX_TAILS)),
             replay_check: OnceLock::new(),

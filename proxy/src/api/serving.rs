@@ -30,7 +30,7 @@ use crate::panics::{guard_body, record_panic};
 /// them; compresses answers for those who take that; and tells browsers which pages may read them.
 pub(super) fn around(routes: Router, cors: Option<CorsLayer>, panics: Counter) -> Router {
     let cors = cors.map(Arc::new);
-    routes.layer(layer_fn(move |route| ProxyMiddleware {
+    routes.layer(layer_fn(move |route| Serving {
         route: Compression::new(MapResponse::new(route, fuse_body as FuseBodyFn)).gzip(true),
         cors: cors.clone(),
         panics: panics.clone(),
@@ -45,13 +45,13 @@ fn fuse_body(response: Response) -> Response<Fuse<Body>> {
 }
 
 #[derive(Clone)]
-struct ProxyMiddleware {
+struct Serving {
     route: Compression<MapResponse<Route, FuseBodyFn>>,
     cors: Option<Arc<CorsLayer>>,
     panics: Counter,
 }
 
-impl Service<Request> for ProxyMiddleware {
+impl Service<Request> for Serving {
     type Response = Response;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Response, Infallible>>;
