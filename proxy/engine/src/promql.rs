@@ -29,29 +29,29 @@ use crate::settings::Settings;
 use crate::tenant_fanout::fetch;
 use raw_samples::{PendingSelection, RawSampleCache};
 
-/// A query to answer.
+/// A PromQL query.
 #[derive(Clone, Debug)]
 pub struct QueryRequest {
     /// Tenants, limits and deadline.
     pub context: QueryContext,
-    /// What.
+    /// The parsed expression.
     pub expr: Expr,
-    /// What, as it was asked: notes say where in it they belong.
+    /// The query text, to which the positions in annotations refer.
     pub text: Arc<str>,
     /// The evaluation times.
     pub grid: Grid,
     /// How far instant selectors look back, in milliseconds; `None` takes the setting.
     pub lookback_ms: Option<i64>,
-    /// Whether samples are counted step by step, for [`EvalStats::steps`] of the answer.
+    /// Whether to count samples per step, for [`EvalStats::steps`].
     pub count_steps: bool,
-    /// How many series are wanted at most; 0 for all. The answer may have more, and has where there are more.
+    /// The number of series that the caller needs; 0 for all. If more series exist, the result has more than this.
     pub limit: u64,
 }
 
-/// What a part of the plan took.
+/// The cost of one subplan.
 #[derive(Clone, Debug, Default)]
 pub struct PartReport {
-    /// Who did what.
+    /// The calls to data nodes.
     pub calls: Vec<CallReport>,
     /// Series or groups after merging.
     pub columns: usize,
@@ -67,41 +67,41 @@ impl PartReport {
     }
 }
 
-/// Where a query's time went.
+/// The durations of a query's phases.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Timings {
     /// Waiting for its permit.
     pub queued: Duration,
-    /// Planning, and until all data nodes had answered.
+    /// Planning, and waiting for all data nodes.
     pub scattered: Duration,
-    /// Merging what they answered.
+    /// Merging the partials.
     pub merged: Duration,
     /// Evaluating the rest here.
     pub evaluated: Duration,
 }
 
-/// An answered query.
+/// The result of a PromQL query.
 #[derive(Debug)]
 pub struct QueryResult {
     /// The value.
     pub value: QueryValue,
-    /// Notes of data nodes and of the evaluation here, each with its place in the query's text.
+    /// Warnings and infos from the data nodes and the final evaluation.
     pub annotations: Annotations,
     /// Shards without a live replica, ascending.
     pub missing: Vec<MissingShard>,
     /// The plan.
     pub plan: Plan,
-    /// What each part took, by the plan's ids.
+    /// The cost of each subplan, in the order of the plan.
     pub parts: Vec<PartReport>,
-    /// What reading the selectors left at the proxy took.
+    /// The calls that fetched raw samples for selectors that were not pushed down.
     pub raw: Vec<CallReport>,
     /// All fragments' costs together.
     pub stats: FragmentStats,
-    /// What the evaluation here took; its steps are those of the whole query.
+    /// The cost of the final evaluation. Its steps are those of the whole query.
     pub evaluation: EvalStats,
-    /// Where the time went.
+    /// The durations of the phases.
     pub timings: Timings,
-    /// The query's permit and memory: they belong to whoever has the value.
+    /// The query's permit and memory. Keep them as long as the value.
     pub held: QueryResources,
 }
 
@@ -246,7 +246,7 @@ async fn merge_subplans(
     Ok(columns)
 }
 
-/// The answer where the data nodes did all there was to do.
+/// Completes a query that was pushed down entirely.
 async fn finish(
     request: &QueryRequest,
     options: EvalOptions,
@@ -349,7 +349,7 @@ impl QueryResult {
         self.missing.dedup();
     }
 
-    /// With shards missing, absence cannot be told: better no answer than an alert because a node is down.
+    /// Fails if the query uses `absent` and shards are missing, so that a node failure cannot fire an alert.
     fn refuse_absence(&self, expr: &Expr) -> Result<(), Error> {
         if self.missing.is_empty() || !pushdown::uses_absent(expr) {
             return Ok(());
@@ -364,7 +364,7 @@ fn planned(request: &QueryRequest, options: &EvalOptions) -> Result<Plan, EvalEr
     plan(&request.expr, request.grid, options)
 }
 
-/// Whether evaluating the rest over so many series may take long.
+/// Returns whether evaluating `rest` over `series` series may be slow.
 fn is_heavy(rest: &Expr, series: usize, grid: Grid) -> bool {
     let (mut nodes, mut has_subquery) = (0, false);
     rest.walk(&mut |node| {
@@ -374,7 +374,7 @@ fn is_heavy(rest: &Expr, series: usize, grid: Grid) -> bool {
     has_subquery || (series + 1) * nodes * grid.steps() > LIGHT_CELLS
 }
 
-/// The engine takes every part for ordered; whether the answer is, the whole query tells.
+/// Sorts a vector by labels unless the whole query defines an order. The evaluator treats every subplan as ordered.
 fn in_order(value: QueryValue, is_ordered: bool) -> QueryValue {
     match value {
         QueryValue::Vector(mut columns) if !is_ordered => {

@@ -27,12 +27,12 @@ use crate::session::QuerySession;
 /// results are not allowed.
 pub struct LogQueryExecutor<'a> {
     session: QuerySession<'a>,
-    /// The shards that answers have lacked so far.
+    /// The shards that were missing in any fragment so far.
     missing: Mutex<BTreeSet<MissingShard>>,
     recorder: Mutex<ExecutionRecorder>,
 }
 
-/// What data nodes answered.
+/// The partials of one fragment.
 struct GatheredPartials {
     partials: Vec<Partial>,
     calls: Vec<CallReport>,
@@ -75,7 +75,7 @@ impl<'a> LogQueryExecutor<'a> {
         self.recorder.lock().take(started)
     }
 
-    /// The first lines of a query, in its order.
+    /// Returns the first lines of a query, in its direction.
     pub async fn lines(&self, query: LogLinesQuery) -> Result<LogLines, Error> {
         let (limit, forward) = (query.limit as usize, query.forward);
         let mut gathered = self.gather(ReplicaSelection::Even, FragmentBody::LogLines(query)).await?;
@@ -112,13 +112,13 @@ impl<'a> LogQueryExecutor<'a> {
         Ok(lines)
     }
 
-    /// The value of an expression. Whoever has all values of its answer calls [`LogQueryExecutor::settle`].
+    /// Evaluates a metric query. Call [`LogQueryExecutor::settle`] with the final value.
     pub async fn evaluate(&self, expr: MetricExpr, steps: Steps) -> Result<Value, Error> {
         let parts = parts(&expr);
         self.evaluate_parts(expr, parts, steps).await
     }
 
-    /// The value of an expression over parts that are not its own.
+    /// Evaluates `expr` over `parts` instead of its own subplans.
     pub(super) async fn evaluate_parts(
         &self,
         expr: MetricExpr,
@@ -144,7 +144,7 @@ impl<'a> LogQueryExecutor<'a> {
         tokio::time::timeout(left, evaluating).await.map_err(|_| timed_out())?
     }
 
-    /// Gives back the memory of partials: all that is held now is the value of the answer.
+    /// Releases the memory of the partials, and reserves only that of `value`.
     pub fn settle(&self, value: &Value) -> Result<(), Error> {
         self.session.resize(value_bytes(value))
     }
@@ -191,7 +191,7 @@ impl<'a> LogQueryExecutor<'a> {
         self.session.context.tenants.are_several()
     }
 
-    /// What data nodes tell of streams, merged by a function that fits the query's detail.
+    /// Fetches stream summaries and merges them with `merge`, which must match the detail of `query`.
     pub(super) async fn streams<T: Send + 'static>(
         &self,
         query: LogStreamsQuery,
@@ -202,7 +202,7 @@ impl<'a> LogQueryExecutor<'a> {
         tricord_runtime::blocking_when(is_heavy, move || merge(partials)).await
     }
 
-    /// The shards that answers have lacked so far, ascending.
+    /// Returns the missing shards, ascending.
     fn missing(&self) -> Vec<MissingShard> {
         self.missing.lock().iter().copied().collect()
     }
@@ -213,7 +213,7 @@ impl<'a> LogQueryExecutor<'a> {
         (!missing.is_empty()).then(|| missing_text(&missing))
     }
 
-    /// What the answers have lacked, and what is held for them.
+    /// Returns the missing shards, and the resources to keep until the result has been sent.
     pub fn finish(self) -> (Vec<MissingShard>, QueryResources) {
         (self.missing(), self.session.into_resources())
     }

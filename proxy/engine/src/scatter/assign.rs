@@ -53,6 +53,7 @@ pub(crate) fn assign(
             let turned = node.0.wrapping_sub(1).wrapping_add(turn) % map.nodes.len().max(1) as u64;
             (!alive.contains(node), rank, !local(**node), turned, node.0)
         };
+        // Ranking takes a lock to find out whether a node is local, which a single replica does not need.
         let best = if config.in_sync.len() > 1 { candidates.min_by_key(rank) } else { candidates.next() };
         let Some(node) = best else {
             assignment.nobody.push(*shard);

@@ -4,18 +4,18 @@ use std::collections::HashSet;
 
 use tricord_model::ShardId;
 
-/// Why an answer lacks something of a shard.
+/// Why a result does not cover a shard completely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MissingReason {
-    /// No live replica answers.
+    /// No live replica responded.
     NoReplica,
-    /// What was asked for is damaged on all live replicas.
+    /// The requested data is corrupt on all live replicas.
     Damaged,
-    /// A replica answered that cannot know whether others go on without it: the newest writes may not be there.
+    /// A replica without a lease responded, so the newest writes may be missing.
     PossiblyStale,
 }
 
-/// A shard for which nobody answered, or nobody who is sure to have everything.
+/// A shard that is missing from a result, or possibly stale in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MissingShard {
     /// Why.
@@ -25,7 +25,7 @@ pub struct MissingShard {
 }
 
 impl MissingShard {
-    /// The shards that nobody answered for, ascending, those without a live replica first.
+    /// Returns `shards` with their reasons, sorted by reason and then by shard.
     #[must_use]
     pub(super) fn of(shards: Vec<ShardId>, damaged: &HashSet<ShardId>) -> Vec<Self> {
         let why = |shard: &ShardId| {
@@ -36,13 +36,13 @@ impl MissingShard {
         all
     }
 
-    /// The numbers of those that are not there at all, ascending.
+    /// Returns the shards that are missing entirely, ascending.
     #[must_use]
     pub fn numbers(missing: &[Self]) -> Vec<ShardId> {
         numbers(missing.iter().filter(|missing| missing.why != MissingReason::PossiblyStale))
     }
 
-    /// The numbers of those that may lack the newest writes, ascending.
+    /// Returns the possibly stale shards, ascending.
     #[must_use]
     pub fn behind(missing: &[Self]) -> Vec<ShardId> {
         numbers(missing.iter().filter(|missing| missing.why == MissingReason::PossiblyStale))

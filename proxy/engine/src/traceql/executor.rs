@@ -23,7 +23,7 @@ use crate::scatter::{MissingReason, MissingShard, ReplicaSelection, Shards};
 use crate::session::QuerySession;
 use crate::tenant_fanout::fetch;
 
-/// A trace may take this part of the memory that all answers may take: what is made of it needs some, too.
+/// One trace may use the memory budget divided by this value, which leaves memory for rendering it.
 const MEMORY_SHARE: u64 = 4;
 /// Number of exemplars if the request does not specify one, as in Tempo.
 const DEFAULT_EXEMPLARS: u32 = 100;
@@ -32,7 +32,7 @@ const EXEMPLAR_SAMPLE_SPANS: u64 = 10_000;
 /// `service.name`, which decides what a span belongs to.
 pub const SERVICE_NAME: &str = "service.name";
 
-/// A list, and the shards it lacks.
+/// A list that may be incomplete.
 pub struct PartialList<T> {
     /// The merged items.
     pub items: Vec<T>,
@@ -40,7 +40,7 @@ pub struct PartialList<T> {
     pub missing: Vec<MissingShard>,
 }
 
-/// What a request looks for.
+/// A search for traces.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Search {
     /// By a TraceQL query.
@@ -50,7 +50,7 @@ pub enum Search {
 }
 
 impl Search {
-    /// The traces that are found, newest first.
+    /// Returns the matching traces, newest first.
     pub async fn run(self, queries: &TraceQueryExecutor<'_>) -> Result<PartialList<TraceSummary>, Error> {
         match self {
             Self::Traceql(query) => queries.traceql(query).await,
@@ -59,16 +59,16 @@ impl Search {
     }
 }
 
-/// A trace, or as much of it as an answer may hold.
+/// A trace, truncated if it exceeds the size limit.
 pub struct Trace {
-    /// By start.
+    /// The spans, sorted by start time.
     pub spans: Vec<SpanRecord>,
-    /// How many more there are.
+    /// The number of omitted spans.
     pub left_out: u64,
 }
 
 impl Trace {
-    /// What to tell of a trace that is not whole.
+    /// Returns a warning if the trace is truncated.
     pub fn warning(&self) -> Option<String> {
         let Self { spans, left_out } = self;
         (*left_out > 0).then(|| {
@@ -87,9 +87,9 @@ impl Trace {
 pub struct TraceQueryExecutor<'a> {
     session: QuerySession<'a>,
     behind: Mutex<Vec<MissingShard>>,
-    /// Spans of traces that were found and have no room in the answer.
+    /// The number of spans omitted from truncated traces.
     left_out: AtomicU64,
-    /// Whether sampling has left out a trace that was asked for.
+    /// Whether a requested trace was dropped by sampling.
     is_sampled_out: AtomicBool,
     /// Whether series count spans for others that sampling has left out.
     is_estimated: AtomicBool,
@@ -118,25 +118,24 @@ impl<'a> TraceQueryExecutor<'a> {
         })
     }
 
-    /// What the answer takes of memory, once all is asked: others need not wait until it has gone out.
+    /// Releases the permit and returns the memory reservation, so that other queries need not wait for the client.
     pub fn into_memory(self) -> QueryResources {
         let mut held = QueryResources::from(self);
         held.release_permit();
         held
     }
 
-    /// The spans of one trace, for the answer, whenever they began; none where there is no such trace.
+    /// Returns the spans of a trace, or no spans if it does not exist. The executor holds their memory.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] where the trace's shard cannot be reached, or none is found and it may lack the newest ones:
-    /// then nobody knows whether the trace exists.
+    /// [`Error::Unavailable`] if the trace's shard is missing, or if no span is found and the shard is possibly stale.
     pub async fn trace(&self, id: TraceId) -> Result<Trace, Error> {
         let (trace, held) = self.trace_with_memory(id).await?;
         self.session.hold(held);
         Ok(trace)
     }
 
-    /// As [`TraceQueryExecutor::trace`], for spans that are dropped before the answer is made, with the memory that they take.
+    /// As [`TraceQueryExecutor::trace`], but the caller gets the memory reservation and can release it early.
     pub async fn trace_with_memory(&self, id: TraceId) -> Result<(Trace, QueryResources), Error> {
         let body = FragmentBody::TraceById(TraceById { trace_id: id.0, start_ns: 0, end_ns: 0 });
         // What is made of it needs room beside it, and so do other answers.
@@ -171,8 +170,7 @@ impl<'a> TraceQueryExecutor<'a> {
         Ok((trace, scattered.held))
     }
 
-    /// What an answer lacks: what its search did, and shards of which the traces that were found may lack the newest
-    /// spans.
+    /// Returns `missing` plus the possibly stale shards from which traces were loaded.
     pub fn missing_shards(&self, mut missing: Vec<MissingShard>) -> Vec<MissingShard> {
         missing.extend(self.behind.lock().iter());
         missing.sort_unstable();
@@ -180,7 +178,7 @@ impl<'a> TraceQueryExecutor<'a> {
         missing
     }
 
-    /// The error for a trace that was not found; `text` is for one that never was there, as far as anybody knows.
+    /// Returns the error for a trace that was not found. `text` is the message unless sampling dropped the trace.
     pub fn no_trace(&self, id: &TraceId, text: impl FnOnce() -> String) -> Error {
         Error::NotFound(match self.is_sampled_out.load(Ordering::Relaxed) {
             true => format!("trace {id} was there, and was left out by the rules for sampling"),
@@ -188,14 +186,14 @@ impl<'a> TraceQueryExecutor<'a> {
         })
     }
 
-    /// What to tell of series that are not exact.
+    /// Returns a notice if any series was extrapolated from sampled traces.
     pub fn estimate(&self) -> Option<&'static str> {
         self.is_estimated.load(Ordering::Relaxed).then_some(
             "a part of this is estimated: spans of traces that sampling has kept count for those that it has left out",
         )
     }
 
-    /// How many spans of traces that were found have no room in the answer.
+    /// Returns the number of spans omitted from truncated traces.
     pub fn left_out(&self) -> u64 {
         self.left_out.load(Ordering::Relaxed)
     }
@@ -221,7 +219,7 @@ impl<'a> TraceQueryExecutor<'a> {
         Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
     }
 
-    /// Series made of spans. These count for those that samplers left out, if `is_weighed`.
+    /// Evaluates a metric query. With `is_weighed`, spans are extrapolated to account for sampling.
     ///
     /// An explicit number of `exemplars` is chosen from all matching spans. The default number may come from a sample.
     pub async fn series(
