@@ -2,14 +2,15 @@
 
 use axum::extract::{Path, State};
 use serde::Serialize;
+use tricord_engine::Error;
+use tricord_engine::resources::QueryResources;
 
+use super::context::RequestContext;
+use super::reply::{ErrorReply, Reply};
 use super::traces::trace_id;
-use super::{Reply, RequestContext};
-use crate::Proxy;
 use crate::analysis::{Analysis, BYTES_PER_SPAN, Limit, Reading, ServiceCalls};
-use crate::error::Error;
 use crate::outgoing::whole;
-use crate::query::Held;
+use crate::state::Proxy;
 
 /// How many entries each list has where a request does not say.
 const DEFAULT_LIMIT: usize = 100;
@@ -52,17 +53,17 @@ pub(super) async fn analysis(
     State(proxy): State<Proxy>,
     Path(id): Path<String>,
     context: RequestContext,
-) -> Result<Reply, Error> {
+) -> Result<Reply, ErrorReply> {
     let answer = async {
         let (id, view, limit) = (trace_id(&id)?, View::read(&context)?, limit(&context)?);
         let queries = proxy.span_queries(&context).await?;
-        let (trace, held) = queries.trace_for_now(id).await?;
+        let (trace, held) = queries.trace_with_memory(id).await?;
         let (warning, spans) = (trace.warning(), trace.spans);
         if spans.is_empty() {
             return Err(queries.no_trace(&id, || format!("there is no trace {id} in what is kept")));
         }
-        let mut reading_takes = Held::default();
-        reading_takes.resize(spans.len() as u64 * BYTES_PER_SPAN, &proxy.engine().memory)?;
+        let mut reading_takes = QueryResources::default();
+        reading_takes.resize(spans.len() as u64 * BYTES_PER_SPAN, proxy.engine().memory())?;
         let is_heavy = spans.len() > LIGHT_SPANS;
         let work = move || {
             // Whoever asked may be gone before the work is done, and its memory is taken until then.
@@ -75,11 +76,11 @@ pub(super) async fn analysis(
             Ok::<_, Error>((text?, limit.has_cut()))
         };
         let (text, has_cut) = tricord_runtime::blocking_when(is_heavy, work).await?;
-        let lacks = queries.lacks(vec![]);
+        let lacks = queries.missing_shards(vec![]);
         let reply = Reply::parts(whole(text), queries.into()).truncated(has_cut).warned(warning);
         reply.missing(lacks, context.denies_partial())
     };
-    proxy.observe("trace", answer).await
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 fn written(answer: &impl Serialize) -> Result<Vec<u8>, Error> {

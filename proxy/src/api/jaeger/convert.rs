@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
@@ -10,13 +11,13 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
 use serde_json::{Map, Value, json};
+use tricord_engine::Error;
+use tricord_engine::traceql::SERVICE_NAME;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::traces::SERVICE_NAME;
-use super::shown_service;
-use crate::error::Error;
-use crate::merge::trace::decode;
+use super::service_name::shown_service;
 use crate::outgoing::{Parts, chain, whole};
+use crate::stored_spans::decode;
 
 /// A trace, whose spans are decoded and written one by one as the answer is sent.
 pub(super) struct Trace {
@@ -211,15 +212,10 @@ fn attribute(attribute: &KeyValue) -> Value {
         Some(Any::DoubleValue(number)) if number.is_finite() => ("float64", json!(number)),
         // JSON has no such number.
         Some(Any::DoubleValue(number)) => ("string", json!(number.to_string())),
-        Some(Any::BytesValue(_)) => ("binary", base64(attribute.value.as_ref())),
+        Some(Any::BytesValue(bytes)) => ("binary", json!(BASE64_STANDARD.encode(bytes))),
         Some(other) => ("string", json!(plain(Some(other)).to_string())),
     };
     json!({ "key": attribute.key, "type": kind, "value": value })
-}
-
-/// Bytes as OTLP's JSON writes them.
-fn base64(value: Option<&AnyValue>) -> Value {
-    serde_json::to_value(value).ok().and_then(|value| value.get("bytesValue").cloned()).unwrap_or_default()
 }
 
 /// Arrays and maps as plain JSON.
@@ -239,7 +235,7 @@ fn plain(value: Option<&Any>) -> Value {
                 .map(|pair| (pair.key.clone(), pair.value.as_ref().map_or(Value::Null, inner)));
             Value::Object(pairs.collect())
         }
-        Some(bytes @ Any::BytesValue(_)) => base64(Some(&AnyValue { value: Some(bytes.clone()) })),
+        Some(Any::BytesValue(bytes)) => json!(BASE64_STANDARD.encode(bytes)),
         // An index into a table that only profiles have.
         Some(Any::StringValueStrindex(_)) => Value::Null,
     }
@@ -364,7 +360,7 @@ mod tests {
         let trace = trace(TraceId([1; 16]), &records);
         let of: Vec<_> = trace["spans"].as_array().unwrap().iter().map(|span| &span["processID"]).collect();
         assert_eq!(of, ["p1", "p1", "p2"]);
-        assert_eq!(trace["processes"]["p2"]["serviceName"], super::super::NO_SERVICE);
+        assert_eq!(trace["processes"]["p2"]["serviceName"], crate::api::traces::NO_SERVICE);
     }
 
     #[test]

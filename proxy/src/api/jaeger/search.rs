@@ -1,29 +1,35 @@
-//! `GET /api/traces` and `GET /api/dependencies`.
+//! Finds traces by id or by conditions, and counts the calls between services.
 
 use std::collections::{BTreeMap, HashMap};
 
-use axum::extract::State;
+use axum::extract::{Path, State};
 use futures::{StreamExt, TryStreamExt};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use serde_json::{Value, json};
+use tricord_engine::Error;
+use tricord_engine::traceql::{PartialList, TraceQueryExecutor};
 use tricord_fragment::trace::SearchQuery;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::traces::{Listed, SpanQueries, trace_id};
-use super::super::turn::Answer;
-use super::conditions::{self, MAX_TRACES, Wanted, all_of, duration, limit};
+use super::conditions::{self, MAX_CONCURRENT_LOADS, MAX_TRACES, Wanted, all_of, duration, limit};
 use super::convert::Trace;
-use super::{AT_ONCE, Failure, RequestContext, enveloped, enveloped_traces, load, shown_service};
-use crate::Proxy;
-use crate::error::Error;
-use crate::merge::trace::decode;
+use super::envelope::{Failure, enveloped, enveloped_traces};
+use super::service_name::shown_service;
+use crate::api::context::RequestContext;
+use crate::api::response::ApiResponse;
+use crate::api::traces::trace_id;
+use crate::state::Proxy;
+use crate::stored_spans::decode;
 
 /// Traces that the dependencies are counted over, the newest ones.
 const DEPENDENCY_TRACES: u32 = 500;
 
 /// `GET /api/traces?service=…` or `?traceID=…`
-pub(super) async fn traces(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn traces(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let mut ids = context.params.all("traceID").map(trace_id).collect::<Result<Vec<_>, Error>>()?;
         if ids.len() as u64 > MAX_TRACES {
@@ -39,12 +45,43 @@ pub(super) async fn traces(State(proxy): State<Proxy>, context: RequestContext) 
             missing = found.missing;
         }
         let loads = ids.into_iter().map(|id| load(&queries, id));
-        let loaded: Vec<Option<Trace>> = futures::stream::iter(loads).buffered(AT_ONCE).try_collect().await?;
+        let loaded: Vec<Option<Trace>> =
+            futures::stream::iter(loads).buffered(MAX_CONCURRENT_LOADS).try_collect().await?;
         let traces = loaded.into_iter().flatten().collect();
-        let answer = enveloped_traces(traces, limit, queries.lacks(missing));
+        let answer = enveloped_traces(traces, limit, queries.missing_shards(missing));
         Ok(answer.leaving_out(queries.left_out()).holding(queries))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
+}
+
+/// `GET /api/traces/{id}`. A range of time that comes along is a hint for storages that need one. It is not heeded here:
+/// Grafana sends it in milliseconds, while Jaeger's own clients have microseconds.
+pub(super) async fn trace(
+    State(proxy): State<Proxy>,
+    Path(id): Path<String>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
+    let answer = async {
+        let id = trace_id(&id)?;
+        let queries = proxy.span_queries(&context).await?;
+        match load(&queries, id).await? {
+            Some(trace) => Ok(enveloped_traces(vec![trace], 0, queries.missing_shards(vec![]))
+                .leaving_out(queries.left_out())
+                .holding(queries)),
+            None => Err(queries.no_trace(&id, || "trace not found".to_owned())),
+        }
+    };
+    Ok(proxy.observe("trace", answer).await?)
+}
+
+/// A trace in Jaeger's form; `None` where there is none.
+async fn load(queries: &TraceQueryExecutor<'_>, id: TraceId) -> Result<Option<Trace>, Error> {
+    let found = queries.trace(id).await?;
+    if found.spans.is_empty() {
+        return Ok(None);
+    }
+    let trace = Trace::new(id, &found.spans)?;
+    Ok(Some(trace.warned(found.warning())))
 }
 
 pub(super) fn query(context: &RequestContext) -> Result<SearchQuery, Error> {
@@ -93,7 +130,7 @@ fn time_range(context: &RequestContext) -> Result<(u64, u64), Error> {
 pub(super) async fn dependencies(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let end_ms = match context.params.count("endTs")? {
             0 => u64::try_from(context.now_ms).unwrap_or(0),
@@ -114,26 +151,26 @@ pub(super) async fn dependencies(
             .collect();
         Ok(enveloped(&links, 0, calls.missing))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 /// How often one service calls another, counted over the newest traces of a range of nanoseconds.
 pub(super) async fn calls(
-    queries: &SpanQueries<'_>,
+    queries: &TraceQueryExecutor<'_>,
     range: (u64, u64),
-) -> Result<Listed<((String, String), u64)>, Error> {
+) -> Result<PartialList<((String, String), u64)>, Error> {
     let found = queries.search(all_of(vec![], range, DEPENDENCY_TRACES)).await?;
     let ids = found.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
     let items = count_calls(queries, ids).await?.into_iter().collect();
-    Ok(Listed { items, missing: queries.lacks(found.missing) })
+    Ok(PartialList { items, missing: queries.missing_shards(found.missing) })
 }
 
 async fn count_calls(
-    queries: &SpanQueries<'_>,
+    queries: &TraceQueryExecutor<'_>,
     ids: Vec<TraceId>,
 ) -> Result<BTreeMap<(String, String), u64>, Error> {
-    let loads =
-        futures::stream::iter(ids.into_iter().map(|id| queries.trace_for_now(id))).buffer_unordered(AT_ONCE);
+    let loads = futures::stream::iter(ids.into_iter().map(|id| queries.trace_with_memory(id)))
+        .buffer_unordered(MAX_CONCURRENT_LOADS);
     let mut calls = BTreeMap::new();
     let mut loads = std::pin::pin!(loads);
     while let Some(trace) = loads.next().await {
@@ -177,8 +214,9 @@ mod tests {
     use tricord_fragment::trace::{Comparison, Operand};
 
     use super::*;
-    use crate::api::Origin;
+    use crate::api::context::Origin;
     use crate::api::params::Params;
+    use crate::http_status::HttpStatus;
 
     fn ask(text: &str) -> Result<SearchQuery, Error> {
         let params = Params::parse(&[text.as_bytes()]);

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use axum::body::{Body, to_bytes};
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
+use tricord_engine::Error;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::turn::Answer;
 use super::convert::Trace;
-use super::{Failure, enveloped_traces};
-use crate::error::Error;
+use super::envelope::{Failure, enveloped_traces};
+use crate::api::response::ApiResponse;
 
 /// The largest file, in bytes.
 const MAX_BYTES: usize = 32 << 20;
 
 /// Answers OTLP's JSON as Jaeger's traces. Nothing is stored.
-pub(super) async fn transform(body: Body) -> Result<Answer, Failure> {
+pub(super) async fn transform(body: Body) -> Result<ApiResponse, Failure> {
     let refused =
         |why: &dyn std::fmt::Display| Error::BadData(format!("cannot read the spans as OTLP's JSON: {why}"));
     let body = to_bytes(body, MAX_BYTES).await.map_err(|error| refused(&error))?;

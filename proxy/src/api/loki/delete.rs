@@ -3,17 +3,18 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
+use tricord_engine::Error;
+use tricord_engine::delete::delete;
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
 use tricord_model::Deletion;
 
-use super::{Failure, params};
-use crate::Proxy;
-use crate::api::RequestContext;
-use crate::api::turn::Answer;
-use crate::delete::delete;
-use crate::error::Error;
+use super::params;
+use super::response::Failure;
+use crate::api::context::RequestContext;
+use crate::api::response::ApiResponse;
 use crate::outgoing::whole;
+use crate::state::Proxy;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
@@ -40,7 +41,7 @@ pub(super) async fn begin(
         logs: Some(log.to_string()),
         ..Deletion::default()
     };
-    delete(&proxy, tenant, &deletion).await?;
+    delete(proxy.engine(), tenant, &deletion).await?;
     tracing::info!(
         %tenant, start_ms = deletion.start_ms, end_ms = deletion.end_ms,
         query = deletion.logs.as_deref().unwrap_or_default(),
@@ -50,8 +51,8 @@ pub(super) async fn begin(
 }
 
 /// `GET /delete`: no delete is ever waiting.
-pub(super) async fn list() -> Answer {
-    Answer::parts("application/json", whole(b"[]".to_vec()))
+pub(super) async fn list() -> ApiResponse {
+    ApiResponse::parts("application/json", whole(b"[]".to_vec()))
 }
 
 /// `DELETE /delete`: what is done cannot be cancelled.

@@ -13,17 +13,18 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{Stream, stream};
 use serde_json::{Value, json};
+use tricord_engine::Error;
+use tricord_engine::plan::logql::{self as plan, LogRange};
+use tricord_engine::resources::QueryResources;
+use tricord_engine::scatter::{MissingShard, missing_text};
 use tricord_fragment::log::{LogLine, LogLines, LogLinesQuery, LogPlace};
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
 
 use super::{params, render};
-use crate::Proxy;
-use crate::api::{RequestContext, missing_text};
-use crate::error::Error;
-use crate::plan::logql::{self as plan, LogRange};
-use crate::query::Held;
-use crate::scatter::MissingShard;
+use crate::api::context::RequestContext;
+use crate::api::reply::ErrorReply;
+use crate::state::Proxy;
 
 /// The most lines of the first page. Further ones take as much time as has about so many bytes of text.
 const FIRST_PAGE: u32 = 2000;
@@ -57,7 +58,7 @@ struct Export {
     allows_partial: bool,
     missing: Vec<MissingShard>,
     /// The memory of the page that is sent.
-    held: Held,
+    held: QueryResources,
     started: Instant,
     state: Next,
 }
@@ -76,7 +77,7 @@ enum Next {
 pub(in crate::api) async fn export(
     State(proxy): State<Proxy>,
     context: RequestContext,
-) -> Result<Response, Error> {
+) -> Result<Response, ErrorReply> {
     let mut export = Export::read(&proxy, context)?;
     // What fails before the first line is an error as any other.
     let first = export.text().await.inspect_err(|error| export.count(error.kind().as_str()))?;
@@ -124,7 +125,7 @@ impl Export {
             cursor: cursor.map(write_cursor),
             allows_partial: !params.get("partial_response").is_empty() && !context.denies_partial(),
             missing: vec![],
-            held: Held::default(),
+            held: QueryResources::default(),
             started: Instant::now(),
             state: Next::Page,
             context,
@@ -142,7 +143,7 @@ impl Export {
     }
 
     async fn page(&mut self) -> Result<Vec<u8>, Error> {
-        self.held = Held::default();
+        self.held = QueryResources::default();
         let (lines, missing, mut held) = self.ask().await?;
         if !missing.is_empty() && !self.allows_partial {
             return Err(Error::Unavailable(missing_text(&missing)));
@@ -151,8 +152,8 @@ impl Export {
         let mut text =
             tricord_runtime::blocking(move || render::exported(lines, |line| write_cursor(place(line))))
                 .await;
-        held.end_turn();
-        held.resize(text.len() as u64, &self.proxy.engine().memory)?;
+        held.release_permit();
+        held.resize(text.len() as u64, self.proxy.engine().memory())?;
         self.held = held;
         self.missing.extend(missing);
         self.missing.sort_unstable();
@@ -201,7 +202,7 @@ impl Export {
     }
 
     /// The lines of the next page. Where they are too many for the limits of a query, it has fewer.
-    async fn ask(&mut self) -> Result<(LogLines, Vec<MissingShard>, Held), Error> {
+    async fn ask(&mut self) -> Result<(LogLines, Vec<MissingShard>, QueryResources), Error> {
         let LogRange { start_ns, end_ns } = self.range;
         (self.query.start_ns, self.query.end_ns) = match self.query.forward {
             true => (start_ns, end_ns.min(start_ns.saturating_add(self.span_ns))),

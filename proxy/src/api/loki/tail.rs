@@ -13,20 +13,22 @@ use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use tokio::sync::OwnedSemaphorePermit;
+use tricord_engine::Error;
+use tricord_engine::plan::logql::{self as plan, LogRange};
 use tricord_fragment::log::LogLines;
 use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::parse;
 use tricord_runtime::now_ms;
 
-use self::seen::Seen;
-use super::query::Form;
-use super::{Failure, params, render};
-use crate::Proxy;
-use crate::api::{RequestContext, guard_task};
-use crate::error::Error;
-use crate::merge::logql::by_stream;
+use super::params;
+use super::render::{self, EncodingFlags};
+use super::response::Failure;
+use super::streams::by_stream;
+use crate::api::context::RequestContext;
 use crate::outgoing::Parts;
-use crate::plan::logql::{self as plan, LogRange};
+use crate::panics::guard_task;
+use crate::state::Proxy;
+use seen::Seen;
 
 /// How long a round waits for the next one.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -46,7 +48,7 @@ struct Tail {
     proxy: Proxy,
     context: RequestContext,
     log: LogExpr,
-    form: Form,
+    form: EncodingFlags,
     delay_ns: i64,
     /// From here on lines are still looked for.
     from_ns: i64,
@@ -74,8 +76,8 @@ pub(super) async fn tail(
         delay_ms => delay_ms,
     };
     let (range, limit) = (params::range(&context)?, params::lines(&context.params, "limit")?);
-    let room = proxy.room_to_tail()?;
-    let (form, delay_ns) = (Form::read(&headers), delay_ms * 1_000_000);
+    let room = proxy.acquire_tail_permit()?;
+    let (form, delay_ns) = (EncodingFlags::read(&headers), delay_ms * 1_000_000);
     let (from_ns, seen) = (range.start_ns, Seen::default());
     let panics = proxy.metrics().panics.clone();
     let tail =

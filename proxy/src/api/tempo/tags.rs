@@ -4,18 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::{Path, State};
 use serde_json::json;
-use tricord_fragment::FragmentBody;
+use tricord_engine::Error;
+use tricord_engine::scatter::MissingShard;
+use tricord_engine::traceql::PartialList;
 use tricord_fragment::trace::TraceqlValues;
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Scope, Stage};
 use tricord_traceql::spans::service_name;
 use tricord_traceql::{parse, parse_attribute};
 
-use super::super::traces::Listed;
-use super::super::turn::Answer;
-use super::{Failure, RequestContext, partial_query, time_range, wrong_query};
-use crate::Proxy;
-use crate::error::Error;
-use crate::scatter::MissingShard;
+use super::error::{Failure, wrong_query};
+use super::params::time_range;
+use super::partial_query;
+use crate::api::context::RequestContext;
+use crate::api::response::ApiResponse;
+use crate::state::Proxy;
 
 /// Values of one tag where a request does not say how many.
 const DEFAULT_VALUES: u64 = 1000;
@@ -50,9 +52,8 @@ pub(super) async fn scopes(
     if wanted != "intrinsic" {
         let attribute = String::new();
         let query = narrowing(context.params.get("q"));
-        let body =
-            FragmentBody::TraceqlValues(TraceqlValues { attribute, query, start_ns, end_ns, limit: 0 });
-        let found = proxy.span_queries(context).await?.pairs(body, 0).await?;
+        let values = TraceqlValues { attribute, query, start_ns, end_ns, limit: 0 };
+        let found = proxy.span_queries(context).await?.tag_pairs(values).await?;
         missing = found.missing;
         for (scope, tag) in found.items {
             scopes.entry(scope).or_default().push(tag);
@@ -66,14 +67,17 @@ pub(super) async fn scopes(
 }
 
 /// `GET /api/v2/search/tags`
-pub(super) async fn tags_v2(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn tags_v2(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let (scopes, missing) = scopes(&proxy, &context).await?;
         let scopes: Vec<_> =
             scopes.iter().map(|(name, tags)| json!({ "name": name, "tags": tags })).collect();
-        Ok(Answer::json(&json!({ "scopes": scopes })).lacking(missing))
+        Ok(ApiResponse::json(&json!({ "scopes": scopes })).with_missing_shards(missing))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 /// Tags without their scopes, and the shards that the list lacks.
@@ -89,12 +93,15 @@ pub(super) async fn names(
 }
 
 /// `GET /api/search/tags`
-pub(super) async fn tags_v1(State(proxy): State<Proxy>, context: RequestContext) -> Result<Answer, Failure> {
+pub(super) async fn tags_v1(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let (names, missing) = names(&proxy, &context).await?;
-        Ok(Answer::json(&json!({ "tagNames": names })).lacking(missing))
+        Ok(ApiResponse::json(&json!({ "tagNames": names })).with_missing_shards(missing))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 /// Returns the pipeline that narrows a tag list, or an empty string for all spans. Editors send the query as typed so far,
@@ -112,7 +119,7 @@ pub(super) async fn scoped_values(
     proxy: &Proxy,
     context: &RequestContext,
     tag: &str,
-) -> Result<Listed<(String, String)>, Error> {
+) -> Result<PartialList<(String, String)>, Error> {
     values(proxy, context, &parse_attribute(tag).map_err(wrong_query)?).await
 }
 
@@ -140,7 +147,7 @@ async fn values(
     proxy: &Proxy,
     context: &RequestContext,
     attribute: &Attribute,
-) -> Result<Listed<(String, String)>, Error> {
+) -> Result<PartialList<(String, String)>, Error> {
     let (start_ns, end_ns) = time_range(context)?;
     let query = narrowing(context.params.get("q"));
     let limit = match context.params.count("limit")? {
@@ -148,8 +155,8 @@ async fn values(
         limit => limit,
     };
     let attribute = attribute.to_string();
-    let body = FragmentBody::TraceqlValues(TraceqlValues { attribute, query, start_ns, end_ns, limit });
-    proxy.span_queries(context).await?.pairs(body, limit).await
+    let values = TraceqlValues { attribute, query, start_ns, end_ns, limit };
+    proxy.span_queries(context).await?.tag_pairs(values).await
 }
 
 /// `GET /api/v2/search/tag/{tag}/values`
@@ -157,14 +164,14 @@ pub(super) async fn values_v2(
     State(proxy): State<Proxy>,
     Path(tag): Path<String>,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let found = scoped_values(&proxy, &context, &tag).await?;
         let values: Vec<_> =
             found.items.iter().map(|(kind, value)| json!({ "type": kind, "value": value })).collect();
-        Ok(Answer::json(&json!({ "tagValues": values })).lacking(found.missing))
+        Ok(ApiResponse::json(&json!({ "tagValues": values })).with_missing_shards(found.missing))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }
 
 /// `GET /api/search/tag/{tag}/values`, where a tag has no scope.
@@ -172,10 +179,10 @@ pub(super) async fn values_v1(
     State(proxy): State<Proxy>,
     Path(tag): Path<String>,
     context: RequestContext,
-) -> Result<Answer, Failure> {
+) -> Result<ApiResponse, Failure> {
     let answer = async {
         let (values, missing) = plain_values(&proxy, &context, tag).await?;
-        Ok(Answer::json(&json!({ "tagValues": values })).lacking(missing))
+        Ok(ApiResponse::json(&json!({ "tagValues": values })).with_missing_shards(missing))
     };
-    Ok(proxy.observe_traces(answer).await?)
+    Ok(proxy.observe("trace", answer).await?)
 }

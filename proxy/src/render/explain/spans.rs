@@ -1,12 +1,12 @@
 //! What is told of reading spans.
 
+use tricord_engine::plan::traceql::{FullTraceReads, SpanRead};
 use tricord_fragment::FragmentStats;
 use tricord_model::moment;
 use tricord_view::many;
 
 use super::bytes;
 use super::parts::Told;
-use crate::plan::traceql::{SpanRead, WholeTraces};
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
@@ -33,9 +33,9 @@ impl Told for SpanRead {
         };
         let because_of = self.because_of.join(", ");
         let traces = match self.whole_traces {
-            WholeTraces::None => "no whole traces are needed".to_owned(),
-            WholeTraces::Answered => "whole traces are read for the answer only".to_owned(),
-            WholeTraces::Candidates => format!("the whole trace of each is needed for {because_of}"),
+            FullTraceReads::None => "no whole traces are needed".to_owned(),
+            FullTraceReads::Answered => "whole traces are read for the answer only".to_owned(),
+            FullTraceReads::Candidates => format!("the whole trace of each is needed for {because_of}"),
         };
         vec![filter, traces]
     }

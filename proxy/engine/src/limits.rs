@@ -1,0 +1,91 @@
+//! Query limits: the engine's settings with the tenants' overrides from the shard map.
+
+use std::time::Duration;
+
+use tricord_fragment::QueryLimits;
+use tricord_model::{LimitOverrides, Tenant};
+use tricord_routing::ShardMap;
+
+use crate::settings::Settings;
+use crate::tenants::Tenants;
+
+/// The bounds of one tenant's queries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TenantQueryLimits {
+    /// What each may read and hold.
+    pub(crate) limits: QueryLimits,
+    /// The longest time for one.
+    pub(crate) timeout: Duration,
+    /// How many run at once.
+    pub(crate) max_concurrent: usize,
+}
+
+impl TenantQueryLimits {
+    /// Returns the limits of a query over `tenants`. With several tenants, the lowest value of each limit applies.
+    pub(crate) fn new(settings: &Settings, map: &ShardMap, tenants: &Tenants) -> Self {
+        let defaults = Self {
+            limits: settings.limits,
+            timeout: settings.query_timeout,
+            max_concurrent: settings.max_concurrent_queries,
+        };
+        let of_tenant =
+            |tenant: &Tenant| map.limits.get(tenant.as_str()).map_or(defaults, |by| defaults.overridden(by));
+        tenants.all().iter().map(of_tenant).reduce(Self::and).unwrap_or(defaults)
+    }
+
+    /// With what is said of a tenant; 0 says nothing.
+    fn overridden(self, by: &LimitOverrides) -> Self {
+        let said = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
+        let limits = QueryLimits {
+            max_samples: said(by.max_query_samples).unwrap_or(self.limits.max_samples),
+            max_bytes: said(by.max_query_bytes).unwrap_or(self.limits.max_bytes),
+            ..self.limits
+        };
+        let max_concurrent = said(by.max_concurrent_queries).and_then(|count| usize::try_from(count).ok());
+        Self {
+            limits,
+            timeout: said(by.max_query_ms).map_or(self.timeout, Duration::from_millis),
+            max_concurrent: max_concurrent.unwrap_or(self.max_concurrent).max(1),
+        }
+    }
+
+    /// What both allow.
+    fn and(self, other: Self) -> Self {
+        let limits = QueryLimits {
+            max_samples: self.limits.max_samples.min(other.limits.max_samples),
+            max_series: self.limits.max_series.min(other.limits.max_series),
+            max_bytes: self.limits.max_bytes.min(other.limits.max_bytes),
+        };
+        Self {
+            limits,
+            timeout: self.timeout.min(other.timeout),
+            max_concurrent: self.max_concurrent.min(other.max_concurrent),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tenant_has_its_own_bounds_and_several_have_the_least() {
+        let limits = QueryLimits { max_samples: 10, max_series: 20, max_bytes: 30 };
+        let all = TenantQueryLimits { limits, timeout: Duration::from_secs(9), max_concurrent: 5 };
+        let more = all.overridden(&LimitOverrides { max_query_samples: Some(50), ..Default::default() });
+        let less = all.overridden(&LimitOverrides {
+            max_query_ms: Some(7),
+            max_concurrent_queries: Some(1),
+            ..Default::default()
+        });
+        assert_eq!((more.limits.max_samples, more.timeout), (50, all.timeout));
+        assert_eq!(
+            (less.limits, less.timeout, less.max_concurrent),
+            (all.limits, Duration::from_millis(7), 1)
+        );
+        assert_eq!(more.and(less), less);
+        let nothing =
+            LimitOverrides { max_query_samples: Some(0), max_query_ms: Some(0), ..Default::default() };
+        assert_eq!(all.overridden(&nothing), all);
+    }
+}

@@ -1,0 +1,236 @@
+//! Runs log and metric queries on the data nodes and merges their partials.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use futures::future::try_join_all;
+use parking_lot::Mutex;
+use tricord_fragment::log::{LogLines, LogLinesQuery, LogStreamsQuery, LogTotals, StreamDetail};
+use tricord_fragment::{FragmentBody, Partial};
+use tricord_logql::ast::MetricExpr;
+use tricord_logql::metric::{Part, Steps, Value, evaluate, parts};
+use tricord_model::{Labels, Matcher};
+
+use crate::context::QueryContext;
+use crate::engine::Engine;
+use crate::error::{Error, timed_out};
+use crate::execution_stats::{ExecutionRecorder, ExecutionStats};
+use crate::merge::{lists, logql as merge};
+use crate::plan::logql::explain::LogRead;
+use crate::plan::logql::{self as plan, LogRange};
+use crate::plan::tree::Step;
+use crate::resources::{LIGHT_PARTIAL_BYTES, LINE_BYTES, QueryResources, SERIES_BYTES};
+use crate::scatter::{CallReport, MissingShard, ReplicaSelection, Shards, missing_text};
+use crate::session::QuerySession;
+
+/// An admitted query over logs. Its methods fail if they exceed a limit or the deadline, or if a shard is missing and partial
+/// results are not allowed.
+pub struct LogQueryExecutor<'a> {
+    session: QuerySession<'a>,
+    /// The shards that were missing in any fragment so far.
+    missing: Mutex<BTreeSet<MissingShard>>,
+    recorder: Mutex<ExecutionRecorder>,
+}
+
+/// The partials of one fragment.
+struct GatheredPartials {
+    partials: Vec<Partial>,
+    calls: Vec<CallReport>,
+    /// Whether merging them may take long.
+    is_heavy: bool,
+}
+
+impl<'a> LogQueryExecutor<'a> {
+    /// Waits for a permit, which all queries of this executor share.
+    ///
+    /// # Errors
+    /// Fails if the admission queue is full or the deadline passes.
+    pub async fn start(engine: &'a Engine, context: QueryContext) -> Result<Self, Error> {
+        Ok(Self {
+            session: QuerySession::start(engine, context).await?,
+            missing: Mutex::default(),
+            recorder: Mutex::default(),
+        })
+    }
+
+    async fn gather(&self, spread: ReplicaSelection, body: FragmentBody) -> Result<GatheredPartials, Error> {
+        let scattered = self.session.run(Shards::All, spread, body).await?;
+        self.session.hold(scattered.held);
+        self.missing.lock().extend(self.session.context.check_missing(scattered.missing)?);
+        let bytes: u64 = scattered.calls.iter().map(|call| call.bytes).sum();
+        let is_heavy = bytes > LIGHT_PARTIAL_BYTES;
+        Ok(GatheredPartials { partials: scattered.partials, calls: scattered.calls, is_heavy })
+    }
+
+    /// Takes note of what was done for the parts of a plan.
+    fn note<'g>(&self, parts: impl IntoIterator<Item = &'g mut GatheredPartials>) {
+        let mut recorder = self.recorder.lock();
+        for (id, part) in parts.into_iter().enumerate() {
+            recorder.add(id, std::mem::take(&mut part.calls));
+        }
+    }
+
+    /// Returns the cost of the queries run since `started`.
+    pub fn take_execution_stats(&self, started: Instant) -> ExecutionStats {
+        self.recorder.lock().take(started)
+    }
+
+    /// Returns the first lines of a query, in its direction.
+    pub async fn lines(&self, query: LogLinesQuery) -> Result<LogLines, Error> {
+        let (limit, forward) = (query.limit as usize, query.forward);
+        let mut gathered = self.gather(ReplicaSelection::Even, FragmentBody::LogLines(query)).await?;
+        self.note([&mut gathered]);
+        let GatheredPartials { partials, is_heavy, .. } = gathered;
+        let merged =
+            tricord_runtime::blocking_when(is_heavy, move || merge::lines(partials, limit, forward)).await?;
+        self.session.resize(lines_bytes(&merged))?;
+        Ok(merged)
+    }
+
+    /// Returns the first lines that are at least `interval_ns` apart; 0 keeps every line. Any number of lines may lie between
+    /// two results, so they are fetched in pages, each starting at the earliest time that the next result can have.
+    pub async fn spaced_lines(&self, mut query: LogLinesQuery, interval_ns: i64) -> Result<LogLines, Error> {
+        if interval_ns == 0 {
+            return self.lines(query).await;
+        }
+        let limit = query.limit as usize;
+        let mut spaced = merge::IntervalSampler::new(interval_ns);
+        while query.start_ns < query.end_ns && spaced.len() < limit {
+            let page = self.lines(query.clone()).await?;
+            let is_last = page.lines.len() < query.limit as usize;
+            let taken = spaced.take(page);
+            let Some(last_ns) = spaced.last_ns().filter(|_| !is_last) else { break };
+            match query.forward {
+                true => query.start_ns = last_ns.saturating_add(interval_ns),
+                false => query.end_ns = last_ns.saturating_sub(interval_ns).saturating_add(1),
+            }
+            // Where lines are dense, only the first one of a page is taken.
+            query.limit = (taken * 2).min(limit - spaced.len().min(limit)).max(1) as u32;
+        }
+        let lines = spaced.first(limit);
+        self.session.resize(lines_bytes(&lines))?;
+        Ok(lines)
+    }
+
+    /// Evaluates a metric query. Call [`LogQueryExecutor::settle`] with the final value.
+    pub async fn evaluate(&self, expr: MetricExpr, steps: Steps) -> Result<Value, Error> {
+        let parts = parts(&expr);
+        self.evaluate_parts(expr, parts, steps).await
+    }
+
+    /// Evaluates `expr` over `parts` instead of its own subplans.
+    pub(super) async fn evaluate_parts(
+        &self,
+        expr: MetricExpr,
+        parts: Vec<Part>,
+        steps: Steps,
+    ) -> Result<Value, Error> {
+        let fragments = parts.into_iter().map(|part| FragmentBody::LogSeries(plan::series(part, steps)));
+        let asking = fragments.map(|fragment| self.gather(ReplicaSelection::Even, fragment));
+        let mut gathered = try_join_all(asking).await?;
+        self.note(&mut gathered);
+        let missing = self.missing();
+        if !missing.is_empty() && plan::uses_absent(&expr) {
+            let text = format!("absence cannot be told: {}", missing_text(&missing));
+            return Err(Error::Unavailable(text));
+        }
+        let is_heavy = gathered.iter().any(|part| part.is_heavy);
+        let evaluating = tricord_runtime::blocking_when(is_heavy, move || {
+            let parts = gathered.into_iter().map(|part| merge::series(part.partials));
+            let parts = parts.collect::<Result<_, _>>()?;
+            evaluate(&expr, steps, parts).map_err(Error::from)
+        });
+        let left = self.session.context.deadline.saturating_duration_since(Instant::now());
+        tokio::time::timeout(left, evaluating).await.map_err(|_| timed_out())?
+    }
+
+    /// Releases the memory of the partials, and reserves only that of `value`.
+    pub fn settle(&self, value: &Value) -> Result<(), Error> {
+        self.session.resize(value_bytes(value))
+    }
+
+    /// Returns the sorted values of the label `name` in the matching streams, or their label names if `name` is `None`.
+    pub async fn labels(
+        &self,
+        matchers: Vec<Vec<Matcher>>,
+        range: LogRange,
+        name: Option<String>,
+    ) -> Result<Vec<String>, Error> {
+        let query = plan::streams(matchers, range, name.map_or(StreamDetail::Names, StreamDetail::Values));
+        Ok(self.streams(query, |partials| lists::names(partials, 0)).await?.items)
+    }
+
+    /// Returns the sorted label sets of the matching streams.
+    pub async fn label_sets(
+        &self,
+        matchers: Vec<Vec<Matcher>>,
+        range: LogRange,
+    ) -> Result<Vec<Labels>, Error> {
+        let query = plan::streams(matchers, range, StreamDetail::Labels);
+        Ok(self.streams(query, |partials| lists::series(partials, 0)).await?.items)
+    }
+
+    /// Returns the matching streams with their total lines and bytes.
+    pub async fn totals(&self, matchers: Vec<Vec<Matcher>>, range: LogRange) -> Result<LogTotals, Error> {
+        self.streams(plan::streams(matchers, range, StreamDetail::Totals), merge::totals).await
+    }
+
+    /// Adds to each read of a plan the totals of the streams that it selects.
+    pub async fn estimate(&self, tree: &mut Step<LogRead>) -> Result<(), Error> {
+        let mut reads: Vec<&mut LogRead> = Vec::new();
+        tree.reads_mut(&mut |read| reads.push(read));
+        let estimates = reads.into_iter().map(|read| async move {
+            let range = LogRange { start_ns: read.start_ns, end_ns: read.end_ns };
+            read.estimated = Some(self.totals(vec![read.matchers.clone()], range).await?.into());
+            Ok(())
+        });
+        try_join_all(estimates).await.map(drop)
+    }
+
+    pub(super) fn is_multi_tenant(&self) -> bool {
+        self.session.context.tenants.are_several()
+    }
+
+    /// Fetches stream summaries and merges them with `merge`, which must match the detail of `query`.
+    pub(super) async fn streams<T: Send + 'static>(
+        &self,
+        query: LogStreamsQuery,
+        merge: impl FnOnce(Vec<Partial>) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let GatheredPartials { partials, is_heavy, .. } =
+            self.gather(ReplicaSelection::Few, FragmentBody::LogStreams(query)).await?;
+        tricord_runtime::blocking_when(is_heavy, move || merge(partials)).await
+    }
+
+    /// Returns the missing shards, ascending.
+    fn missing(&self) -> Vec<MissingShard> {
+        self.missing.lock().iter().copied().collect()
+    }
+
+    /// Returns the warning about missing shards, if there are any.
+    pub fn warning(&self) -> Option<String> {
+        let missing = self.missing();
+        (!missing.is_empty()).then(|| missing_text(&missing))
+    }
+
+    /// Returns the missing shards, and the resources to keep until the result has been sent.
+    pub fn finish(self) -> (Vec<MissingShard>, QueryResources) {
+        (self.missing(), self.session.into_resources())
+    }
+}
+
+/// About how many bytes lines take in memory.
+fn lines_bytes(lines: &LogLines) -> u64 {
+    let text: usize = lines.lines.iter().map(|line| line.text.len()).sum();
+    text as u64 + lines.lines.len() as u64 * LINE_BYTES + lines.labels.len() as u64 * SERIES_BYTES
+}
+
+/// About how many bytes the value of a metric query takes in memory.
+fn value_bytes(value: &Value) -> u64 {
+    match value {
+        Value::Scalar(_) => 0,
+        Value::Series(series) => {
+            series.iter().map(|series| SERIES_BYTES + series.points.len() as u64 * 16).sum()
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Merges partials. The same partials in any order give a bit-identical result.
+
+pub mod lists;
+pub mod logql;
+pub mod promql;
+pub mod tenants;
+pub mod trace;

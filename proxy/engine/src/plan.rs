@@ -1,0 +1,10 @@
+//! Query planning: turns a query into fragments. Uses no clock and no network.
+
+pub mod explain;
+pub mod logql;
+pub mod promql;
+pub mod pushdown;
+pub mod target;
+pub mod tenants;
+pub mod traceql;
+pub mod tree;

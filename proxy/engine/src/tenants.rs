@@ -1,0 +1,119 @@
+//! The set of tenants that a query reads.
+
+use std::fmt;
+use std::sync::Arc;
+
+use tricord_model::Tenant;
+
+use crate::error::Error;
+
+/// How many tenants one request may read.
+const MAX_TENANTS: usize = 16;
+/// What stands between the names of several.
+const SEPARATOR: char = '|';
+
+/// The tenants of a request, mostly one: sorted, each once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tenants(Arc<[Tenant]>);
+
+impl Tenants {
+    /// These tenants.
+    ///
+    /// # Errors
+    /// [`Error::BadData`] where there are none, or too many.
+    pub(crate) fn from_slice(tenants: &[Tenant]) -> Result<Self, Error> {
+        let names: Vec<&str> = tenants.iter().map(Tenant::as_str).collect();
+        Self::parse(&names.join("|"))
+    }
+
+    /// Parses tenant names separated by `|`.
+    ///
+    /// # Errors
+    /// [`Error::BadData`] if a name is invalid or there are too many names.
+    pub fn parse(names: &str) -> Result<Self, Error> {
+        let tenants = names.split(SEPARATOR).map(Tenant::new).collect::<Result<Vec<_>, _>>();
+        let mut tenants = tenants.map_err(|error| Error::BadData(error.to_string()))?;
+        tenants.sort_unstable();
+        tenants.dedup();
+        match tenants.len() {
+            ..=MAX_TENANTS => Ok(Self(tenants.into())),
+            count => Err(Error::BadData(format!(
+                "X-Scope-OrgID names {count} tenants: at most {MAX_TENANTS} are allowed"
+            ))),
+        }
+    }
+
+    /// All of them.
+    #[must_use]
+    pub fn all(&self) -> &[Tenant] {
+        &self.0
+    }
+
+    /// Whether there is more than one.
+    #[must_use]
+    pub fn are_several(&self) -> bool {
+        self.0.len() > 1
+    }
+
+    /// The one whose data is to be changed.
+    ///
+    /// # Errors
+    /// [`Error::BadData`] where there are several.
+    pub fn only(&self) -> Result<&Tenant, Error> {
+        match &*self.0 {
+            [tenant] => Ok(tenant),
+            _ => Err(Error::BadData(format!(
+                "X-Scope-OrgID names several tenants ({self}): they can be read together, and changed one at a time"
+            ))),
+        }
+    }
+}
+
+impl Default for Tenants {
+    fn default() -> Self {
+        Tenant::default().into()
+    }
+}
+
+impl From<Tenant> for Tenants {
+    fn from(tenant: Tenant) -> Self {
+        Self(Arc::new([tenant]))
+    }
+}
+
+impl fmt::Display for Tenants {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, tenant) in self.0.iter().enumerate() {
+            write!(f, "{}{tenant}", if at == 0 { "" } else { "|" })?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_sorted_and_count_once() {
+        for (names, expected) in [("b|a|b", Some("a|b")), ("a", Some("a")), ("tricord|a", Some("a|tricord"))]
+        {
+            assert_eq!(Tenants::parse(names).ok().map(|tenants| tenants.to_string()).as_deref(), expected);
+        }
+        for wrong in ["", "|", "a|", "|a", "a||b", "a|b/c", "a |b", "a|.."] {
+            let error = Tenants::parse(wrong).unwrap_err();
+            assert!(error.to_string().contains("is not valid"), "{wrong}: {error}");
+        }
+        let many = |count: usize| (0..count).map(|name| name.to_string()).collect::<Vec<_>>().join("|");
+        assert_eq!(Tenants::parse(&many(MAX_TENANTS)).unwrap().all().len(), MAX_TENANTS);
+        assert_eq!(Tenants::parse(&format!("{}|0|1", many(MAX_TENANTS))).unwrap().all().len(), MAX_TENANTS);
+        assert!(Tenants::parse(&many(MAX_TENANTS + 1)).unwrap_err().to_string().contains("17 tenants"));
+    }
+
+    #[test]
+    fn one_alone_is_changed() {
+        assert_eq!(Tenants::default().only().unwrap(), &Tenant::default());
+        let error = Tenants::parse("shop|pay").unwrap().only().unwrap_err();
+        assert!(error.to_string().contains("(pay|shop)"), "{error}");
+    }
+}

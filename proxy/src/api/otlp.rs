@@ -1,0 +1,319 @@
+//! A trace as OTLP has it, within Tempo's envelopes, written span by span as it is sent: decoded and as a whole text, a
+//! trace of 100,000 spans would take gigabytes.
+
+use bytes::Bytes;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::Span;
+use prost::Message;
+use prost::encoding::{encode_varint, encoded_len_varint};
+use serde::Serialize;
+use serde_json::Value;
+use tricord_engine::Error;
+use tricord_engine::traceql::SERVICE_NAME;
+use tricord_model::protobuf::messages;
+
+use super::traces::NO_SERVICE;
+use crate::outgoing::Parts;
+use crate::stored_spans::{ResourceGroup, ScopeGroup, decode};
+
+/// Whether a trace stands alone (version 1 of Tempo's API) or in an envelope (version 2, and version 3 of Jaeger's).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TraceEnvelope {
+    Bare,
+    Enveloped,
+    /// Only in JSON.
+    Jaeger,
+}
+
+/// Field number of `Resource.attributes`.
+const RESOURCE_ATTRIBUTES: u32 = 1;
+/// Field number of `Span.status`.
+const SPAN_STATUS: u32 = 15;
+/// An encoded `Span.status` field with default values.
+const UNSET_STATUS: &[u8] = &[0x7a, 0];
+
+/// Adds a placeholder `service.name` to a resource without attributes, because Grafana drops the spans of such a resource.
+pub(super) fn fill_empty_resource(group: &mut ResourceGroup) {
+    if messages(&group.resource, RESOURCE_ATTRIBUTES).next().is_some() {
+        return;
+    }
+    let value = Some(AnyValue { value: Some(any_value::Value::StringValue(NO_SERVICE.to_owned())) });
+    let attributes = vec![KeyValue { key: SERVICE_NAME.to_owned(), value, ..KeyValue::default() }];
+    // Concatenated protobuf messages decode as one merged message.
+    let mut resource = Resource { attributes, ..Resource::default() }.encode_to_vec();
+    resource.extend_from_slice(&group.resource);
+    group.resource = resource.into();
+}
+
+/// Returns the bytes to append to an encoded span so that it has a status. OTLP allows spans without one, but Grafana
+/// dereferences the field unchecked.
+fn status_suffix(span: &[u8]) -> &'static [u8] {
+    if messages(span, SPAN_STATUS).next().is_some() { &[] } else { UNSET_STATUS }
+}
+
+/// What comes next of a trace.
+enum Step {
+    /// Text that is ready.
+    Text(Vec<u8>),
+    /// A span, and whether it is the first of its list.
+    Span(Bytes, bool),
+}
+
+/// The spans of some groups with what stands around them, made group by group.
+fn steps(
+    groups: Vec<ResourceGroup>,
+    begin_resource: impl Fn(&ResourceGroup, bool) -> Result<Vec<u8>, Error> + Send + 'static,
+    begin_scope: impl Fn(&ScopeGroup, bool) -> Result<Vec<u8>, Error> + Send + 'static,
+    end: impl Fn(&str) -> Result<Vec<u8>, Error> + Send + 'static,
+) -> impl Iterator<Item = Result<Step, Error>> + Send {
+    let (mut groups, mut scopes, mut spans) =
+        (groups.into_iter(), Vec::new().into_iter(), Vec::new().into_iter());
+    let (mut resource_url, mut scope_url): (Option<String>, Option<String>) = (None, None);
+    let (mut first_resource, mut first_scope, mut first_span) = (true, true, true);
+    std::iter::from_fn(move || {
+        let text = |text: Result<Vec<u8>, Error>| Some(text.map(Step::Text));
+        if let Some(span) = spans.next() {
+            return Some(Ok(Step::Span(span, std::mem::take(&mut first_span))));
+        }
+        if let Some(url) = scope_url.take() {
+            return text(end(&url));
+        }
+        if let Some(scope) = scopes.next() {
+            let begin = begin_scope(&scope, std::mem::take(&mut first_scope));
+            (spans, scope_url, first_span) = (scope.spans.into_iter(), Some(scope.schema_url), true);
+            return text(begin);
+        }
+        if let Some(url) = resource_url.take() {
+            return text(end(&url));
+        }
+        let group: ResourceGroup = groups.next()?;
+        let begin = begin_resource(&group, std::mem::take(&mut first_resource));
+        (scopes, resource_url, first_scope) = (group.scopes.into_iter(), Some(group.schema_url), true);
+        text(begin)
+    })
+}
+
+fn write_json<T: Serialize>(out: &mut Vec<u8>, value: &T) -> Result<(), Error> {
+    serde_json::to_writer(out, value).map_err(|error| Error::Internal(error.to_string()))
+}
+
+/// A trace in OTLP's JSON. An envelope of Tempo says what the trace lacks.
+pub(super) fn json(groups: Vec<ResourceGroup>, form: TraceEnvelope, lack: Option<String>) -> Parts {
+    let (begin, end) = match (form, lack) {
+        (TraceEnvelope::Bare, _) => ("{\"batches\":[", "]}".to_owned()),
+        (TraceEnvelope::Enveloped, lack) => {
+            let status =
+                lack.map(|lack| format!(",\"status\":\"PARTIAL\",\"message\":{}", Value::from(lack)));
+            ("{\"trace\":{\"resourceSpans\":[", format!("]}}{}}}", status.unwrap_or_default()))
+        }
+        (TraceEnvelope::Jaeger, _) => ("{\"result\":{\"resourceSpans\":[", "]}}".to_owned()),
+    };
+    let opened = |is_first: bool, field: &str| {
+        let separator = if is_first { "" } else { "," };
+        format!("{separator}{{\"{field}\":").into_bytes()
+    };
+    let begin_resource = move |group: &ResourceGroup, is_first: bool| {
+        let mut out = opened(is_first, "resource");
+        write_json(&mut out, &decode::<Resource>(&group.resource)?)?;
+        out.extend_from_slice(b",\"scopeSpans\":[");
+        Ok(out)
+    };
+    let begin_scope = move |group: &ScopeGroup, is_first: bool| {
+        let mut out = opened(is_first, "scope");
+        write_json(&mut out, &decode::<InstrumentationScope>(&group.scope)?)?;
+        out.extend_from_slice(b",\"spans\":[");
+        Ok(out)
+    };
+    let end_group = |url: &str| {
+        let mut out = b"],\"schemaUrl\":".to_vec();
+        write_json(&mut out, &url)?;
+        out.push(b'}');
+        Ok(out)
+    };
+    let text = |text: &str| std::iter::once(Ok(Step::Text(text.as_bytes().to_vec())));
+    let mut steps =
+        text(begin).chain(steps(groups, begin_resource, begin_scope, end_group)).chain(text(&end));
+    Box::new(move |out| {
+        match steps.next().transpose()? {
+            Some(Step::Text(text)) => out.extend_from_slice(&text),
+            Some(Step::Span(span, is_first)) => {
+                if !is_first {
+                    out.push(b',');
+                }
+                let mut span = decode::<Span>(&span)?;
+                span.status.get_or_insert_default();
+                write_json(out, &span)?;
+            }
+            None => return Ok(false),
+        }
+        Ok(true)
+    })
+}
+
+/// The keys of the fields 1 to 3 of a message, all of which have a length.
+const FIELD_1: u8 = 0x0a;
+const FIELD_2: u8 = 0x12;
+const FIELD_3: u8 = 0x1a;
+/// A number in field 3, and a text in field 4, of `tempopb.TraceByIDResponse`.
+const STATUS: u8 = 0x18;
+const MESSAGE: u8 = 0x22;
+/// `tempopb.PartialStatus`
+const PARTIAL: u8 = 1;
+
+/// What a field takes whose content has so many bytes.
+fn field_len(len: usize) -> usize {
+    1 + encoded_len_varint(len as u64) + len
+}
+
+/// `schema_url`, which is left out where it is empty.
+fn url_len(url: &str) -> usize {
+    if url.is_empty() { 0 } else { field_len(url.len()) }
+}
+
+fn scope_len(group: &ScopeGroup) -> usize {
+    let spans =
+        group.spans.iter().map(|span| field_len(span.len() + status_suffix(span).len())).sum::<usize>();
+    field_len(group.scope.len()) + spans + url_len(&group.schema_url)
+}
+
+fn resource_len(group: &ResourceGroup) -> usize {
+    let scopes = group.scopes.iter().map(|scope| field_len(scope_len(scope))).sum::<usize>();
+    field_len(group.resource.len()) + scopes + url_len(&group.schema_url)
+}
+
+fn begin_field(key: u8, len: usize, out: &mut Vec<u8>) {
+    out.push(key);
+    encode_varint(len as u64, out);
+}
+
+/// A trace in protobuf: `tempopb.Trace`, whose field 1 are `ResourceSpans`, or `tempopb.TraceByIDResponse`, whose field 1
+/// is the trace; status and message have their defaults where it lacks nothing. Spans are not re-encoded.
+pub(super) fn protobuf(groups: Vec<ResourceGroup>, form: TraceEnvelope, lack: Option<String>) -> Parts {
+    let (mut begin, mut end_all) = (Vec::new(), Vec::new());
+    if let (TraceEnvelope::Enveloped, Some(lack)) = (form, lack) {
+        end_all.extend([STATUS, PARTIAL]);
+        begin_field(MESSAGE, lack.len(), &mut end_all);
+        end_all.extend_from_slice(lack.as_bytes());
+    }
+    if form == TraceEnvelope::Enveloped {
+        begin_field(FIELD_1, groups.iter().map(|group| field_len(resource_len(group))).sum(), &mut begin);
+    }
+    let message = |key: u8, len: usize, first: &Bytes| {
+        let mut out = Vec::with_capacity(first.len() + 24);
+        begin_field(key, len, &mut out);
+        begin_field(FIELD_1, first.len(), &mut out);
+        out.extend_from_slice(first);
+        out
+    };
+    let begin_resource =
+        move |group: &ResourceGroup, _| Ok(message(FIELD_1, resource_len(group), &group.resource));
+    let begin_scope = move |group: &ScopeGroup, _| Ok(message(FIELD_2, scope_len(group), &group.scope));
+    let end = |url: &str| {
+        let mut out = Vec::new();
+        if !url.is_empty() {
+            begin_field(FIELD_3, url.len(), &mut out);
+            out.extend_from_slice(url.as_bytes());
+        }
+        Ok(out)
+    };
+    let [begin, end_all] = [begin, end_all].map(|text| std::iter::once(Ok(Step::Text(text))));
+    let mut steps = begin.chain(steps(groups, begin_resource, begin_scope, end)).chain(end_all);
+    Box::new(move |out| {
+        match steps.next().transpose()? {
+            Some(Step::Text(text)) => out.extend_from_slice(&text),
+            Some(Step::Span(span, _)) => {
+                let status = status_suffix(&span);
+                begin_field(FIELD_2, span.len() + status.len(), out);
+                out.extend_from_slice(&span);
+                out.extend_from_slice(status);
+            }
+            None => return Ok(false),
+        }
+        Ok(true)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Status, TracesData};
+    use serde_json::json;
+    use tricord_model::{SpanRecord, TraceId};
+
+    use super::*;
+    use crate::stored_spans::{grouped, resource_spans};
+
+    /// Spans of two resources, one of which has two scopes.
+    fn records() -> Vec<SpanRecord> {
+        let record = |id: u8, resource: u32, scope: &str| {
+            let resource = Resource { dropped_attributes_count: resource, ..Resource::default() };
+            let scope = InstrumentationScope { name: scope.into(), ..InstrumentationScope::default() };
+            let name = "a\"b".repeat(usize::from(id));
+            let status = (id == 3).then(|| Status { code: 2, message: "failed".into() });
+            let span = Span { span_id: vec![id; 8], trace_id: vec![2; 16], name, status, ..Span::default() };
+            SpanRecord {
+                trace_id: TraceId([2; 16]),
+                span_id: [id; 8],
+                start_ns: u64::from(id),
+                end_ns: 0,
+                resource: resource.encode_to_vec().into(),
+                resource_schema_url: if id == 9 { String::new() } else { "https://r".into() },
+                scope: scope.encode_to_vec().into(),
+                scope_schema_url: if id == 3 { "https://s".into() } else { String::new() },
+                span: span.encode_to_vec().into(),
+            }
+        };
+        vec![record(1, 0, "x"), record(2, 7, ""), record(3, 0, "y"), record(90, 0, "x"), record(9, 7, "z")]
+    }
+
+    fn written(mut parts: Parts) -> Vec<u8> {
+        let mut out = Vec::new();
+        while parts(&mut out).unwrap() {}
+        out
+    }
+
+    #[test]
+    fn a_trace_reads_as_if_it_were_written_at_once() {
+        for records in [records(), records()[..1].to_vec(), vec![]] {
+            let mut expected: Vec<ResourceSpans> = resource_spans(&records).unwrap();
+            // Every span is returned with a status.
+            let scopes = expected.iter_mut().flat_map(|group| &mut group.scope_spans);
+            for span in scopes.flat_map(|scope| &mut scope.spans) {
+                span.status.get_or_insert_default();
+            }
+            let bare = written(protobuf(grouped(&records), TraceEnvelope::Bare, None));
+            assert_eq!(TracesData::decode(bare.as_slice()).unwrap().resource_spans, expected);
+            let enveloped = written(protobuf(grouped(&records), TraceEnvelope::Enveloped, None));
+            let mut rest = &enveloped[1..];
+            let len = prost::encoding::decode_varint(&mut rest).unwrap();
+            assert_eq!((enveloped[0], len as usize, rest), (0x0a, bare.len(), bare.as_slice()));
+            let partial =
+                written(protobuf(grouped(&records), TraceEnvelope::Enveloped, Some("why".to_owned())));
+            let (whole, rest) = partial.split_at(enveloped.len());
+            assert_eq!((whole, rest), (enveloped.as_slice(), &b"\x18\x01\x22\x03why"[..]));
+            let read = |form, lack: Option<&str>| -> Value {
+                let parts = super::json(grouped(&records), form, lack.map(str::to_owned));
+                serde_json::from_slice(&written(parts)).unwrap()
+            };
+            assert_eq!(read(TraceEnvelope::Bare, None), json!({ "batches": expected }));
+            assert_eq!(read(TraceEnvelope::Bare, Some("why")), json!({ "batches": expected }));
+            let trace = json!({ "resourceSpans": expected });
+            assert_eq!(read(TraceEnvelope::Enveloped, None), json!({ "trace": trace }));
+            let expected = json!({ "trace": trace, "status": "PARTIAL", "message": "why" });
+            assert_eq!(read(TraceEnvelope::Enveloped, Some("why")), expected);
+        }
+    }
+
+    #[test]
+    fn only_resources_without_attributes_get_a_service_name() {
+        let resource = Resource { dropped_attributes_count: 7, ..Resource::default() };
+        let mut group =
+            ResourceGroup { resource: resource.encode_to_vec().into(), ..ResourceGroup::default() };
+        for _ in 0..2 {
+            fill_empty_resource(&mut group);
+            let filled = decode::<Resource>(&group.resource).unwrap();
+            let keys: Vec<&str> = filled.attributes.iter().map(|pair| pair.key.as_str()).collect();
+            assert_eq!((keys, filled.dropped_attributes_count), (vec![SERVICE_NAME], 7));
+        }
+    }
+}
