@@ -1,54 +1,28 @@
 //! Who may come in at the ports of users, and how: TLS, client certificates, names with passwords, a rate, and headers of
 //! answers. The file that says it has the format of Prometheus' web configuration, so that people can use those they have.
 
-mod access;
-mod certificates;
-mod config;
-mod known;
-mod oidc;
-mod peers;
-mod refusal;
-mod renewal;
-mod tls;
-mod users;
-
-use std::collections::BTreeSet;
 use std::fmt;
-use std::pin::Pin;
-use std::sync::{Arc, LazyLock, OnceLock};
-use std::time::Instant;
+use std::sync::{Arc, OnceLock};
 
 use axum::body::Body;
 use axum::extract::{OriginalUri, Request};
-use axum::http::{HeaderName, HeaderValue, Method, Uri, header};
+use axum::http::{HeaderValue, Method, Uri, header};
 use axum::response::Response;
 use parking_lot::RwLock;
-
-use refusal::{Refusal, Refusals};
-use renewal::Renewal;
 use tricord_model::Credentials;
+use tricord_runtime::Metrics;
 
-use crate::server::is_grpc;
-use crate::{Metrics, Rate, Rates};
-pub use access::Access;
-use config::wrong;
-pub use config::{WebConfig, WebConfigError};
-pub use known::Used;
-use known::{Known, Tokens};
-pub use oidc::KeySource;
-pub(crate) use peers::Roles;
-pub use peers::{PeerStream, PeerTls};
-pub(crate) use tls::Tls;
-pub use tls::crypto;
-use users::{Login, Users};
+use crate::access::Access;
+use crate::credentials::{Known, Tokens, Used};
+use crate::oidc::{self, Fetch};
+use crate::refresh::{Later, Renewal};
+use crate::rejection::{Refusal, Refusals};
+use crate::rules::WebRules;
+use crate::tls::{Roles, Tls};
+use crate::users::Login;
 
 /// They say no more than that the process is there and ready, and those who ask for them have no password at hand.
 const OPEN_PATHS: [&str; 2] = ["/health/live", "/health/ready"];
-
-type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
-
-/// Gets the keys of an identity provider, as JSON.
-pub type Fetch = Arc<dyn Fn(KeySource) -> Later<Result<String, String>> + Send + Sync>;
 
 /// Has [`Web::set_tokens`] called with the newest tokens; answers whether that was possible.
 pub type Renew = Box<dyn Fn() -> Later<bool> + Send + Sync>;
@@ -92,16 +66,6 @@ struct InForce {
     version: u64,
 }
 
-/// What a [`WebConfig`] comes to.
-#[derive(Debug, Default)]
-pub struct WebRules {
-    tls: Option<Tls>,
-    users: Users,
-    headers: Vec<(HeaderName, HeaderValue)>,
-    rate: Option<Rate>,
-    taken: Rates,
-}
-
 impl Web {
     /// For ports that take paths as they were meant. Requests are judged by those, and nobody else may change them.
     #[must_use]
@@ -116,8 +80,9 @@ impl Web {
         Self { peers: Some(may_call), ..Self::default() }
     }
 
-    /// Whether clients may come without TLS where there is some.
-    pub(crate) fn takes_plain(&self) -> bool {
+    /// Returns whether plaintext connections are accepted although TLS is configured.
+    #[must_use]
+    pub fn takes_plain(&self) -> bool {
         self.peers.is_some() && self.in_force.read().rules.tls.as_ref().is_none_or(Tls::is_optional)
     }
 
@@ -194,15 +159,18 @@ impl Web {
         !self.in_force.read().rules.users.is_empty()
     }
 
-    /// How a connection that comes now is encrypted, if at all.
-    pub(crate) fn tls(&self) -> Option<Tls> {
+    /// Returns the TLS configuration for new connections, or `None` if TLS is off.
+    #[must_use]
+    pub fn tls(&self) -> Option<Tls> {
         self.in_force.read().rules.tls.clone()
     }
 
-    /// Lets only those in who may: `next` answers them.
-    pub(crate) async fn guarded<F: Future<Output = Response>>(
+    /// Passes the request to `next` if it is authorized, and rejects it otherwise. `is_grpc` selects the
+    /// format of the rejection. Adds the configured headers to either response.
+    pub async fn guarded<F: Future<Output = Response>>(
         &self,
         mut request: Request,
+        is_grpc: bool,
         next: impl FnOnce(Request) -> F,
     ) -> Response {
         if let Some(tidy) = self.tidy {
@@ -211,7 +179,7 @@ impl Web {
             tidy(request.uri_mut());
         }
         let now = self.now();
-        let (is_grpc, is_head) = (is_grpc(request.headers()), request.method() == Method::HEAD);
+        let is_head = request.method() == Method::HEAD;
         let mut answer = match self.admit(&now, request).await {
             Ok(request) => next(request).await,
             Err(refusal) => {
@@ -225,68 +193,7 @@ impl Web {
         }
         answer
     }
-}
 
-impl WebRules {
-    /// Whether connections are encrypted.
-    #[must_use]
-    pub fn has_tls(&self) -> bool {
-        self.tls.is_some()
-    }
-
-    /// Whether whoever comes must say who he is, by a password or by a certificate.
-    #[must_use]
-    pub fn asks_who(&self) -> bool {
-        !self.users.is_empty() || self.tls.as_ref().is_some_and(Tls::verifies_clients)
-    }
-
-    /// Who has a password.
-    #[must_use]
-    pub fn user_names(&self) -> BTreeSet<String> {
-        self.users.names().cloned().collect()
-    }
-
-    /// How other processes are called that have a certificate of the authority for clients.
-    #[must_use]
-    pub fn peer(&self) -> Option<PeerTls> {
-        self.tls.as_ref()?.peer().cloned()
-    }
-
-    /// The same for calls between processes: all need a certificate that the others take.
-    ///
-    /// # Errors
-    /// [`WebConfigError`] where there is something else, or the certificate would be refused.
-    pub fn for_peers(self) -> Result<Self, WebConfigError> {
-        if !self.users.is_empty() || self.rate.is_some() {
-            return wrong(
-                "basic_auth_users and rate_limit are for the ports of users: processes have certificates",
-            );
-        }
-        match self.tls.as_ref().and_then(Tls::peer) {
-            Some(peer) => peer.check()?,
-            None => {
-                return wrong(
-                    "tls_server_config: client_ca_file is needed, and client_auth_type RequireAndVerifyClientCert",
-                );
-            }
-        }
-        Ok(self)
-    }
-
-    /// When the certificate ends, in seconds since 1970.
-    #[must_use]
-    pub fn certificate_end_s(&self) -> Option<i64> {
-        self.tls.as_ref().and_then(Tls::end_s)
-    }
-
-    fn count(&self) -> Result<(), Refusal> {
-        static BEGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-        let Some(rate) = self.rate else { return Ok(()) };
-        self.taken.take("", 1, rate, BEGIN.elapsed()).map_err(Refusal::TooMany)
-    }
-}
-
-impl Web {
     /// Lets a request go on whose sender may do what it asks.
     async fn admit(&self, now: &InForce, mut request: Request) -> Result<Request, Refusal> {
         if OPEN_PATHS.contains(&request.uri().path()) {
@@ -341,19 +248,8 @@ impl Web {
     }
 }
 
-impl Known {
-    fn admit(&self, mut request: Request) -> Result<Request, Refusal> {
-        self.comes();
-        self.allowed.admit(&mut request).map_err(Refusal::Forbidden)?;
-        Ok(request)
-    }
-}
-
 /// The token of a header.
 fn bearer(login: &HeaderValue) -> Option<&str> {
     let (scheme, token) = login.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
-
-#[cfg(test)]
-mod tests;

@@ -5,34 +5,13 @@ use std::path::{Path, PathBuf};
 
 use axum::http::{HeaderName, HeaderValue};
 use serde::Deserialize;
-use thiserror::Error;
 use tricord_model::HumanDuration;
+use tricord_runtime::Rate;
 
-use super::tls::{self, Tls};
-use super::users::Users;
-use super::{Rate, WebRules};
-
-/// What is wrong with a web configuration.
-#[derive(Debug, Error)]
-#[error("{0}")]
-pub struct WebConfigError(pub(super) String);
-
-/// Says what is wrong.
-pub(super) fn wrong<T>(text: impl Into<String>) -> Result<T, WebConfigError> {
-    Err(WebConfigError(text.into()))
-}
-
-/// What is wrong with the form of a file, without any of its values: some are secret.
-pub(super) fn malformed(error: &tricord_yaml::Error) -> WebConfigError {
-    let text = error.to_string();
-    let value = ["invalid type: ", "invalid value: "]
-        .iter()
-        .find_map(|before| text.find(before).map(|at| at + before.len()));
-    WebConfigError(match (value, text.rfind(", expected")) {
-        (Some(value), Some(end)) if value < end => format!("{}…{}", &text[..value], &text[end..]),
-        _ => text,
-    })
-}
+use crate::error::{WebConfigError, malformed, wrong};
+use crate::rules::WebRules;
+use crate::tls::{Tls, TlsConfig};
+use crate::users::Users;
 
 /// A web configuration, as its file says it.
 #[derive(Debug, Default, Deserialize)]
@@ -42,24 +21,6 @@ pub struct WebConfig {
     http_server_config: Option<HttpConfig>,
     basic_auth_users: Option<BTreeMap<String, String>>,
     rate_limit: Option<RateLimit>,
-}
-
-#[derive(Debug, Default, PartialEq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct TlsConfig {
-    pub(super) cert: Option<String>,
-    pub(super) key: Option<String>,
-    pub(super) client_ca: Option<String>,
-    cert_file: Option<PathBuf>,
-    key_file: Option<PathBuf>,
-    client_ca_file: Option<PathBuf>,
-    pub(super) client_auth_type: Option<String>,
-    pub(super) client_allowed_sans: Option<Vec<String>>,
-    pub(super) cipher_suites: Option<Vec<String>>,
-    pub(super) curve_preferences: Option<Vec<String>>,
-    pub(super) min_version: Option<String>,
-    pub(super) max_version: Option<String>,
-    pub(super) prefer_server_cipher_suites: Option<bool>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -111,31 +72,6 @@ impl WebConfig {
             rate: self.rate_limit.as_ref().map_or(Ok(None), RateLimit::rate)?,
             ..WebRules::default()
         })
-    }
-}
-
-impl TlsConfig {
-    /// What stands in the file itself, or in another one that it names.
-    pub(super) fn pem<'a>(
-        &'a self,
-        what: tls::Pem,
-        files: &'a BTreeMap<PathBuf, Vec<u8>>,
-    ) -> Result<Option<&'a [u8]>, WebConfigError> {
-        let (key, inline, path) = match what {
-            tls::Pem::Certificate => ("cert", &self.cert, &self.cert_file),
-            tls::Pem::Key => ("key", &self.key, &self.key_file),
-            tls::Pem::ClientCa => ("client_ca", &self.client_ca, &self.client_ca_file),
-        };
-        let inline = inline.as_deref().filter(|text| !text.is_empty());
-        match (inline, path.as_ref().filter(|path| !path.as_os_str().is_empty())) {
-            (Some(_), Some(_)) => wrong(format!("{key} and {key}_file are both there: one is enough")),
-            (Some(text), None) => Ok(Some(text.as_bytes())),
-            (None, Some(path)) => match files.get(path) {
-                Some(content) => Ok(Some(content)),
-                None => wrong(format!("{key}_file: {} was not read", path.display())),
-            },
-            (None, None) => Ok(None),
-        }
     }
 }
 
@@ -192,4 +128,70 @@ fn headers(
         headers.push((name, value));
     }
     Ok(headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rules(text: &str, files: &[(&str, &str)]) -> Result<WebRules, WebConfigError> {
+        let files = files.iter().map(|(name, content)| (PathBuf::from(name), content.as_bytes().to_vec()));
+        WebConfig::read(text)?.rules(&files.collect())
+    }
+
+    #[test]
+    fn what_is_wrong_is_said() {
+        let self_signed = || {
+            let pair = rcgen::generate_simple_self_signed(["tricord.test".to_owned()]).unwrap();
+            (pair.cert.pem(), pair.signing_key.serialize_pem())
+        };
+        let (certificate, key) = self_signed();
+        let (authority, other_key) = self_signed();
+        let files =
+            [("c", &*certificate), ("k", &*key), ("k2", &*other_key), ("ca", &*authority), ("no", "no")];
+        let tls = |more: &str| format!("tls_server_config: {{cert_file: c, key_file: k, {more}}}");
+        for text in [
+            "",
+            "tls_server_config:\n",
+            "tls_server_config: {}",
+            "basic_auth_users:",
+            &tls("client_auth_type: RequireAndVerifyClientCert, client_ca_file: ca"),
+            &tls("client_auth_type: RequestClientCert"),
+            &tls("cipher_suites: [TLS_RSA_WITH_AES_128_CBC_SHA, TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]"),
+            &tls("curve_preferences: [CurveP521, CurveP256], min_version: TLS13"),
+            "http_server_config: {http2: false, headers: {X-Frame-Options: deny, Strict-Transport-Security: max-age=1}}",
+            "rate_limit: {interval: 1s, burst: 5}",
+        ] {
+            assert!(rules(text, &files).is_ok(), "{text}: {:?}", rules(text, &files));
+        }
+        for (text, why) in [
+            ("tls: {}", "unknown field"),
+            ("tls_server_config: {cert_file: c}", "key is needed"),
+            ("tls_server_config: {key_file: k}", "certificate is needed"),
+            ("tls_server_config: {cert_file: c, key_file: k2}", "not that of the certificate"),
+            ("tls_server_config: {cert_file: no, key_file: k}", "no certificate"),
+            ("tls_server_config: {cert_file: c, key_file: no}", "key"),
+            ("tls_server_config: {cert_file: c, cert: x, key_file: k}", "one is enough"),
+            (&tls("client_ca_file: ca"), "asks for none"),
+            (&tls("client_auth_type: RequireAndVerifyClientCert"), "client_ca"),
+            (&tls("client_auth_type: Maybe"), "Maybe"),
+            (&tls("min_version: TLS10"), "TLS12"),
+            (&tls("min_version: TLS13, max_version: TLS12"), "above"),
+            (&tls("min_version: SSL"), "SSL"),
+            (&tls("cipher_suites: [TLS_RSA_WITH_AES_128_CBC_SHA]"), "safe enough"),
+            (&tls("cipher_suites: [TLS_MINE]"), "TLS_MINE"),
+            (&tls("curve_preferences: [P1]"), "P1"),
+            ("http_server_config: {headers: {X-Frame-Options: perhaps}}", "sameorigin"),
+            ("http_server_config: {headers: {X-Mine: a}}", "X-Mine"),
+            ("basic_auth_users: {ann: secret}", "bcrypt"),
+            ("basic_auth_users: 'ann: secret'", "expected a map"),
+            ("basic_auth_users: {'ann:secret': x}", "ann"),
+            ("rate_limit: {interval: soon, burst: 5}", "interval"),
+            ("rate_limit: {interval: 1s}", "burst"),
+        ] {
+            let error = rules(text, &files).map(drop).unwrap_err().to_string();
+            assert!(error.contains(why), "{text} says {error}");
+            assert!(!error.contains("secret"), "{error}");
+        }
+    }
 }

@@ -4,19 +4,21 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use axum::extract::Request;
 use sha2::{Digest, Sha256};
 use tricord_model::{Credential, Credentials};
+use tricord_runtime::now_ms;
 
-use super::access::Allowed;
-use crate::now_ms;
+use crate::permissions::Allowed;
+use crate::rejection::Refusal;
 
 /// Somebody by one of his secrets.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(crate) struct Known {
     name: String,
     /// The first digits of the secret's hash; empty for a password.
     secret: String,
-    pub(super) allowed: Allowed,
+    pub(crate) allowed: Allowed,
     /// In seconds since 1970; 0 for never since this process began.
     used_s: AtomicI64,
 }
@@ -33,32 +35,34 @@ pub struct Used {
 }
 
 impl Known {
-    pub(super) fn new(name: &str, secret: String, allowed: Allowed) -> Self {
+    pub(crate) fn new(name: &str, secret: String, allowed: Allowed) -> Self {
         Self { name: name.to_owned(), secret, allowed, used_s: AtomicI64::new(0) }
     }
 
-    /// He comes in now.
-    pub(super) fn comes(&self) {
+    /// Records the use of this credential and checks that it permits the request.
+    pub(crate) fn admit(&self, mut request: Request) -> Result<Request, Refusal> {
         self.used_s.store(now_ms() / 1000, Ordering::Relaxed);
+        self.allowed.admit(&mut request).map_err(Refusal::Forbidden)?;
+        Ok(request)
     }
 
-    pub(super) fn used(&self) -> Option<Used> {
+    pub(crate) fn used(&self) -> Option<Used> {
         let last_s = self.used_s.load(Ordering::Relaxed);
         (last_s > 0).then(|| Used { name: self.name.clone(), secret: self.secret.clone(), last_s })
     }
 
-    pub(super) fn after(&self, former: &Self) {
+    pub(crate) fn after(&self, former: &Self) {
         self.used_s.fetch_max(former.used_s.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 }
 
 /// Tokens by their hashes.
 #[derive(Debug, Default)]
-pub(super) struct Tokens(HashMap<[u8; 32], Arc<Known>>);
+pub(crate) struct Tokens(HashMap<[u8; 32], Arc<Known>>);
 
 impl Tokens {
     /// Those that the metadata group keeps.
-    pub(super) fn of(credentials: &Credentials) -> Self {
+    pub(crate) fn of(credentials: &Credentials) -> Self {
         let mut tokens = Self::default();
         for (name, of) in credentials {
             let allowed = Allowed::new(of.tenants.clone(), of.rights.clone());
@@ -70,7 +74,7 @@ impl Tokens {
     }
 
     /// Adds one; answers whether its hash is one, and new.
-    pub(super) fn add(&mut self, name: &str, hash: &str, allowed: &Allowed) -> bool {
+    pub(crate) fn add(&mut self, name: &str, hash: &str, allowed: &Allowed) -> bool {
         let mut digest = [0; 32];
         if hex::decode_to_slice(hash, &mut digest).is_err() || self.0.contains_key(&digest) {
             return false;
@@ -80,20 +84,20 @@ impl Tokens {
         true
     }
 
-    pub(super) fn get(&self, token: &str) -> Option<&Arc<Known>> {
+    pub(crate) fn get(&self, token: &str) -> Option<&Arc<Known>> {
         self.0.get(&<[u8; 32]>::from(Sha256::digest(token)))
     }
 
-    pub(super) fn known(&self) -> impl Iterator<Item = &Arc<Known>> {
+    pub(crate) fn known(&self) -> impl Iterator<Item = &Arc<Known>> {
         self.0.values()
     }
 
-    pub(super) fn allowed(&self) -> impl Iterator<Item = &Allowed> {
+    pub(crate) fn allowed(&self) -> impl Iterator<Item = &Allowed> {
         self.0.values().map(|known| &known.allowed)
     }
 
     /// Takes over when each was last used.
-    pub(super) fn after(&self, former: &Self) {
+    pub(crate) fn after(&self, former: &Self) {
         for (hash, known) in &self.0 {
             former.0.get(hash).into_iter().for_each(|former| known.after(former));
         }

@@ -15,12 +15,15 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
 use tricord_model::Right;
+use tricord_runtime::{Seldom, redact_url};
 
-use super::access::Allowed;
-use super::config::{WebConfigError, wrong};
-use super::renewal::{Renewal, meanwhile};
-use super::{Fetch, Refusal};
-use crate::{Seldom, redact_url};
+use crate::error::{WebConfigError, wrong};
+use crate::permissions::Allowed;
+use crate::refresh::{Later, Renewal, meanwhile};
+use crate::rejection::Refusal;
+
+/// Differs from the module path so that existing `--log` filters keep matching.
+const LOG_TARGET: &str = "tricord_runtime::web::oidc";
 
 /// How long keys are used before they are asked for again.
 const KEYS_FOR: Duration = Duration::from_secs(300);
@@ -46,7 +49,7 @@ const ALGORITHMS: [Algorithm; 9] = [
 /// What the access file says of an identity provider.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct OidcConfig {
+pub(crate) struct OidcConfig {
     /// As tokens name it; its keys are found behind it.
     issuer: String,
     /// For whom tokens are.
@@ -71,7 +74,7 @@ struct Grant {
 
 /// An identity provider.
 #[derive(Debug)]
-pub(super) struct Oidc {
+pub(crate) struct Oidc {
     config: Arc<OidcConfig>,
     /// What each grant allows, in their order.
     allowed: Vec<Allowed>,
@@ -84,6 +87,9 @@ struct Keys {
     known: RwLock<Option<(Instant, Arc<JwkSet>)>>,
     renewal: Renewal,
 }
+
+/// Gets the keys of an identity provider, as JSON.
+pub type Fetch = Arc<dyn Fn(KeySource) -> Later<Result<String, String>> + Send + Sync>;
 
 /// Where an identity provider's keys are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,7 +118,7 @@ impl KeySource {
 }
 
 impl Oidc {
-    pub(super) fn new(config: OidcConfig) -> Result<Self, WebConfigError> {
+    pub(crate) fn new(config: OidcConfig) -> Result<Self, WebConfigError> {
         for address in std::iter::once(&config.issuer).chain(&config.keys_url) {
             KeySource::check(address).map_err(|why| WebConfigError(format!("oidc: {why}")))?;
         }
@@ -125,12 +131,12 @@ impl Oidc {
         Ok(Self { config: Arc::new(config), allowed, keys: Arc::default(), rejection_log })
     }
 
-    pub(super) fn allowed(&self) -> impl Iterator<Item = &Allowed> {
+    pub(crate) fn allowed(&self) -> impl Iterator<Item = &Allowed> {
         self.allowed.iter()
     }
 
     /// Takes over the keys of the same issuer.
-    pub(super) fn after(&mut self, former: &Self) {
+    pub(crate) fn after(&mut self, former: &Self) {
         let of = |oidc: &Self| (oidc.config.issuer.clone(), oidc.config.keys_url.clone());
         if of(self) == of(former) {
             self.keys = Arc::clone(&former.keys);
@@ -138,7 +144,7 @@ impl Oidc {
     }
 
     /// Lets a request go on whose sender has a token of the issuer.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         &self,
         token: &str,
         fetch: Option<&Fetch>,
@@ -163,7 +169,7 @@ impl Oidc {
     /// Logs why a token was rejected, at a limited rate. `reason` must not contain any part of the token.
     fn log_rejection(&self, reason: &str) {
         if let Some(suppressed) = self.rejection_log.happened() {
-            tracing::warn!(reason, suppressed, "OIDC token rejected");
+            tracing::warn!(target: LOG_TARGET, reason, suppressed, "OIDC token rejected");
         }
     }
 
@@ -248,7 +254,7 @@ async fn renew(
             }
             Err(error) => {
                 let issuer = redact_url(&config.issuer);
-                tracing::warn!(issuer, error, "the identity provider gives no keys");
+                tracing::warn!(target: LOG_TARGET, issuer, error, "the identity provider gives no keys");
                 false
             }
         }
@@ -293,7 +299,7 @@ impl Grant {
 }
 
 /// Whether a token is one that says itself whose it is.
-pub(super) fn is_signed(token: &str) -> bool {
+pub(crate) fn is_signed(token: &str) -> bool {
     token.starts_with("ey") && token.bytes().filter(|byte| *byte == b'.').count() == 2
 }
 
@@ -306,9 +312,9 @@ mod tests {
     use base64::engine::general_purpose::URL_SAFE_NO_PAD;
     use jsonwebtoken::{EncodingKey, Header, encode};
     use serde_json::json;
+    use tricord_runtime::now_ms;
 
     use super::*;
-    use crate::now_ms;
 
     struct Issuer {
         key: rcgen::KeyPair,

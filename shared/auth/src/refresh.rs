@@ -1,6 +1,7 @@
 //! Asking elsewhere for what is new, for requests that cannot be judged without: a wrong no costs senders their data.
 
 use std::future::Future;
+use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
@@ -11,9 +12,12 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// How long nobody is asked who has just failed to answer.
 const FAILED_FOR: Duration = Duration::from_secs(1);
 
+/// The future that a refresh callback returns.
+pub(crate) type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
 /// When was last asked.
 #[derive(Debug)]
-pub(super) struct Renewal {
+pub(crate) struct Renewal {
     asked: Mutex<Asked>,
     pause: Duration,
     failed_for: Duration,
@@ -34,7 +38,7 @@ struct Asked {
 
 impl Renewal {
     /// Whether something is known as it was at a time, or later, or what is wanted of it is there. One asks for all who wait.
-    pub(super) async fn since(
+    pub(crate) async fn since(
         &self,
         time: Instant,
         is_there: impl Fn() -> bool,
@@ -61,14 +65,14 @@ impl Renewal {
 }
 
 /// Runs a question that nobody waits for.
-pub(super) fn meanwhile(work: impl Future<Output = ()> + Send + 'static) {
+pub(crate) fn meanwhile(work: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(work);
 }
 
 #[cfg(test)]
 impl Renewal {
     /// One that asks again at once.
-    pub(super) fn impatient() -> Self {
+    pub(crate) fn impatient() -> Self {
         Self { pause: Duration::ZERO, failed_for: Duration::ZERO, ..Self::default() }
     }
 }

@@ -8,8 +8,7 @@ use axum::response::{IntoResponse, Response};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-
-use crate::Metrics;
+use tricord_runtime::Metrics;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct Because {
@@ -18,22 +17,22 @@ struct Because {
 
 /// How many requests were refused, by reason.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Refusals(Family<Because, Counter>);
+pub(crate) struct Refusals(Family<Because, Counter>);
 
 impl Refusals {
-    pub(super) fn new(metrics: &Metrics) -> Self {
+    pub(crate) fn new(metrics: &Metrics) -> Self {
         let help = "Requests that were refused before anything was done for them";
         Self(metrics.family("tricord_web_refused_total", help))
     }
 
-    pub(super) fn count(&self, refusal: &Refusal) {
+    pub(crate) fn count(&self, refusal: &Refusal) {
         self.0.get_or_create(&Because { reason: refusal.reason() }).inc();
     }
 }
 
 /// Why a request goes no further.
 #[derive(Debug)]
-pub(super) enum Refusal {
+pub(crate) enum Refusal {
     /// Senders drop what is refused like this.
     Unknown,
     /// And like this; it says why.
@@ -68,7 +67,7 @@ impl Refusal {
         }
     }
 
-    pub(super) fn http(self) -> Response {
+    pub(crate) fn http(self) -> Response {
         let (status, name, value) = match &self {
             Self::Unknown => {
                 (StatusCode::UNAUTHORIZED, header::WWW_AUTHENTICATE, r#"Basic realm="tricord""#.to_owned())
@@ -85,7 +84,7 @@ impl Refusal {
         (status, [(name, value)], format!("{}\n", self.text())).into_response()
     }
 
-    pub(super) fn grpc(self) -> Response {
+    pub(crate) fn grpc(self) -> Response {
         let text = self.text();
         let status = match &self {
             Self::Unknown => tonic::Status::unauthenticated(text),

@@ -1,5 +1,9 @@
 //! TLS as a web configuration asks for it.
 
+mod certificates;
+mod config;
+mod peers;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,24 +15,18 @@ use rustls::{NamedGroup, ServerConfig, SupportedCipherSuite, SupportedProtocolVe
 use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::certificates::{Asked, verifier};
-use super::config::{TlsConfig, WebConfigError, wrong};
-use super::peers::PeerTls;
+use crate::error::{WebConfigError, wrong};
+use certificates::{Asked, verifier};
+use config::Pem;
+pub(crate) use config::TlsConfig;
+pub use peers::{PeerStream, PeerTls, Roles};
 
-pub(super) type Certificate = CertificateDer<'static>;
-pub(super) type Key = PrivateKeyDer<'static>;
+pub(crate) type Certificate = CertificateDer<'static>;
+pub(crate) type Key = PrivateKeyDer<'static>;
 
-/// What comes as PEM.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Pem {
-    Certificate,
-    Key,
-    ClientCa,
-}
-
-/// How connections are encrypted.
+/// The TLS configuration of a listener.
 #[derive(Clone)]
-pub(crate) struct Tls {
+pub struct Tls {
     acceptor: TlsAcceptor,
     /// For ports that need HTTP/2, whatever is said of that.
     grpc: TlsAcceptor,
@@ -45,7 +43,7 @@ impl std::fmt::Debug for Tls {
 }
 
 impl Tls {
-    pub(super) fn new(
+    pub(crate) fn new(
         config: &TlsConfig,
         files: &BTreeMap<PathBuf, Vec<u8>>,
         has_http2: bool,
@@ -105,27 +103,28 @@ impl Tls {
         Ok(Self { acceptor, grpc, asked, end_s, peer })
     }
 
-    /// Who begins TLS with clients.
-    pub(crate) fn acceptor(&self, is_grpc: bool) -> &TlsAcceptor {
+    /// Returns the acceptor for client handshakes. The one for gRPC always offers HTTP/2.
+    #[must_use]
+    pub fn acceptor(&self, is_grpc: bool) -> &TlsAcceptor {
         if is_grpc { &self.grpc } else { &self.acceptor }
     }
 
     /// How others are called that have a certificate of the same authority.
-    pub(super) fn peer(&self) -> Option<&PeerTls> {
+    pub(crate) fn peer(&self) -> Option<&PeerTls> {
         self.peer.as_ref()
     }
 
     /// Whether clients may come without a certificate.
-    pub(super) fn is_optional(&self) -> bool {
+    pub(crate) fn is_optional(&self) -> bool {
         self.asked == Asked::VerifiedIfGiven
     }
 
     /// Whether all clients have a certificate that was verified.
-    pub(super) fn verifies_clients(&self) -> bool {
+    pub(crate) fn verifies_clients(&self) -> bool {
         self.asked == Asked::Verified
     }
 
-    pub(super) fn end_s(&self) -> Option<i64> {
+    pub(crate) fn end_s(&self) -> Option<i64> {
         self.end_s
     }
 }

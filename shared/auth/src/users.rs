@@ -12,9 +12,9 @@ use bcrypt::HashParts;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::{Mutex as Turn, OnceCell};
+use tricord_runtime::blocking;
 
-use super::config::{WebConfigError, wrong};
-use crate::blocking;
+use crate::error::{WebConfigError, wrong};
 
 /// More wait for no turn: it would take them longer than senders wait.
 const MAX_WAITING: usize = 100;
@@ -23,7 +23,7 @@ const MAX_ANSWERS: usize = 1000;
 
 /// Who may come in. Without anybody all may.
 #[derive(Default)]
-pub(super) struct Users {
+pub(crate) struct Users {
     hashes: BTreeMap<String, String>,
     answers: Arc<Answers>,
 }
@@ -37,7 +37,7 @@ struct Answers {
 
 /// What is known of who comes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Login {
+pub(crate) enum Login {
     /// By this name; nobody is asked for one where there are no users.
     Known(Option<String>),
     Unknown,
@@ -53,7 +53,7 @@ impl fmt::Debug for Users {
 
 impl Users {
     /// Those with these hashes.
-    pub(super) fn new(hashes: BTreeMap<String, String>) -> Result<Self, WebConfigError> {
+    pub(crate) fn new(hashes: BTreeMap<String, String>) -> Result<Self, WebConfigError> {
         for (name, hash) in &hashes {
             if name.is_empty() || name.contains(':') {
                 let begin = name.split(':').next().unwrap_or_default();
@@ -70,16 +70,16 @@ impl Users {
         Ok(Self { hashes, ..Self::default() })
     }
 
-    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
         self.hashes.keys()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.hashes.is_empty()
     }
 
     /// Whether what a request says of its sender is right.
-    pub(super) async fn judge(&self, said: Option<&HeaderValue>) -> Login {
+    pub(crate) async fn judge(&self, said: Option<&HeaderValue>) -> Login {
         if self.is_empty() {
             return Login::Known(None);
         }
@@ -107,7 +107,7 @@ impl Users {
     }
 
     /// Takes over what another file's users have learnt.
-    pub(super) fn after(&mut self, former: &Self) {
+    pub(crate) fn after(&mut self, former: &Self) {
         self.answers = Arc::clone(&former.answers);
     }
 }

@@ -9,7 +9,7 @@ pub enum ErrorKind {
     Machine,
 }
 
-/// A failure of the process' surroundings, with what to do about it in its text.
+/// A failure to listen or serve. The message includes the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A listen address that is not `HOST:PORT` or does not resolve.
@@ -43,14 +43,6 @@ pub enum Error {
         /// The system's reason.
         source: std::io::Error,
     },
-    /// A log filter that cannot be parsed.
-    #[error("log filter {filter:?}: {reason}; write it as `info` or `info,tricord_querier=debug`")]
-    LogFilter {
-        /// The filter as given.
-        filter: String,
-        /// Why it cannot be used.
-        reason: String,
-    },
     /// A listener failed while serving.
     #[error("serving failed: {0}")]
     Serve(#[from] std::io::Error),
@@ -61,7 +53,7 @@ impl Error {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Address { .. } | Self::PortTaken { .. } | Self::LogFilter { .. } => ErrorKind::Setting,
+            Self::Address { .. } | Self::PortTaken { .. } => ErrorKind::Setting,
             Self::Listen { .. } | Self::Serve(_) => ErrorKind::Machine,
         }
     }

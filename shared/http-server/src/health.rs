@@ -10,8 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use parking_lot::RwLock;
 use serde_json::{Map, Value, json};
-
-use crate::metrics::Metrics;
+use tricord_runtime::Metrics;
 
 type Check = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
 

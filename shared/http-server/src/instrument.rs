@@ -17,9 +17,8 @@ use tower::layer::layer_fn;
 use tracing::field::Empty;
 use tracing::{Instrument, Span};
 use tricord_model::Tenant;
-
-use super::span::is_collected;
-use crate::metrics::{Metrics, latency_histogram};
+use tricord_runtime::{Metrics, latency_histogram};
+use tricord_telemetry::is_collecting_spans;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct RouteLabels {
@@ -97,7 +96,7 @@ impl Service<Request> for Observed {
             let response = answer.await?;
             let status = response.status();
             // Nothing is logged after this: it is for Tricord's own traces alone.
-            if is_collected() {
+            if is_collecting_spans() {
                 span.record("http.response.status_code", u64::from(status.as_u16()));
                 if status.is_server_error() {
                     span.record("otel.status", "error");

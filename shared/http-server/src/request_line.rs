@@ -272,9 +272,11 @@ mod tests {
     use axum::extract::RawQuery;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
+    use tricord_auth::Web;
+    use tricord_runtime::Shutdown;
 
     use super::*;
-    use crate::{Shutdown, Web, bind, serve_http};
+    use crate::{bind, serve_http};
 
     /// Sends pieces over one connection, each when all answers to those before have come, and returns what came.
     async fn talk(pieces: &[(&[u8], &str)]) -> String {

@@ -1,11 +1,11 @@
 //! Listening and serving: HTTP/1 and HTTP/2 on every port, with bounds on connections and on slow clients, panics
 //! turned into answers, and a drain on shutdown. gRPC is served the same way, since a tonic service is an HTTP service.
 
-mod answering;
-mod begin;
-mod doors;
-mod unread;
-mod waiting;
+mod drain_body;
+mod idle_timeout;
+mod service;
+mod tls_accept;
+mod wrong_protocol;
 
 use std::io;
 use std::sync::{Arc, LazyLock};
@@ -20,19 +20,21 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tricord_auth::{Roles, Web};
+use tricord_runtime::{Seldom, Shutdown};
 
 use crate::error::Error;
 use crate::request_line::RequestLines;
-use crate::seldom::Seldom;
-use crate::shutdown::Shutdown;
-use crate::stalled::Stalled;
-use crate::web::{Roles, Web};
-pub use answering::panic_text;
-use answering::{Answering, Routes, fixed};
-use begin::Begun;
-use waiting::{Overdue, Socket, Waiting};
+use crate::write_timeout::Stalled;
+use idle_timeout::{Overdue, Socket, Waiting};
+pub use service::panic_text;
+use service::{Answering, Routes, fixed};
+use tls_accept::Begun;
 
-pub use doors::{grpc_only, grpc_unimplemented, is_grpc};
+pub use wrong_protocol::{grpc_only, grpc_unimplemented, is_grpc};
+
+/// Differs from the module path so that existing `--log` filters keep matching.
+const LOG_TARGET: &str = "tricord_runtime::server";
 
 /// Bounds of one listener.
 #[derive(Clone, Copy, Debug)]
@@ -130,7 +132,7 @@ pub async fn serve_grpc(
     shutdown: Shutdown,
     web: Web,
 ) -> Result<(), Error> {
-    let router = routes.into_axum_router().fallback(doors::no_service);
+    let router = routes.into_axum_router().fallback(wrong_protocol::no_service);
     // Streams that follow the shard map never end by themselves: a peer that goes away must not wait for them.
     let limits =
         ServerLimits { drain_timeout: Duration::from_secs(5), is_grpc: true, ..ServerLimits::default() };
@@ -172,7 +174,7 @@ async fn serve_routes(
             Ok(accepted) => accepted,
             Err(error) if is_passing(&error) => {
                 // Out of file descriptors, mostly: wait for connections to close instead of spinning.
-                tracing::warn!(%error, "cannot accept a connection");
+                tracing::warn!(target: LOG_TARGET, %error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -191,9 +193,9 @@ async fn serve_routes(
             let Some(tls) = tls else {
                 return served.converse(Stalled::new(stream, limits.write_timeout), speaks_tls).await;
             };
-            match begin::begin(&tls, takes_plain, stream, limits).await {
+            match tls_accept::begin(&tls, takes_plain, stream, limits).await {
                 Some(Begun::Encrypted(stream)) => {
-                    let roles = Roles::of(stream.get_ref().1.peer_certificates());
+                    let roles = Roles::from_certificates(stream.get_ref().1.peer_certificates());
                     served.called_by(roles).converse(*stream, || ()).await;
                 }
                 Some(Begun::Plain(stream)) => served.converse(stream, || ()).await,
@@ -205,6 +207,7 @@ async fn serve_routes(
     let drained = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(limits.drain_timeout, drained).await.is_err() {
         tracing::warn!(
+            target: LOG_TARGET,
             connections = connections.len(),
             "connections still busy after the drain time are cut"
         );
@@ -241,7 +244,7 @@ impl Served {
         let result = tokio::select! {
             result = connection.as_mut() => result,
             overdue = waiting.too_long(&limits, || room.available_permits() <= limits.connections / 8) => match overdue {
-                Overdue::Head => return tracing::debug!("a request's head did not end: its connection is closed"),
+                Overdue::Head => return tracing::debug!(target: LOG_TARGET, "a request's head did not end: its connection is closed"),
                 Overdue::Idle => {
                     // A request that comes at this moment is still answered.
                     connection.as_mut().graceful_shutdown();
@@ -254,7 +257,7 @@ impl Served {
             }
         };
         if let Err(error) = result {
-            tracing::debug!(error, "connection ended");
+            tracing::debug!(target: LOG_TARGET, error, "connection ended");
         }
     }
 }
@@ -301,6 +304,7 @@ fn speaks_tls() {
     static TOLD: LazyLock<Seldom> = LazyLock::new(|| Seldom::every(Duration::from_secs(60)));
     if let Some(others) = TOLD.happened() {
         tracing::warn!(
+            target: LOG_TARGET,
             others,
             "a client speaks TLS to a port without it: give it http:// (an OpenTelemetry Collector `tls: {{insecure: true}}`)"
         );
@@ -314,5 +318,7 @@ fn is_passing(error: &io::Error) -> bool {
         || matches!(error.raw_os_error(), Some(23 | 24 | 105 | 12))
 }
 
+#[cfg(test)]
+mod auth_tests;
 #[cfg(test)]
 mod tests;

@@ -8,7 +8,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::RwLock;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
-use tricord_runtime::PeerTls;
+use tricord_auth::PeerTls;
 use tricord_wire::{DataNode, Error, ErrorKind, Metadata, RemoteDataNode, RemoteMetadata};
 
 /// How long a connection may take to open.

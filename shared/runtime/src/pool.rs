@@ -10,8 +10,8 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tricord_model::Tenant;
 
-use crate::counted::Counted;
 use crate::fair;
+use crate::gauge_guard::Counted;
 use crate::metrics::Metrics;
 
 /// A bounded pool over tokio's blocking threads. Separate kinds of work take separate pools, so that queries cannot

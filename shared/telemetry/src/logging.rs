@@ -9,8 +9,15 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
 
-use crate::error::Error;
-use crate::telemetry::{Collected, LineLayer, SpanLayer};
+use crate::self_monitoring::{Collected, LineLayer, SpanLayer};
+
+/// A log filter that cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+#[error("log filter {filter:?}: {reason}; write it as `info` or `info,tricord_querier=debug`")]
+pub struct LogFilterError {
+    filter: String,
+    reason: String,
+}
 
 /// How log lines look.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -28,7 +35,11 @@ pub enum LogFormat {
 ///
 /// # Errors
 /// When the filter cannot be parsed. A second call leaves the first one's logging as it is.
-pub fn init_logging(format: LogFormat, filter: &str, collected: Option<Collected>) -> Result<(), Error> {
+pub fn init_logging(
+    format: LogFormat,
+    filter: &str,
+    collected: Option<Collected>,
+) -> Result<(), LogFilterError> {
     let parsed = parse_filter(filter)?;
     let lines = match format {
         LogFormat::Text => {
@@ -55,12 +66,12 @@ pub fn init_logging(format: LogFormat, filter: &str, collected: Option<Collected
 /// Whether a log filter can be understood.
 ///
 /// # Errors
-/// [`Error::LogFilter`] with what is wrong.
-pub fn check_log_filter(filter: &str) -> Result<(), Error> {
+/// If the filter cannot be parsed.
+pub fn check_log_filter(filter: &str) -> Result<(), LogFilterError> {
     parse_filter(filter).map(|_| ())
 }
 
-fn parse_filter(filter: &str) -> Result<EnvFilter, Error> {
+fn parse_filter(filter: &str) -> Result<EnvFilter, LogFilterError> {
     // openraft tells every step of an election at level info, and several errors a second while a member is away,
     // which the metadata service tells once itself; whoever wants more names it. What the verifier of certificates says
     // stands in the error as well.
@@ -69,5 +80,5 @@ fn parse_filter(filter: &str) -> Result<EnvFilter, Error> {
     EnvFilter::builder()
         .with_default_directive(LevelFilter::INFO.into())
         .parse(quieter)
-        .map_err(|error| Error::LogFilter { filter: filter.to_owned(), reason: error.to_string() })
+        .map_err(|error| LogFilterError { filter: filter.to_owned(), reason: error.to_string() })
 }

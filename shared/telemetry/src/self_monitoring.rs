@@ -5,7 +5,6 @@
 //! that storing telemetry causes must not make more of it.
 
 mod line;
-mod middleware;
 mod span;
 
 use std::pin::pin;
@@ -18,14 +17,15 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, Key
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
-
-use crate::metrics::Metrics;
-use crate::shutdown::Shutdown;
+use tricord_runtime::{Metrics, Shutdown};
 
 pub use line::LineBuffer;
 pub(crate) use line::LineLayer;
-pub use middleware::traced;
-pub use span::{SpanBuffer, SpanLayer, current_trace_id, current_traceparent};
+pub(crate) use span::SpanLayer;
+pub use span::{SpanBuffer, current_trace_id, current_traceparent, is_collecting_spans};
+
+/// Differs from the module path so that existing `--log` filters keep matching.
+const LOG_TARGET: &str = "tricord_runtime::telemetry";
 
 /// The target of spans that are collected: `info_span!(target: "tricord::request", …)`.
 ///
@@ -84,7 +84,7 @@ const LINES_EVERY: Duration = Duration::from_secs(1);
 const LAST_LIMIT: Duration = Duration::from_secs(2);
 
 /// Hands metrics and spans to the sink at every interval, log lines at least every second, and all once more at shutdown.
-pub async fn run(
+pub async fn run_self_monitoring(
     metrics: Metrics,
     collected: Collected,
     source: Source,
@@ -124,7 +124,7 @@ async fn keep<F: Future<Output = ()>>(interval: Duration, shutdown: &Shutdown, w
     };
     // The cluster may be stopping too: then nobody takes the last of it, and the stop must not wait.
     if tokio::time::timeout(LAST_LIMIT, rest).await.is_err() {
-        tracing::debug!("the last own telemetry was not taken in time");
+        tracing::debug!(target: LOG_TARGET, "the last own telemetry was not taken in time");
     }
 }
 
@@ -277,7 +277,8 @@ mod tests {
             collected.lines.push(LogRecord::default(), 1);
         }
         shutdown.trigger();
-        run(metrics, collected, source(), sink.clone(), Duration::from_secs(3600), shutdown).await;
+        run_self_monitoring(metrics, collected, source(), sink.clone(), Duration::from_secs(3600), shutdown)
+            .await;
         let last = sink.metrics.lock().last().unwrap().clone();
         for (name, value) in
             [("things", 1), ("own_spans_dropped", 2), ("own_log_lines_dropped", 2), ("own_log_lines", 10)]

@@ -20,8 +20,11 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::certificates::names;
-use super::config::{WebConfigError, wrong};
-use super::tls::{Certificate, Key};
+use super::{Certificate, Key};
+use crate::error::{WebConfigError, wrong};
+
+/// Differs from the module path so that existing `--log` filters keep matching.
+const LOG_TARGET: &str = "tricord_runtime::web::peers";
 
 /// For opening a connection to any of a host's addresses. Whoever calls waits a little longer.
 const PATIENCE: Duration = Duration::from_millis(800);
@@ -31,11 +34,12 @@ const ROLE_URI: (&str, &str) = ("spiffe://", "/tricord-");
 
 /// The roles of whoever is at the other end of a connection, where his certificate names some.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Roles(pub(crate) Arc<[String]>);
+pub struct Roles(pub(crate) Arc<[String]>);
 
 impl Roles {
-    /// Those of the certificates that were shown.
-    pub(crate) fn of(shown: Option<&[Certificate]>) -> Option<Self> {
+    /// Returns the roles named in the peer's leaf certificate, or `None` if it names none.
+    #[must_use]
+    pub fn from_certificates(shown: Option<&[Certificate]>) -> Option<Self> {
         let names = names(shown?.first()?);
         let role = |name: &String| {
             let (before, role) = name.strip_prefix(ROLE_URI.0)?.rsplit_once(ROLE_URI.1)?;
@@ -93,7 +97,7 @@ impl PeerTls {
     }
 
     /// Whether others take the certificate, from who calls and from who is called.
-    pub(super) fn check(&self) -> Result<(), WebConfigError> {
+    pub(crate) fn check(&self) -> Result<(), WebConfigError> {
         let Some((own, others)) = self.own.split_first() else {
             return wrong("tls_server_config: cert is empty");
         };
@@ -144,6 +148,7 @@ impl PeerTls {
             Err(error) if self.is_optional => {
                 if !speaks_plain(&error) {
                     tracing::warn!(
+                        target: LOG_TARGET,
                         %error, host, port,
                         "a process of the cluster is called without TLS, as a certificate is refused: mend that before \
                          client_auth_type becomes RequireAndVerifyClientCert"
@@ -152,7 +157,7 @@ impl PeerTls {
                 Ok(PeerStream::Plain(open().await?))
             }
             Err(error) => {
-                tracing::warn!(%error, host, port, "no TLS with another process of the cluster");
+                tracing::warn!(target: LOG_TARGET, %error, host, port, "no TLS with another process of the cluster");
                 Err(error)
             }
         }

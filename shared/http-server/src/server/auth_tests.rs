@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::{get, post};
@@ -11,9 +12,10 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tricord_auth::{Web, WebConfig, WebConfigError, WebRules, crypto};
+use tricord_runtime::{Metrics, Shutdown};
 
-use super::*;
-use crate::{Shutdown, bind, serve_http};
+use super::{bind, serve_http};
 
 /// `secret`, by bcrypt with the least cost.
 const HASH: &str = "$2b$04$J3x4u.LTFnDuvPQ8dLNhS.DB5ktliRcfoovAeupe0T5dKhIr2PzTW";
@@ -88,59 +90,6 @@ async fn ask(address: SocketAddr, request: &str) -> String {
     String::from_utf8_lossy(&answer).into_owned()
 }
 
-#[test]
-fn what_is_wrong_is_said() {
-    let signed = Signed::new();
-    let (certificate, key) = signed.sign("tricord.test");
-    let (_, other_key) = signed.sign("tricord.test");
-    let authority = signed.authority.pem();
-    let files = [("c", &*certificate), ("k", &*key), ("k2", &*other_key), ("ca", &*authority), ("no", "no")];
-    let tls = |more: &str| format!("tls_server_config: {{cert_file: c, key_file: k, {more}}}");
-    for text in [
-        "",
-        "tls_server_config:\n",
-        "tls_server_config: {}",
-        "basic_auth_users:",
-        &tls("client_auth_type: RequireAndVerifyClientCert, client_ca_file: ca"),
-        &tls("client_auth_type: RequestClientCert"),
-        &tls("cipher_suites: [TLS_RSA_WITH_AES_128_CBC_SHA, TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]"),
-        &tls("curve_preferences: [CurveP521, CurveP256], min_version: TLS13"),
-        "http_server_config: {http2: false, headers: {X-Frame-Options: deny, Strict-Transport-Security: max-age=1}}",
-        "rate_limit: {interval: 1s, burst: 5}",
-    ] {
-        assert!(rules(text, &files).is_ok(), "{text}: {:?}", rules(text, &files));
-    }
-    for (text, why) in [
-        ("tls: {}", "unknown field"),
-        ("tls_server_config: {cert_file: c}", "key is needed"),
-        ("tls_server_config: {key_file: k}", "certificate is needed"),
-        ("tls_server_config: {cert_file: c, key_file: k2}", "not that of the certificate"),
-        ("tls_server_config: {cert_file: no, key_file: k}", "no certificate"),
-        ("tls_server_config: {cert_file: c, key_file: no}", "key"),
-        ("tls_server_config: {cert_file: c, cert: x, key_file: k}", "one is enough"),
-        (&tls("client_ca_file: ca"), "asks for none"),
-        (&tls("client_auth_type: RequireAndVerifyClientCert"), "client_ca"),
-        (&tls("client_auth_type: Maybe"), "Maybe"),
-        (&tls("min_version: TLS10"), "TLS12"),
-        (&tls("min_version: TLS13, max_version: TLS12"), "above"),
-        (&tls("min_version: SSL"), "SSL"),
-        (&tls("cipher_suites: [TLS_RSA_WITH_AES_128_CBC_SHA]"), "safe enough"),
-        (&tls("cipher_suites: [TLS_MINE]"), "TLS_MINE"),
-        (&tls("curve_preferences: [P1]"), "P1"),
-        ("http_server_config: {headers: {X-Frame-Options: perhaps}}", "sameorigin"),
-        ("http_server_config: {headers: {X-Mine: a}}", "X-Mine"),
-        ("basic_auth_users: {ann: secret}", "bcrypt"),
-        ("basic_auth_users: 'ann: secret'", "expected a map"),
-        ("basic_auth_users: {'ann:secret': x}", "ann"),
-        ("rate_limit: {interval: soon, burst: 5}", "interval"),
-        ("rate_limit: {interval: 1s}", "burst"),
-    ] {
-        let error = rules(text, &files).map(drop).unwrap_err().to_string();
-        assert!(error.contains(why), "{text} says {error}");
-        assert!(!error.contains("secret"), "{error}");
-    }
-}
-
 #[tokio::test]
 async fn who_speaks_no_tls_can_read_what_he_is_told() {
     let (signed, web) = (Signed::new(), Web::default());
@@ -158,7 +107,7 @@ async fn who_speaks_no_tls_can_read_what_he_is_told() {
 
 #[tokio::test]
 async fn who_has_no_password_stays_outside() {
-    let metrics = crate::Metrics::new();
+    let metrics = Metrics::new();
     let web = Web::default().counted(&metrics);
     let address = serve(&web).await;
     assert!(ask(address, "GET / HTTP/1.1").await.ends_with("fine"));

@@ -15,8 +15,8 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use tokio::runtime::Handle;
 use tokio::time::{Sleep, sleep};
 
-use super::doors::is_grpc;
-use super::waiting::Busy;
+use super::idle_timeout::Busy;
+use super::wrong_protocol::is_grpc;
 
 /// How much is taken, and for how long.
 const MAX_BYTES: usize = 256 << 20;
@@ -114,8 +114,10 @@ mod tests {
     use axum::routing::post;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
+    use tricord_auth::Web;
+    use tricord_runtime::Shutdown;
 
-    use crate::{Shutdown, Web, bind, serve_http};
+    use crate::{bind, serve_http};
 
     #[tokio::test]
     async fn who_sends_much_to_a_wrong_path_reads_so() {

@@ -19,9 +19,9 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-use super::answering::Answering;
-use super::begin::TLS;
-use super::{ServerLimits, unread};
+use super::service::Answering;
+use super::tls_accept::TLS;
+use super::{ServerLimits, drain_body};
 
 /// How an HTTP/2 connection begins. No method of HTTP/1 does.
 const HTTP2: &[u8] = b"PRI";
@@ -160,7 +160,7 @@ impl Waiting {
         let (waiting, answering) = (self.clone(), Arc::new(answering));
         service_fn(move |request: Request<Incoming>| {
             let (busy, answering) = (waiting.begin(), Arc::clone(&answering));
-            let request = unread::watched(request, waiting.begin(), body_timeout).map(Body::new);
+            let request = drain_body::watched(request, waiting.begin(), body_timeout).map(Body::new);
             async move { Ok(answering.answer(request).await.map(|body| Answer { body, _busy: busy })) }
         })
     }

@@ -12,8 +12,12 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use futures::FutureExt;
 use tower::ServiceExt;
+use tricord_auth::{Roles, Web};
 
-use crate::web::{Roles, Web};
+use super::wrong_protocol::is_grpc;
+
+/// Differs from the module path so that existing `--log` filters keep matching.
+const LOG_TARGET: &str = "tricord_runtime::server::answering";
 
 /// Gives the routes that hold now.
 pub(super) type Routes = Arc<dyn Fn() -> Router + Send + Sync>;
@@ -48,7 +52,8 @@ impl Answering {
                 Err(panic) => http_panic(&*panic),
             })
         };
-        self.web.guarded(request, routed).await
+        let is_grpc = is_grpc(request.headers());
+        self.web.guarded(request, is_grpc, routed).await
     }
 }
 
@@ -63,7 +68,7 @@ pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
 }
 
 fn http_panic(panic: &(dyn Any + Send)) -> Response {
-    tracing::error!(panic = panic_text(panic), "a request handler panicked");
+    tracing::error!(target: LOG_TARGET, panic = panic_text(panic), "a request handler panicked");
     let body = r#"{"status":"error","errorType":"internal","error":"internal error: this is a bug, see the server's log"}"#;
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = StatusCode::INTERNAL_SERVER_ERROR;
@@ -72,7 +77,7 @@ fn http_panic(panic: &(dyn Any + Send)) -> Response {
 }
 
 fn grpc_panic(panic: &(dyn Any + Send)) -> Response {
-    tracing::error!(panic = panic_text(panic), "a gRPC handler panicked");
+    tracing::error!(target: LOG_TARGET, panic = panic_text(panic), "a gRPC handler panicked");
     let mut response = Response::new(Body::empty());
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));

@@ -8,11 +8,14 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
+use tricord_auth::Tls;
+use tricord_runtime::Seldom;
 
 use super::ServerLimits;
-use crate::seldom::Seldom;
-use crate::stalled::Stalled;
-use crate::web::Tls;
+use crate::write_timeout::Stalled;
+
+/// Differs from the module path so that existing `--log` filters keep matching.
+const LOG_TARGET: &str = "tricord_runtime::server::begin";
 
 /// The first byte of a client that expects TLS.
 pub(super) const TLS: u8 = 0x16;
@@ -89,6 +92,6 @@ fn tell_refused(client: io::Result<SocketAddr>, error: &io::Error) {
     static TOLD: LazyLock<Seldom> = LazyLock::new(|| Seldom::every(Duration::from_secs(60)));
     if let Some(others) = TOLD.happened() {
         let client = client.map_or_else(|_| "gone".to_owned(), |address| address.to_string());
-        tracing::warn!(client, others, %error, "a client and this port did not agree on TLS");
+        tracing::warn!(target: LOG_TARGET, client, others, %error, "a client and this port did not agree on TLS");
     }
 }

@@ -16,11 +16,11 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::filter::{EnvFilter, FilterExt, FilterFn, Filtered, combinator, filter_fn};
 use tracing_subscriber::layer::{Context, Layer};
 use tracing_subscriber::registry::LookupSpan;
+use tricord_runtime::Metrics;
 
 use super::span::is_request;
 use super::span::{TraceContext, now_ns};
 use super::{TENANT, text_attribute};
-use crate::metrics::Metrics;
 
 /// What the lines that wait may take in memory, beside their number.
 const MAX_BYTES: usize = 8 << 20;

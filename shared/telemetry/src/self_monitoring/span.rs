@@ -17,10 +17,9 @@ use tracing::{Metadata, Subscriber};
 use tracing_subscriber::filter::{FilterFn, Filtered, filter_fn};
 use tracing_subscriber::layer::{Context, Layer};
 use tracing_subscriber::registry::{LookupSpan, Registry};
+use tricord_runtime::{Metrics, since_epoch};
 
 use super::{TARGET, TENANT};
-use crate::clock::since_epoch;
-use crate::metrics::Metrics;
 
 /// Finished spans that wait for the sink. A full buffer drops the newest and counts it.
 #[derive(Clone)]
@@ -109,12 +108,14 @@ fn parse_traceparent(text: &str) -> Option<([u8; 16], [u8; 8], bool)> {
 /// Whether this process collects spans at all.
 static IS_COLLECTED: AtomicBool = AtomicBool::new(false);
 
-pub(super) fn is_collected() -> bool {
+/// Returns whether this process collects spans for self-monitoring.
+#[must_use]
+pub fn is_collecting_spans() -> bool {
     IS_COLLECTED.load(Ordering::Relaxed)
 }
 
 fn current_context() -> Option<TraceContext> {
-    is_collected().then_some(())?;
+    is_collecting_spans().then_some(())?;
     let mut found = None;
     tracing::Span::current().with_subscriber(|(id, dispatch)| {
         let Some(registry) = dispatch.downcast_ref::<Registry>() else { return };
@@ -155,7 +156,7 @@ pub(super) fn is_request(metadata: &Metadata<'_>) -> bool {
 }
 
 /// The `tracing` layer that collects finished spans of the target [`TARGET`].
-pub struct SpanLayer(SpanBuffer);
+pub(crate) struct SpanLayer(SpanBuffer);
 
 impl SpanLayer {
     /// The layer with its filter: other targets cost nothing here.

@@ -1,0 +1,25 @@
+//! The error for invalid web configuration and access files.
+
+use thiserror::Error;
+
+/// What is wrong with a web configuration.
+#[derive(Debug, Error)]
+#[error("{0}")]
+pub struct WebConfigError(pub(crate) String);
+
+/// Says what is wrong.
+pub(crate) fn wrong<T>(text: impl Into<String>) -> Result<T, WebConfigError> {
+    Err(WebConfigError(text.into()))
+}
+
+/// What is wrong with the form of a file, without any of its values: some are secret.
+pub(crate) fn malformed(error: &tricord_yaml::Error) -> WebConfigError {
+    let text = error.to_string();
+    let value = ["invalid type: ", "invalid value: "]
+        .iter()
+        .find_map(|before| text.find(before).map(|at| at + before.len()));
+    WebConfigError(match (value, text.rfind(", expected")) {
+        (Some(value), Some(end)) if value < end => format!("{}…{}", &text[..value], &text[end..]),
+        _ => text,
+    })
+}

@@ -1,0 +1,27 @@
+//! Authentication and authorization for listeners: TLS, client certificates, basic authentication, bearer
+//! tokens, OIDC and the certificates that cluster members present to each other.
+//!
+//! [`WebConfig`] reads Prometheus' web configuration file and [`Access`] reads the access file. The server
+//! passes each request through a [`Web`], in which both can be replaced at run time.
+
+mod access;
+mod authenticator;
+mod config;
+mod credentials;
+mod error;
+mod oidc;
+mod permissions;
+mod refresh;
+mod rejection;
+mod rules;
+mod tls;
+mod users;
+
+pub use access::Access;
+pub use authenticator::{Renew, Web};
+pub use config::WebConfig;
+pub use credentials::Used;
+pub use error::WebConfigError;
+pub use oidc::{Fetch, KeySource};
+pub use rules::WebRules;
+pub use tls::{PeerStream, PeerTls, Roles, Tls, crypto};

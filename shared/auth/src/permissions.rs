@@ -1,0 +1,163 @@
+//! Authorization: the permission that each route requires, and the check of a request's tenant.
+
+use std::collections::BTreeSet;
+
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, Method};
+use serde::Deserialize;
+use tricord_model::{Right, Tenant};
+
+/// Stands for all tenants.
+pub(crate) const ALL: &str = "*";
+
+/// What somebody may do.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Allowed {
+    pub(crate) tenants: BTreeSet<String>,
+    rights: BTreeSet<Right>,
+}
+
+/// What a request needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Needed {
+    Of(Right),
+    /// It concerns whoever has come in.
+    Any,
+    /// It tells something of all tenants.
+    Cluster,
+}
+
+impl Allowed {
+    pub(crate) fn new(tenants: BTreeSet<String>, rights: BTreeSet<Right>) -> Self {
+        Self { tenants, rights }
+    }
+
+    fn has(&self, tenant: &str) -> bool {
+        self.tenants.contains(ALL) || self.tenants.contains(tenant)
+    }
+
+    /// Lets a request go on for a tenant that its sender may use; who has a single one need not name it. Several at once can
+    /// only be read.
+    pub(crate) fn admit(&self, request: &mut Request) -> Result<(), String> {
+        let needed = needed(request.method(), request.uri().path());
+        match needed {
+            Needed::Of(right) if !self.rights.contains(&right) => {
+                return Err(format!("this needs the right to {}", format!("{right:?}").to_lowercase()));
+            }
+            Needed::Cluster if !(self.rights.contains(&Right::Admin) && self.tenants.contains(ALL)) => {
+                return Err("this tells of all tenants, and needs the right to admin for '*'".to_owned());
+            }
+            _ => {}
+        }
+        match (named(request.headers())?, self.tenants.first()) {
+            (Some(tenant), _) if self.has(&tenant) => Ok(()),
+            (Some(all), _)
+                if needed == Needed::Of(Right::Read) && all.split('|').all(|one| self.has(one)) =>
+            {
+                Ok(())
+            }
+            (Some(tenant), _) => Err(format!("tenant {tenant:?} is none of yours")),
+            (None, Some(only)) if self.tenants.len() == 1 && only != ALL => {
+                let only =
+                    HeaderValue::from_str(only).map_err(|_| "your tenant has no readable name".to_owned())?;
+                request.headers_mut().insert(Tenant::HEADER, only);
+                Ok(())
+            }
+            (None, _) if self.has(Tenant::DEFAULT) => Ok(()),
+            (None, _) => Err("say by the header X-Scope-OrgID which of your tenants is meant".to_owned()),
+        }
+    }
+}
+
+/// The tenant that a request names.
+fn named(headers: &HeaderMap) -> Result<Option<String>, String> {
+    let mut all = headers.get_all(Tenant::HEADER).iter();
+    match (all.next(), all.next()) {
+        (None, _) => Ok(None),
+        (Some(name), None) => name
+            .to_str()
+            .map(|name| Some(name.to_owned()))
+            .map_err(|_| "X-Scope-OrgID is not plain text".to_owned()),
+        _ => Err("X-Scope-OrgID is given twice".to_owned()),
+    }
+}
+
+/// What a request needs. Whatever is neither sent nor managed is asked for.
+fn needed(method: &Method, path: &str) -> Needed {
+    let mut parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
+    if parts.first() == Some(&"prometheus") {
+        parts.remove(0);
+    }
+    let is_read = matches!(*method, Method::GET | Method::HEAD);
+    match parts[..] {
+        ["metrics"] | ["ui", ..] | ["api", "v1", "status", "cluster"] => Needed::Cluster,
+        ["api", "v1", "admin", "tsdb", "delete_series"] | ["api", "v1", "traces", "pin"] => {
+            Needed::Of(Right::Admin)
+        }
+        // The others concern all that there is.
+        ["api", "v1", "admin", ..] => Needed::Cluster,
+        // Senders ask for these.
+        ["ready"] | ["loki", "ready"] | ["sampling"] => Needed::Any,
+        [.., "delete"] if !is_read => Needed::Of(Right::Admin),
+        // Groups of rules, for the clients of Mimir's ruler and of Loki's.
+        ["config", "v1", "rules", ..] | ["loki", "api", "v1", "rules", ..] | ["api", "prom", "rules", ..]
+            if !is_read =>
+        {
+            Needed::Of(Right::Admin)
+        }
+        ["api", "v1", "write"] | ["v1", "metrics" | "traces" | "logs"] => Needed::Of(Right::Write),
+        ["api", "v1", "import" | "otlp", ..]
+        | ["api", "v2", "spans"]
+        | ["otlp" | "elasticsearch" | "journald", ..] => Needed::Of(Right::Write),
+        ["loki", "api", "v1", "push"] | [.., "Export" | "WriteSpan" | "WriteSpanStream"] => {
+            Needed::Of(Right::Write)
+        }
+        _ => Needed::Of(Right::Read),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_request_needs_one_right() {
+        let read = Needed::Of(Right::Read);
+        let (write, admin) = (Needed::Of(Right::Write), Needed::Of(Right::Admin));
+        for (method, path, expected) in [
+            ("GET", "/api/v1/query", read),
+            ("POST", "/prometheus/api/v1/query_range", read),
+            ("POST", "/api/v1/read", read),
+            ("GET", "/jaeger/api/traces", read),
+            ("GET", "/loki/api/v1/delete", read),
+            ("POST", "/tempopb.StreamingQuerier/Search", read),
+            ("POST", "/api/v1/write", write),
+            ("POST", "//api//v1/write/", write),
+            ("POST", "/api/v1/import/prometheus", write),
+            ("POST", "/api/v1/otlp/v1/logs", write),
+            ("POST", "/v1/traces", write),
+            ("POST", "/loki/api/v1/push", write),
+            ("POST", "/elasticsearch/_bulk", write),
+            ("POST", "/journald/upload", write),
+            ("POST", "/api/v2/spans", write),
+            ("POST", "/opentelemetry.proto.collector.trace.v1.TraceService/Export", write),
+            ("POST", "/api/v1/admin/tsdb/delete_series", admin),
+            ("PUT", "/prometheus/api/v1/admin/tsdb/delete_series", admin),
+            ("POST", "/loki/api/v1/delete", admin),
+            ("POST", "/api/v1/traces/pin", admin),
+            ("POST", "/prometheus/config/v1/rules/shop", admin),
+            ("DELETE", "/loki/api/v1/rules/shop/group", admin),
+            ("GET", "/api/prom/rules", read),
+            ("GET", "/metrics", Needed::Cluster),
+            ("GET", "/ui/cluster", Needed::Cluster),
+            ("GET", "/api/v1/status/cluster", Needed::Cluster),
+            ("POST", "/api/v1/admin/flush", Needed::Cluster),
+            ("POST", "/api/v1/admin/tsdb/clean_tombstones", Needed::Cluster),
+            ("GET", "/sampling", Needed::Any),
+            ("GET", "/ready", Needed::Any),
+        ] {
+            assert_eq!(needed(&method.parse().unwrap(), path), expected, "{method} {path}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! A validated web configuration.
+
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+use std::time::Instant;
+
+use axum::http::{HeaderName, HeaderValue};
+use tricord_runtime::{Rate, Rates};
+
+use crate::error::{WebConfigError, wrong};
+use crate::rejection::Refusal;
+use crate::tls::{PeerTls, Tls};
+use crate::users::Users;
+
+/// The TLS setup, users, response headers and rate limit of a listener.
+#[derive(Debug, Default)]
+pub struct WebRules {
+    pub(crate) tls: Option<Tls>,
+    pub(crate) users: Users,
+    pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
+    pub(crate) rate: Option<Rate>,
+    pub(crate) taken: Rates,
+}
+
+impl WebRules {
+    /// Whether connections are encrypted.
+    #[must_use]
+    pub fn has_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Whether whoever comes must say who he is, by a password or by a certificate.
+    #[must_use]
+    pub fn asks_who(&self) -> bool {
+        !self.users.is_empty() || self.tls.as_ref().is_some_and(Tls::verifies_clients)
+    }
+
+    /// Who has a password.
+    #[must_use]
+    pub fn user_names(&self) -> BTreeSet<String> {
+        self.users.names().cloned().collect()
+    }
+
+    /// How other processes are called that have a certificate of the authority for clients.
+    #[must_use]
+    pub fn peer(&self) -> Option<PeerTls> {
+        self.tls.as_ref()?.peer().cloned()
+    }
+
+    /// The same for calls between processes: all need a certificate that the others take.
+    ///
+    /// # Errors
+    /// [`WebConfigError`] where there is something else, or the certificate would be refused.
+    pub fn for_peers(self) -> Result<Self, WebConfigError> {
+        if !self.users.is_empty() || self.rate.is_some() {
+            return wrong(
+                "basic_auth_users and rate_limit are for the ports of users: processes have certificates",
+            );
+        }
+        match self.tls.as_ref().and_then(Tls::peer) {
+            Some(peer) => peer.check()?,
+            None => {
+                return wrong(
+                    "tls_server_config: client_ca_file is needed, and client_auth_type RequireAndVerifyClientCert",
+                );
+            }
+        }
+        Ok(self)
+    }
+
+    /// When the certificate ends, in seconds since 1970.
+    #[must_use]
+    pub fn certificate_end_s(&self) -> Option<i64> {
+        self.tls.as_ref().and_then(Tls::end_s)
+    }
+
+    pub(crate) fn count(&self) -> Result<(), Refusal> {
+        static BEGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+        let Some(rate) = self.rate else { return Ok(()) };
+        self.taken.take("", 1, rate, BEGIN.elapsed()).map_err(Refusal::TooMany)
+    }
+}

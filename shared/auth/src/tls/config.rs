@@ -1,0 +1,59 @@
+//! The `tls_server_config` section of the web configuration file.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use serde::Deserialize;
+
+use crate::error::{WebConfigError, wrong};
+
+/// What comes as PEM.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Pem {
+    Certificate,
+    Key,
+    ClientCa,
+}
+
+#[derive(Debug, Default, PartialEq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct TlsConfig {
+    pub(super) cert: Option<String>,
+    pub(super) key: Option<String>,
+    pub(super) client_ca: Option<String>,
+    pub(crate) cert_file: Option<PathBuf>,
+    pub(crate) key_file: Option<PathBuf>,
+    pub(crate) client_ca_file: Option<PathBuf>,
+    pub(super) client_auth_type: Option<String>,
+    pub(super) client_allowed_sans: Option<Vec<String>>,
+    pub(super) cipher_suites: Option<Vec<String>>,
+    pub(super) curve_preferences: Option<Vec<String>>,
+    pub(super) min_version: Option<String>,
+    pub(super) max_version: Option<String>,
+    pub(super) prefer_server_cipher_suites: Option<bool>,
+}
+
+impl TlsConfig {
+    /// What stands in the file itself, or in another one that it names.
+    pub(super) fn pem<'a>(
+        &'a self,
+        what: Pem,
+        files: &'a BTreeMap<PathBuf, Vec<u8>>,
+    ) -> Result<Option<&'a [u8]>, WebConfigError> {
+        let (key, inline, path) = match what {
+            Pem::Certificate => ("cert", &self.cert, &self.cert_file),
+            Pem::Key => ("key", &self.key, &self.key_file),
+            Pem::ClientCa => ("client_ca", &self.client_ca, &self.client_ca_file),
+        };
+        let inline = inline.as_deref().filter(|text| !text.is_empty());
+        match (inline, path.as_ref().filter(|path| !path.as_os_str().is_empty())) {
+            (Some(_), Some(_)) => wrong(format!("{key} and {key}_file are both there: one is enough")),
+            (Some(text), None) => Ok(Some(text.as_bytes())),
+            (None, Some(path)) => match files.get(path) {
+                Some(content) => Ok(Some(content)),
+                None => wrong(format!("{key}_file: {} was not read", path.display())),
+            },
+            (None, None) => Ok(None),
+        }
+    }
+}
