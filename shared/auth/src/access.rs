@@ -1,4 +1,4 @@
-//! What those may do who have said who they are: which tenants are theirs, and whether they read, write or manage.
+//! The access file: the tenants and rights of users, tokens and OIDC grants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,17 +6,17 @@ use std::sync::Arc;
 use serde::Deserialize;
 use tricord_model::{Right, Tenant};
 
-use crate::credentials::{Known, Tokens};
+use crate::credentials::{Principal, Tokens};
 use crate::error::{WebConfigError, malformed, wrong};
 use crate::oidc::{Oidc, OidcConfig};
-use crate::permissions::{ALL, Allowed};
+use crate::permissions::{ALL, Permissions};
 
 /// Who may do what, as its file says it.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct AccessConfig {
     /// By the names that the web configuration has.
-    users: BTreeMap<String, Allowed>,
+    users: BTreeMap<String, Permissions>,
     tokens: BTreeMap<String, Token>,
     oidc: Option<OidcConfig>,
 }
@@ -33,7 +33,7 @@ struct Token {
 /// Who may do what.
 #[derive(Debug, Default)]
 pub struct Access {
-    users: BTreeMap<String, Arc<Known>>,
+    users: BTreeMap<String, Arc<Principal>>,
     tokens: Tokens,
     oidc: Option<Oidc>,
 }
@@ -46,13 +46,13 @@ impl Access {
     pub fn read(text: &str) -> Result<Self, WebConfigError> {
         let config: Option<AccessConfig> = tricord_yaml::from_str(text).map_err(|error| malformed(&error))?;
         let AccessConfig { users, tokens, oidc } = config.unwrap_or_default();
-        let user = |(name, allowed): (String, Allowed)| {
-            let known = Known::new(&name, String::new(), allowed);
+        let user = |(name, allowed): (String, Permissions)| {
+            let known = Principal::new(&name, String::new(), allowed);
             (name, Arc::new(known))
         };
         let mut access = Self { users: users.into_iter().map(user).collect(), ..Self::default() };
         for (name, Token { sha256, tenants, rights }) in tokens {
-            let allowed = Allowed::new(tenants, rights);
+            let allowed = Permissions::new(tenants, rights);
             for hash in &sha256 {
                 if !access.tokens.add(&name, hash, &allowed) {
                     return wrong(format!(
@@ -77,12 +77,12 @@ impl Access {
     }
 
     /// Who has a token.
-    pub(crate) fn token(&self, token: &str) -> Option<&Arc<Known>> {
+    pub(crate) fn token(&self, token: &str) -> Option<&Arc<Principal>> {
         self.tokens.get(token)
     }
 
     /// Who has a name.
-    pub(crate) fn user(&self, name: &str) -> Option<&Arc<Known>> {
+    pub(crate) fn user(&self, name: &str) -> Option<&Arc<Principal>> {
         self.users.get(name)
     }
 
@@ -103,7 +103,7 @@ impl Access {
     }
 
     /// Everybody whom the file names.
-    pub(crate) fn known(&self) -> impl Iterator<Item = &Arc<Known>> {
+    pub(crate) fn known(&self) -> impl Iterator<Item = &Arc<Principal>> {
         self.users.values().chain(self.tokens.known())
     }
 }

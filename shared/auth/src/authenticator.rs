@@ -1,5 +1,4 @@
-//! Who may come in at the ports of users, and how: TLS, client certificates, names with passwords, a rate, and headers of
-//! answers. The file that says it has the format of Prometheus' web configuration, so that people can use those they have.
+//! Authenticates and authorizes each request against a listener's current configuration.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -13,51 +12,51 @@ use tricord_model::Credentials;
 use tricord_runtime::Metrics;
 
 use crate::access::Access;
-use crate::credentials::{Known, Tokens, Used};
-use crate::oidc::{self, Fetch};
-use crate::refresh::{Later, Renewal};
-use crate::rejection::{Refusal, Refusals};
+use crate::credentials::{LastUse, Principal, Tokens};
+use crate::oidc::{self, FetchKeysFn};
+use crate::refresh::{RefreshFuture, Refresher};
+use crate::rejection::{AuthRejection, RejectionMetrics};
 use crate::rules::WebRules;
 use crate::tls::{Roles, Tls};
-use crate::users::Login;
+use crate::users::AuthResult;
 
 /// They say no more than that the process is there and ready, and those who ask for them have no password at hand.
 const OPEN_PATHS: [&str; 2] = ["/health/live", "/health/ready"];
 
-/// Has [`Web::set_tokens`] called with the newest tokens; answers whether that was possible.
-pub type Renew = Box<dyn Fn() -> Later<bool> + Send + Sync>;
+/// Has [`Authenticator::set_tokens`] called with the newest tokens; answers whether that was possible.
+pub type RefreshTokensFn = Box<dyn Fn() -> RefreshFuture<bool> + Send + Sync>;
 
 /// What is asked for elsewhere before somebody is refused.
 #[derive(Default)]
-struct Elsewhere {
-    fetch: OnceLock<Fetch>,
-    renew: OnceLock<Renew>,
-    renewal: Renewal,
+struct CredentialSources {
+    fetch: OnceLock<FetchKeysFn>,
+    renew: OnceLock<RefreshTokensFn>,
+    renewal: Refresher,
 }
 
-impl fmt::Debug for Elsewhere {
+impl fmt::Debug for CredentialSources {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Elsewhere").finish_non_exhaustive()
+        out.debug_struct("CredentialSources").finish_non_exhaustive()
     }
 }
 
-/// What holds at the ports of users now. Without anything they are open to everybody.
+/// A listener's current security configuration, shared by clones. The default allows every request.
 #[derive(Clone, Debug, Default)]
-pub struct Web {
-    in_force: Arc<RwLock<InForce>>,
-    elsewhere: Arc<Elsewhere>,
+pub struct Authenticator {
+    active: Arc<RwLock<ActiveConfig>>,
+    sources: Arc<CredentialSources>,
     /// Makes a path the one that its sender meant.
     tidy: Option<fn(&mut Uri)>,
     /// For the port of other processes: which roles may call what.
-    peers: Option<MayCall>,
-    refused: Refusals,
+    peers: Option<AuthorizeFn>,
+    refused: RejectionMetrics,
 }
 
 /// Whether those with some roles may call a method.
-type MayCall = fn(&[String], &str) -> bool;
+type AuthorizeFn = fn(&[String], &str) -> bool;
 
 #[derive(Clone, Debug, Default)]
-struct InForce {
+struct ActiveConfig {
     rules: Arc<WebRules>,
     /// Where nothing is said of it, all may do all.
     access: Option<Arc<Access>>,
@@ -66,30 +65,31 @@ struct InForce {
     version: u64,
 }
 
-impl Web {
-    /// For ports that take paths as they were meant. Requests are judged by those, and nobody else may change them.
+impl Authenticator {
+    /// Creates an authenticator that normalizes each path with `tidy` before authorizing it. No later layer
+    /// may rewrite the path.
     #[must_use]
-    pub fn tidying(tidy: fn(&mut Uri)) -> Self {
+    pub fn with_path_normalizer(tidy: fn(&mut Uri)) -> Self {
         Self { tidy: Some(tidy), ..Self::default() }
     }
 
     /// For the port by which Tricord's processes call each other. While certificates are verified where they are given, those
     /// may come without TLS that do not know of it yet. `may_call` judges those whose certificates name roles.
     #[must_use]
-    pub fn for_peers(may_call: MayCall) -> Self {
+    pub fn for_peers(may_call: AuthorizeFn) -> Self {
         Self { peers: Some(may_call), ..Self::default() }
     }
 
     /// Returns whether plaintext connections are accepted although TLS is configured.
     #[must_use]
     pub fn takes_plain(&self) -> bool {
-        self.peers.is_some() && self.in_force.read().rules.tls.as_ref().is_none_or(Tls::is_optional)
+        self.peers.is_some() && self.active.read().rules.tls.as_ref().is_none_or(Tls::is_optional)
     }
 
     /// Counts who is refused among the metrics of a process. Copies that are made later do the same.
     #[must_use]
     pub fn counted(self, metrics: &Metrics) -> Self {
-        Self { refused: Refusals::new(metrics), ..self }
+        Self { refused: RejectionMetrics::new(metrics), ..self }
     }
 
     /// The same for a port that takes paths as they are.
@@ -100,69 +100,69 @@ impl Web {
 
     /// Puts other rules in force. Connections that are open stay so, and their next requests are judged by these.
     pub fn set(&self, mut rules: WebRules) {
-        let mut in_force = self.in_force.write();
-        rules.users.after(&in_force.rules.users);
-        in_force.rules = Arc::new(rules);
+        let mut active = self.active.write();
+        rules.users.after(&active.rules.users);
+        active.rules = Arc::new(rules);
     }
 
     /// Says what each of those may do who come in.
     pub fn set_access(&self, mut access: Access) {
-        let mut in_force = self.in_force.write();
-        in_force.access.iter().for_each(|former| access.after(former));
-        in_force.access = Some(Arc::new(access));
+        let mut active = self.active.write();
+        active.access.iter().for_each(|former| access.after(former));
+        active.access = Some(Arc::new(access));
     }
 
     /// Whether something is said of what they may do.
     #[must_use]
     pub fn has_access(&self) -> bool {
-        self.in_force.read().access.is_some()
+        self.active.read().access.is_some()
     }
 
     /// Adds the tokens that the metadata group keeps, as they are in a version of its map. They count where something is said of
     /// access.
     pub fn set_tokens(&self, version: u64, credentials: &Credentials) {
-        let mut in_force = self.in_force.write();
-        if version > in_force.version {
+        let mut active = self.active.write();
+        if version > active.version {
             let tokens = Tokens::of(credentials);
-            tokens.after(&in_force.tokens);
-            (in_force.tokens, in_force.version) = (Arc::new(tokens), version);
+            tokens.after(&active.tokens);
+            (active.tokens, active.version) = (Arc::new(tokens), version);
         }
     }
 
     /// Says how tokens are renewed before one that is not known is refused, and who gets the keys of identity providers. Only the
     /// first call counts.
-    pub fn ask_elsewhere(&self, renew: Renew, fetch: Fetch) {
-        let _ = (self.elsewhere.renew.set(renew), self.elsewhere.fetch.set(fetch));
+    pub fn ask_elsewhere(&self, renew: RefreshTokensFn, fetch: FetchKeysFn) {
+        let _ = (self.sources.renew.set(renew), self.sources.fetch.set(fetch));
     }
 
     /// When those last came in who may, as far as they did since this process began.
     #[must_use]
-    pub fn used(&self) -> Vec<Used> {
-        let InForce { access, tokens, .. } = self.now();
+    pub fn used(&self) -> Vec<LastUse> {
+        let ActiveConfig { access, tokens, .. } = self.now();
         let of_file = access.iter().flat_map(|access| access.known());
         of_file.chain(tokens.known()).filter_map(|known| known.used()).collect()
     }
 
-    fn now(&self) -> InForce {
-        self.in_force.read().clone()
+    fn now(&self) -> ActiveConfig {
+        self.active.read().clone()
     }
 
     /// Whether clients reach the ports by TLS.
     #[must_use]
     pub fn has_tls(&self) -> bool {
-        self.in_force.read().rules.has_tls()
+        self.active.read().rules.has_tls()
     }
 
     /// Whether there are names with passwords.
     #[must_use]
     pub fn has_passwords(&self) -> bool {
-        !self.in_force.read().rules.users.is_empty()
+        !self.active.read().rules.users.is_empty()
     }
 
     /// Returns the TLS configuration for new connections, or `None` if TLS is off.
     #[must_use]
     pub fn tls(&self) -> Option<Tls> {
-        self.in_force.read().rules.tls.clone()
+        self.active.read().rules.tls.clone()
     }
 
     /// Passes the request to `next` if it is authorized, and rejects it otherwise. `is_grpc` selects the
@@ -195,7 +195,7 @@ impl Web {
     }
 
     /// Lets a request go on whose sender may do what it asks.
-    async fn admit(&self, now: &InForce, mut request: Request) -> Result<Request, Refusal> {
+    async fn admit(&self, now: &ActiveConfig, mut request: Request) -> Result<Request, AuthRejection> {
         if OPEN_PATHS.contains(&request.uri().path()) {
             return Ok(request);
         }
@@ -203,7 +203,7 @@ impl Web {
             let method = request.uri().path();
             return match may_call(roles, method) {
                 true => Ok(request),
-                false => Err(Refusal::Forbidden(format!(
+                false => Err(AuthRejection::Forbidden(format!(
                     "a certificate for {} does not allow {method}",
                     roles.join(" and ")
                 ))),
@@ -218,33 +218,33 @@ impl Web {
             }
             if let Some(oidc) = access.oidc().filter(|_| oidc::is_signed(token)) {
                 // Boxed, as the next one: their size would be copied with every request.
-                Box::pin(oidc.admit(token, self.elsewhere.fetch.get(), &mut request)).await?;
+                Box::pin(oidc.admit(token, self.sources.fetch.get(), &mut request)).await?;
                 return Ok(request);
             }
             return Box::pin(self.with_new_token(token)).await?.admit(request);
         }
         let name = match now.rules.users.judge(login.as_ref()).await {
-            Login::Known(name) => name,
-            Login::Unknown => return Err(Refusal::Unknown),
-            Login::Busy => return Err(Refusal::Busy),
+            AuthResult::Authenticated(name) => name,
+            AuthResult::Unknown => return Err(AuthRejection::Unknown),
+            AuthResult::Busy => return Err(AuthRejection::Busy),
         };
         let Some(access) = access else { return Ok(request) };
-        match access.user(&name.ok_or(Refusal::Unknown)?) {
+        match access.user(&name.ok_or(AuthRejection::Unknown)?) {
             Some(known) => known.admit(request),
-            None => Err(Refusal::Forbidden("you have no tenant and no right".to_owned())),
+            None => Err(AuthRejection::Forbidden("you have no tenant and no right".to_owned())),
         }
     }
 
     /// Who has a token that nobody knew: it may have been made a moment ago.
-    async fn with_new_token(&self, token: &str) -> Result<Arc<Known>, Refusal> {
+    async fn with_new_token(&self, token: &str) -> Result<Arc<Principal>, AuthRejection> {
         let known = || self.now().tokens.get(token).map(Arc::clone);
-        if let Some(renew) = self.elsewhere.renew.get() {
-            let (renewal, now) = (&self.elsewhere.renewal, tokio::time::Instant::now());
+        if let Some(renew) = self.sources.renew.get() {
+            let (renewal, now) = (&self.sources.renewal, tokio::time::Instant::now());
             if !renewal.since(now, || known().is_some(), async || renew().await).await {
-                return Err(Refusal::Unjudged);
+                return Err(AuthRejection::Unverifiable);
             }
         }
-        known().ok_or(Refusal::Unknown)
+        known().ok_or(AuthRejection::Unknown)
     }
 }
 

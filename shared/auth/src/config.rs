@@ -1,4 +1,4 @@
-//! The format of Prometheus' web configuration file.
+//! Parses and validates Prometheus' web configuration file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Those who may come in by a secret, and when they last did: who changes a secret wants to know whether the old one is still used.
+//! Principals and their tokens. Tracks when each credential was last used, so that an operator who rotates
+//! one can see whether the old one is still in use.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,23 +10,23 @@ use sha2::{Digest, Sha256};
 use tricord_model::{Credential, Credentials};
 use tricord_runtime::now_ms;
 
-use crate::permissions::Allowed;
-use crate::rejection::Refusal;
+use crate::permissions::Permissions;
+use crate::rejection::AuthRejection;
 
 /// Somebody by one of his secrets.
 #[derive(Debug)]
-pub(crate) struct Known {
+pub(crate) struct Principal {
     name: String,
     /// The first digits of the secret's hash; empty for a password.
     secret: String,
-    pub(crate) allowed: Allowed,
+    pub(crate) allowed: Permissions,
     /// In seconds since 1970; 0 for never since this process began.
     used_s: AtomicI64,
 }
 
 /// When somebody last came in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Used {
+pub struct LastUse {
     /// His name, or that of the token.
     pub name: String,
     /// The first digits of the SHA-256 of the token; empty for a password.
@@ -34,21 +35,21 @@ pub struct Used {
     pub last_s: i64,
 }
 
-impl Known {
-    pub(crate) fn new(name: &str, secret: String, allowed: Allowed) -> Self {
+impl Principal {
+    pub(crate) fn new(name: &str, secret: String, allowed: Permissions) -> Self {
         Self { name: name.to_owned(), secret, allowed, used_s: AtomicI64::new(0) }
     }
 
     /// Records the use of this credential and checks that it permits the request.
-    pub(crate) fn admit(&self, mut request: Request) -> Result<Request, Refusal> {
+    pub(crate) fn admit(&self, mut request: Request) -> Result<Request, AuthRejection> {
         self.used_s.store(now_ms() / 1000, Ordering::Relaxed);
-        self.allowed.admit(&mut request).map_err(Refusal::Forbidden)?;
+        self.allowed.admit(&mut request).map_err(AuthRejection::Forbidden)?;
         Ok(request)
     }
 
-    pub(crate) fn used(&self) -> Option<Used> {
+    pub(crate) fn used(&self) -> Option<LastUse> {
         let last_s = self.used_s.load(Ordering::Relaxed);
-        (last_s > 0).then(|| Used { name: self.name.clone(), secret: self.secret.clone(), last_s })
+        (last_s > 0).then(|| LastUse { name: self.name.clone(), secret: self.secret.clone(), last_s })
     }
 
     pub(crate) fn after(&self, former: &Self) {
@@ -58,14 +59,14 @@ impl Known {
 
 /// Tokens by their hashes.
 #[derive(Debug, Default)]
-pub(crate) struct Tokens(HashMap<[u8; 32], Arc<Known>>);
+pub(crate) struct Tokens(HashMap<[u8; 32], Arc<Principal>>);
 
 impl Tokens {
     /// Those that the metadata group keeps.
     pub(crate) fn of(credentials: &Credentials) -> Self {
         let mut tokens = Self::default();
         for (name, of) in credentials {
-            let allowed = Allowed::new(of.tenants.clone(), of.rights.clone());
+            let allowed = Permissions::new(of.tenants.clone(), of.rights.clone());
             for hash in of.secrets.keys() {
                 tokens.add(name, hash, &allowed);
             }
@@ -74,25 +75,25 @@ impl Tokens {
     }
 
     /// Adds one; answers whether its hash is one, and new.
-    pub(crate) fn add(&mut self, name: &str, hash: &str, allowed: &Allowed) -> bool {
+    pub(crate) fn add(&mut self, name: &str, hash: &str, allowed: &Permissions) -> bool {
         let mut digest = [0; 32];
         if hex::decode_to_slice(hash, &mut digest).is_err() || self.0.contains_key(&digest) {
             return false;
         }
         let secret = hex::encode(digest)[..Credential::ID_DIGITS].to_owned();
-        self.0.insert(digest, Arc::new(Known::new(name, secret, allowed.clone())));
+        self.0.insert(digest, Arc::new(Principal::new(name, secret, allowed.clone())));
         true
     }
 
-    pub(crate) fn get(&self, token: &str) -> Option<&Arc<Known>> {
+    pub(crate) fn get(&self, token: &str) -> Option<&Arc<Principal>> {
         self.0.get(&<[u8; 32]>::from(Sha256::digest(token)))
     }
 
-    pub(crate) fn known(&self) -> impl Iterator<Item = &Arc<Known>> {
+    pub(crate) fn known(&self) -> impl Iterator<Item = &Arc<Principal>> {
         self.0.values()
     }
 
-    pub(crate) fn allowed(&self) -> impl Iterator<Item = &Allowed> {
+    pub(crate) fn allowed(&self) -> impl Iterator<Item = &Permissions> {
         self.0.values().map(|known| &known.allowed)
     }
 

@@ -2,7 +2,7 @@
 //! tokens, OIDC and the certificates that cluster members present to each other.
 //!
 //! [`WebConfig`] reads Prometheus' web configuration file and [`Access`] reads the access file. The server
-//! passes each request through a [`Web`], in which both can be replaced at run time.
+//! passes each request through a [`Authenticator`], in which both can be replaced at run time.
 
 mod access;
 mod authenticator;
@@ -18,10 +18,10 @@ mod tls;
 mod users;
 
 pub use access::Access;
-pub use authenticator::{Renew, Web};
+pub use authenticator::{Authenticator, RefreshTokensFn};
 pub use config::WebConfig;
-pub use credentials::Used;
+pub use credentials::LastUse;
 pub use error::WebConfigError;
-pub use oidc::{Fetch, KeySource};
+pub use oidc::{FetchKeysFn, KeySource};
 pub use rules::WebRules;
 pub use tls::{PeerStream, PeerTls, Roles, Tls, crypto};

@@ -1,5 +1,5 @@
-//! Tokens of an identity provider (OpenID Connect): signed, and with claims that say whose they are. What those may do is for
-//! the access file to say.
+//! Validates OpenID Connect tokens against the identity provider's keys, and maps their claims to the grants
+//! in the access file.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,18 +15,18 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
 use tricord_model::Right;
-use tricord_runtime::{Seldom, redact_url};
+use tricord_runtime::{LogLimiter, redact_url};
 
 use crate::error::{WebConfigError, wrong};
-use crate::permissions::Allowed;
-use crate::refresh::{Later, Renewal, meanwhile};
-use crate::rejection::Refusal;
+use crate::permissions::Permissions;
+use crate::refresh::{RefreshFuture, Refresher, spawn_background};
+use crate::rejection::AuthRejection;
 
 /// Differs from the module path so that existing `--log` filters keep matching.
 const LOG_TARGET: &str = "tricord_runtime::web::oidc";
 
 /// How long keys are used before they are asked for again.
-const KEYS_FOR: Duration = Duration::from_secs(300);
+const JWKS_TTL: Duration = Duration::from_secs(300);
 /// By how much clocks may differ, in seconds.
 const LEEWAY_S: u64 = 60;
 /// Minimum time between two log lines about rejected tokens.
@@ -77,19 +77,19 @@ struct Grant {
 pub(crate) struct Oidc {
     config: Arc<OidcConfig>,
     /// What each grant allows, in their order.
-    allowed: Vec<Allowed>,
+    allowed: Vec<Permissions>,
     keys: Arc<Keys>,
-    rejection_log: Seldom,
+    rejection_log: LogLimiter,
 }
 
 #[derive(Debug, Default)]
 struct Keys {
     known: RwLock<Option<(Instant, Arc<JwkSet>)>>,
-    renewal: Renewal,
+    renewal: Refresher,
 }
 
 /// Gets the keys of an identity provider, as JSON.
-pub type Fetch = Arc<dyn Fn(KeySource) -> Later<Result<String, String>> + Send + Sync>;
+pub type FetchKeysFn = Arc<dyn Fn(KeySource) -> RefreshFuture<Result<String, String>> + Send + Sync>;
 
 /// Where an identity provider's keys are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,13 +125,13 @@ impl Oidc {
         if config.audience.is_empty() || config.grants.is_empty() {
             return wrong("oidc: it needs an audience and grants: without them nobody could come in");
         }
-        let allowed = |grant: &Grant| Allowed::new(grant.tenants.clone(), grant.rights.clone());
+        let allowed = |grant: &Grant| Permissions::new(grant.tenants.clone(), grant.rights.clone());
         let allowed = config.grants.iter().map(allowed).collect();
-        let rejection_log = Seldom::every(REJECTION_LOG_INTERVAL);
+        let rejection_log = LogLimiter::new(REJECTION_LOG_INTERVAL);
         Ok(Self { config: Arc::new(config), allowed, keys: Arc::default(), rejection_log })
     }
 
-    pub(crate) fn allowed(&self) -> impl Iterator<Item = &Allowed> {
+    pub(crate) fn allowed(&self) -> impl Iterator<Item = &Permissions> {
         self.allowed.iter()
     }
 
@@ -147,9 +147,9 @@ impl Oidc {
     pub(crate) async fn admit(
         &self,
         token: &str,
-        fetch: Option<&Fetch>,
+        fetch: Option<&FetchKeysFn>,
         request: &mut Request,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), AuthRejection> {
         let claims = self.claims(token, fetch).await?;
         let grants = self.config.grants.iter().zip(&self.allowed).filter(|(grant, _)| grant.fits(&claims));
         let mut refused = None;
@@ -161,23 +161,23 @@ impl Oidc {
             }
         }
         self.log_rejection(refused.as_deref().unwrap_or("no grant matches the claims"));
-        Err(Refusal::Forbidden(
+        Err(AuthRejection::Forbidden(
             refused.unwrap_or_else(|| "no grant of this server is for your token".to_owned()),
         ))
     }
 
     /// Logs why a token was rejected, at a limited rate. `reason` must not contain any part of the token.
     fn log_rejection(&self, reason: &str) {
-        if let Some(suppressed) = self.rejection_log.happened() {
+        if let Some(suppressed) = self.rejection_log.should_log() {
             tracing::warn!(target: LOG_TARGET, reason, suppressed, "OIDC token rejected");
         }
     }
 
     /// What a token says, if it is right.
-    async fn claims(&self, token: &str, fetch: Option<&Fetch>) -> Result<Value, Refusal> {
+    async fn claims(&self, token: &str, fetch: Option<&FetchKeysFn>) -> Result<Value, AuthRejection> {
         let reject = |reason: &str| {
             self.log_rejection(reason);
-            Refusal::Unknown
+            AuthRejection::Unknown
         };
         let header = decode_header(token).map_err(|_| reject("malformed header"))?;
         if !ALGORITHMS.contains(&header.alg) {
@@ -197,25 +197,29 @@ impl Oidc {
     }
 
     /// The issuer's keys, asked for anew where the wanted one is not there: it may have been made just now.
-    async fn keys_with(&self, id: Option<&str>, fetch: Option<&Fetch>) -> Result<Arc<JwkSet>, Refusal> {
+    async fn keys_with(
+        &self,
+        id: Option<&str>,
+        fetch: Option<&FetchKeysFn>,
+    ) -> Result<Arc<JwkSet>, AuthRejection> {
         let now = Instant::now();
         let known = || self.keys.known.read().clone();
         if let Some((at, keys)) = known().filter(|(_, keys)| find(keys, id).is_some()) {
-            if let Some(fetch) = fetch.filter(|_| at.elapsed() > KEYS_FOR) {
+            if let Some(fetch) = fetch.filter(|_| at.elapsed() > JWKS_TTL) {
                 let (own, fetch) = (self.clone_parts(), Arc::clone(fetch));
                 // The old ones do meanwhile, and also where the issuer is away.
-                meanwhile(async move {
+                spawn_background(async move {
                     renew(&own, now, || false, &fetch).await;
                 });
             }
             return Ok(keys);
         }
-        let fetch = fetch.ok_or(Refusal::Unjudged)?;
+        let fetch = fetch.ok_or(AuthRejection::Unverifiable)?;
         let is_there = || known().is_some_and(|(_, keys)| find(&keys, id).is_some());
         if !renew(&self.clone_parts(), now, is_there, fetch).await {
-            return Err(Refusal::Unjudged);
+            return Err(AuthRejection::Unverifiable);
         }
-        known().map(|(_, keys)| keys).ok_or(Refusal::Unjudged)
+        known().map(|(_, keys)| keys).ok_or(AuthRejection::Unverifiable)
     }
 
     fn clone_parts(&self) -> (Arc<OidcConfig>, Arc<Keys>) {
@@ -242,7 +246,7 @@ async fn renew(
     (config, keys): &(Arc<OidcConfig>, Arc<Keys>),
     since: Instant,
     is_there: impl Fn() -> bool,
-    fetch: &Fetch,
+    fetch: &FetchKeysFn,
 ) -> bool {
     let source = KeySource { issuer: config.issuer.clone(), keys_url: config.keys_url.clone() };
     let ask = async || {
@@ -351,7 +355,13 @@ mod tests {
         Oidc::new(serde_yaml_ng::from_str(config).unwrap()).unwrap()
     }
 
-    async fn admit(oidc: &Oidc, token: &str, fetch: &Fetch, path: &str, tenant: &str) -> Result<(), Refusal> {
+    async fn admit(
+        oidc: &Oidc,
+        token: &str,
+        fetch: &FetchKeysFn,
+        path: &str,
+        tenant: &str,
+    ) -> Result<(), AuthRejection> {
         let request = Request::post(path).header("X-Scope-OrgID", tenant).body(Body::empty()).unwrap();
         oidc.admit(token, Some(fetch), &mut { request }).await
     }
@@ -408,7 +418,7 @@ mod tests {
     async fn grants_hold_each_for_its_own_tenants() {
         let (issuer, oidc) = (Issuer::new("one"), oidc());
         let keys = issuer.keys();
-        let fetch: Fetch = Arc::new(move |_| Box::pin(std::future::ready(Ok(keys.clone()))));
+        let fetch: FetchKeysFn = Arc::new(move |_| Box::pin(std::future::ready(Ok(keys.clone()))));
         let token = issuer.token(|_| {});
         assert!(is_signed(&token));
         let admit = async |path: &str, tenant: &str| admit(&oidc, &token, &fetch, path, tenant).await.is_ok();
@@ -420,7 +430,7 @@ mod tests {
     async fn a_token_must_be_right_in_everything() {
         let (issuer, stranger, oidc) = (Issuer::new("one"), Issuer::new("one"), oidc());
         let keys = issuer.keys();
-        let fetch: Fetch = Arc::new(move |_| Box::pin(std::future::ready(Ok(keys.clone()))));
+        let fetch: FetchKeysFn = Arc::new(move |_| Box::pin(std::future::ready(Ok(keys.clone()))));
         let past = now_ms() / 1000 - 600;
         for (why, token) in [
             ("another key", stranger.token(|_| {})),
@@ -432,17 +442,17 @@ mod tests {
             ("cut", issuer.token(|_| {})[..80].to_owned()),
         ] {
             let refused = admit(&oidc, &token, &fetch, "/api/v1/query", "shop").await;
-            assert!(matches!(refused, Err(Refusal::Unknown)), "{why}: {refused:?}");
+            assert!(matches!(refused, Err(AuthRejection::Unknown)), "{why}: {refused:?}");
         }
         let nobody = issuer.token(|claims| claims["groups"] = json!([]));
         let nobody = admit(&oidc, &nobody, &fetch, "/v1/traces", "shop").await;
-        assert!(matches!(nobody, Err(Refusal::Forbidden(_))), "{nobody:?}");
+        assert!(matches!(nobody, Err(AuthRejection::Forbidden(_))), "{nobody:?}");
     }
 
     #[tokio::test]
     async fn nobody_is_refused_while_keys_are_not_known() {
         let (old, new, mut oidc) = (Issuer::new("old"), Issuer::new("new"), oidc());
-        oidc.keys = Arc::new(Keys { renewal: Renewal::impatient(), ..Keys::default() });
+        oidc.keys = Arc::new(Keys { renewal: Refresher::without_backoff(), ..Keys::default() });
         let (is_away, is_new, asked) = (
             Arc::new(AtomicBool::new(true)),
             Arc::new(AtomicBool::new(false)),
@@ -450,7 +460,7 @@ mod tests {
         );
         let keys = [old.keys(), new.keys()];
         let (away, changed, count) = (is_away.clone(), is_new.clone(), asked.clone());
-        let fetch: Fetch = Arc::new(move |source: KeySource| {
+        let fetch: FetchKeysFn = Arc::new(move |source: KeySource| {
             assert_eq!(source.issuer, "https://id.example");
             count.fetch_add(1, Ordering::SeqCst);
             let answer = match away.load(Ordering::SeqCst) {
@@ -461,7 +471,7 @@ mod tests {
         });
         let ask = async |token: &str| admit(&oidc, token, &fetch, "/api/v1/query", "shop").await;
         let (first, second) = (old.token(|_| {}), new.token(|_| {}));
-        assert!(matches!(ask(&first).await, Err(Refusal::Unjudged)));
+        assert!(matches!(ask(&first).await, Err(AuthRejection::Unverifiable)));
         is_away.store(false, Ordering::SeqCst);
         assert!(ask(&first).await.is_ok());
         // The issuer changes its key: the next token says so by its id.

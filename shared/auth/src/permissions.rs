@@ -13,14 +13,14 @@ pub(crate) const ALL: &str = "*";
 /// What somebody may do.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Allowed {
+pub(crate) struct Permissions {
     pub(crate) tenants: BTreeSet<String>,
     rights: BTreeSet<Right>,
 }
 
 /// What a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Needed {
+enum RequiredPermission {
     Of(Right),
     /// It concerns whoever has come in.
     Any,
@@ -28,7 +28,7 @@ enum Needed {
     Cluster,
 }
 
-impl Allowed {
+impl Permissions {
     pub(crate) fn new(tenants: BTreeSet<String>, rights: BTreeSet<Right>) -> Self {
         Self { tenants, rights }
     }
@@ -42,10 +42,12 @@ impl Allowed {
     pub(crate) fn admit(&self, request: &mut Request) -> Result<(), String> {
         let needed = needed(request.method(), request.uri().path());
         match needed {
-            Needed::Of(right) if !self.rights.contains(&right) => {
+            RequiredPermission::Of(right) if !self.rights.contains(&right) => {
                 return Err(format!("this needs the right to {}", format!("{right:?}").to_lowercase()));
             }
-            Needed::Cluster if !(self.rights.contains(&Right::Admin) && self.tenants.contains(ALL)) => {
+            RequiredPermission::Cluster
+                if !(self.rights.contains(&Right::Admin) && self.tenants.contains(ALL)) =>
+            {
                 return Err("this tells of all tenants, and needs the right to admin for '*'".to_owned());
             }
             _ => {}
@@ -53,7 +55,8 @@ impl Allowed {
         match (named(request.headers())?, self.tenants.first()) {
             (Some(tenant), _) if self.has(&tenant) => Ok(()),
             (Some(all), _)
-                if needed == Needed::Of(Right::Read) && all.split('|').all(|one| self.has(one)) =>
+                if needed == RequiredPermission::Of(Right::Read)
+                    && all.split('|').all(|one| self.has(one)) =>
             {
                 Ok(())
             }
@@ -84,36 +87,38 @@ fn named(headers: &HeaderMap) -> Result<Option<String>, String> {
 }
 
 /// What a request needs. Whatever is neither sent nor managed is asked for.
-fn needed(method: &Method, path: &str) -> Needed {
+fn needed(method: &Method, path: &str) -> RequiredPermission {
     let mut parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     if parts.first() == Some(&"prometheus") {
         parts.remove(0);
     }
     let is_read = matches!(*method, Method::GET | Method::HEAD);
     match parts[..] {
-        ["metrics"] | ["ui", ..] | ["api", "v1", "status", "cluster"] => Needed::Cluster,
+        ["metrics"] | ["ui", ..] | ["api", "v1", "status", "cluster"] => RequiredPermission::Cluster,
         ["api", "v1", "admin", "tsdb", "delete_series"] | ["api", "v1", "traces", "pin"] => {
-            Needed::Of(Right::Admin)
+            RequiredPermission::Of(Right::Admin)
         }
         // The others concern all that there is.
-        ["api", "v1", "admin", ..] => Needed::Cluster,
+        ["api", "v1", "admin", ..] => RequiredPermission::Cluster,
         // Senders ask for these.
-        ["ready"] | ["loki", "ready"] | ["sampling"] => Needed::Any,
-        [.., "delete"] if !is_read => Needed::Of(Right::Admin),
+        ["ready"] | ["loki", "ready"] | ["sampling"] => RequiredPermission::Any,
+        [.., "delete"] if !is_read => RequiredPermission::Of(Right::Admin),
         // Groups of rules, for the clients of Mimir's ruler and of Loki's.
         ["config", "v1", "rules", ..] | ["loki", "api", "v1", "rules", ..] | ["api", "prom", "rules", ..]
             if !is_read =>
         {
-            Needed::Of(Right::Admin)
+            RequiredPermission::Of(Right::Admin)
         }
-        ["api", "v1", "write"] | ["v1", "metrics" | "traces" | "logs"] => Needed::Of(Right::Write),
+        ["api", "v1", "write"] | ["v1", "metrics" | "traces" | "logs"] => {
+            RequiredPermission::Of(Right::Write)
+        }
         ["api", "v1", "import" | "otlp", ..]
         | ["api", "v2", "spans"]
-        | ["otlp" | "elasticsearch" | "journald", ..] => Needed::Of(Right::Write),
+        | ["otlp" | "elasticsearch" | "journald", ..] => RequiredPermission::Of(Right::Write),
         ["loki", "api", "v1", "push"] | [.., "Export" | "WriteSpan" | "WriteSpanStream"] => {
-            Needed::Of(Right::Write)
+            RequiredPermission::Of(Right::Write)
         }
-        _ => Needed::Of(Right::Read),
+        _ => RequiredPermission::Of(Right::Read),
     }
 }
 
@@ -123,8 +128,8 @@ mod tests {
 
     #[test]
     fn each_request_needs_one_right() {
-        let read = Needed::Of(Right::Read);
-        let (write, admin) = (Needed::Of(Right::Write), Needed::Of(Right::Admin));
+        let read = RequiredPermission::Of(Right::Read);
+        let (write, admin) = (RequiredPermission::Of(Right::Write), RequiredPermission::Of(Right::Admin));
         for (method, path, expected) in [
             ("GET", "/api/v1/query", read),
             ("POST", "/prometheus/api/v1/query_range", read),
@@ -149,13 +154,13 @@ mod tests {
             ("POST", "/prometheus/config/v1/rules/shop", admin),
             ("DELETE", "/loki/api/v1/rules/shop/group", admin),
             ("GET", "/api/prom/rules", read),
-            ("GET", "/metrics", Needed::Cluster),
-            ("GET", "/ui/cluster", Needed::Cluster),
-            ("GET", "/api/v1/status/cluster", Needed::Cluster),
-            ("POST", "/api/v1/admin/flush", Needed::Cluster),
-            ("POST", "/api/v1/admin/tsdb/clean_tombstones", Needed::Cluster),
-            ("GET", "/sampling", Needed::Any),
-            ("GET", "/ready", Needed::Any),
+            ("GET", "/metrics", RequiredPermission::Cluster),
+            ("GET", "/ui/cluster", RequiredPermission::Cluster),
+            ("GET", "/api/v1/status/cluster", RequiredPermission::Cluster),
+            ("POST", "/api/v1/admin/flush", RequiredPermission::Cluster),
+            ("POST", "/api/v1/admin/tsdb/clean_tombstones", RequiredPermission::Cluster),
+            ("GET", "/sampling", RequiredPermission::Any),
+            ("GET", "/ready", RequiredPermission::Any),
         ] {
             assert_eq!(needed(&method.parse().unwrap(), path), expected, "{method} {path}");
         }

@@ -1,4 +1,5 @@
-//! Asking elsewhere for what is new, for requests that cannot be judged without: a wrong no costs senders their data.
+//! Coalesces and rate-limits refreshes of tokens and keys. A request with an unknown credential waits for a
+//! refresh, because senders drop their data after a rejection.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -10,33 +11,33 @@ use tokio::time::{Instant, sleep_until};
 /// The least time between two questions: whoever sends wrong tokens must not have many asked.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long nobody is asked who has just failed to answer.
-const FAILED_FOR: Duration = Duration::from_secs(1);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The future that a refresh callback returns.
-pub(crate) type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub(crate) type RefreshFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// When was last asked.
 #[derive(Debug)]
-pub(crate) struct Renewal {
-    asked: Mutex<Asked>,
+pub(crate) struct Refresher {
+    asked: Mutex<LastRefresh>,
     pause: Duration,
     failed_for: Duration,
 }
 
-impl Default for Renewal {
+impl Default for Refresher {
     fn default() -> Self {
-        Self { asked: Mutex::default(), pause: PAUSE, failed_for: FAILED_FOR }
+        Self { asked: Mutex::default(), pause: PAUSE, failed_for: FAILURE_BACKOFF }
     }
 }
 
 #[derive(Debug, Default)]
-struct Asked {
+struct LastRefresh {
     /// When the last question began that was answered.
     answered: Option<Instant>,
     failed: Option<Instant>,
 }
 
-impl Renewal {
+impl Refresher {
     /// Whether something is known as it was at a time, or later, or what is wanted of it is there. One asks for all who wait.
     pub(crate) async fn since(
         &self,
@@ -65,14 +66,14 @@ impl Renewal {
 }
 
 /// Runs a question that nobody waits for.
-pub(crate) fn meanwhile(work: impl Future<Output = ()> + Send + 'static) {
+pub(crate) fn spawn_background(work: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(work);
 }
 
 #[cfg(test)]
-impl Renewal {
+impl Refresher {
     /// One that asks again at once.
-    pub(crate) fn impatient() -> Self {
+    pub(crate) fn without_backoff() -> Self {
         Self { pause: Duration::ZERO, failed_for: Duration::ZERO, ..Self::default() }
     }
 }
@@ -85,7 +86,7 @@ mod tests {
 
     #[tokio::test]
     async fn one_question_serves_all_who_came_before_it() {
-        let (renewal, asked) = (Renewal::impatient(), AtomicUsize::new(0));
+        let (renewal, asked) = (Refresher::without_backoff(), AtomicUsize::new(0));
         let ask = async || asked.fetch_add(1, Ordering::SeqCst) < 100;
         let now = Instant::now();
         let no = || false;
@@ -100,7 +101,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_does_not_answer_is_left_alone_for_a_moment() {
-        for (renewal, expected) in [(Renewal::default(), 1), (Renewal::impatient(), 2)] {
+        for (renewal, expected) in [(Refresher::default(), 1), (Refresher::without_backoff(), 2)] {
             let asked = AtomicUsize::new(0);
             let ask = async || {
                 asked.fetch_add(1, Ordering::SeqCst);

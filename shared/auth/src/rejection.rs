@@ -1,4 +1,4 @@
-//! What those are told who may not come in, and how many there are.
+//! HTTP and gRPC responses for rejected requests, and the metric that counts them.
 
 use std::time::Duration;
 
@@ -11,28 +11,28 @@ use prometheus_client::metrics::family::Family;
 use tricord_runtime::Metrics;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Because {
+struct ReasonLabel {
     reason: &'static str,
 }
 
 /// How many requests were refused, by reason.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Refusals(Family<Because, Counter>);
+pub(crate) struct RejectionMetrics(Family<ReasonLabel, Counter>);
 
-impl Refusals {
+impl RejectionMetrics {
     pub(crate) fn new(metrics: &Metrics) -> Self {
         let help = "Requests that were refused before anything was done for them";
         Self(metrics.family("tricord_web_refused_total", help))
     }
 
-    pub(crate) fn count(&self, refusal: &Refusal) {
-        self.0.get_or_create(&Because { reason: refusal.reason() }).inc();
+    pub(crate) fn count(&self, refusal: &AuthRejection) {
+        self.0.get_or_create(&ReasonLabel { reason: refusal.reason() }).inc();
     }
 }
 
 /// Why a request goes no further.
 #[derive(Debug)]
-pub(crate) enum Refusal {
+pub(crate) enum AuthRejection {
     /// Senders drop what is refused like this.
     Unknown,
     /// And like this; it says why.
@@ -40,17 +40,17 @@ pub(crate) enum Refusal {
     /// They come again with it.
     Busy,
     /// And with this: whoever knows them is away.
-    Unjudged,
+    Unverifiable,
     TooMany(Duration),
 }
 
-impl Refusal {
+impl AuthRejection {
     /// What metrics call it.
     fn reason(&self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
             Self::Forbidden(_) => "forbidden",
-            Self::Busy | Self::Unjudged => "unjudged",
+            Self::Busy | Self::Unverifiable => "unjudged",
             Self::TooMany(_) => "rate",
         }
     }
@@ -60,7 +60,9 @@ impl Refusal {
             Self::Unknown => "name, password or token is wrong or missing",
             Self::Forbidden(why) => why,
             Self::Busy => "too many passwords are being checked: come back shortly",
-            Self::Unjudged => "nobody can say at the moment whether your token is right: come back shortly",
+            Self::Unverifiable => {
+                "nobody can say at the moment whether your token is right: come back shortly"
+            }
             Self::TooMany(_) => {
                 "more requests than rate_limit of the web configuration allows: come back shortly"
             }
@@ -73,7 +75,7 @@ impl Refusal {
                 (StatusCode::UNAUTHORIZED, header::WWW_AUTHENTICATE, r#"Basic realm="tricord""#.to_owned())
             }
             Self::Forbidden(why) => return (StatusCode::FORBIDDEN, format!("{why}\n")).into_response(),
-            Self::Busy | Self::Unjudged => {
+            Self::Busy | Self::Unverifiable => {
                 (StatusCode::SERVICE_UNAVAILABLE, header::RETRY_AFTER, "1".to_owned())
             }
             Self::TooMany(wait) => {
@@ -90,7 +92,7 @@ impl Refusal {
             Self::Unknown => tonic::Status::unauthenticated(text),
             Self::Forbidden(_) => tonic::Status::permission_denied(text),
             // Collectors come again after this code, and not after others that would fit as well.
-            Self::Busy | Self::Unjudged | Self::TooMany(_) => tonic::Status::unavailable(text),
+            Self::Busy | Self::Unverifiable | Self::TooMany(_) => tonic::Status::unavailable(text),
         };
         status.into_http::<Body>()
     }

@@ -5,10 +5,10 @@ use std::sync::LazyLock;
 use std::time::Instant;
 
 use axum::http::{HeaderName, HeaderValue};
-use tricord_runtime::{Rate, Rates};
+use tricord_runtime::{Rate, TokenBuckets};
 
 use crate::error::{WebConfigError, wrong};
-use crate::rejection::Refusal;
+use crate::rejection::AuthRejection;
 use crate::tls::{PeerTls, Tls};
 use crate::users::Users;
 
@@ -19,7 +19,7 @@ pub struct WebRules {
     pub(crate) users: Users,
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
     pub(crate) rate: Option<Rate>,
-    pub(crate) taken: Rates,
+    pub(crate) taken: TokenBuckets,
 }
 
 impl WebRules {
@@ -74,9 +74,9 @@ impl WebRules {
         self.tls.as_ref().and_then(Tls::end_s)
     }
 
-    pub(crate) fn count(&self) -> Result<(), Refusal> {
+    pub(crate) fn count(&self) -> Result<(), AuthRejection> {
         static BEGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
         let Some(rate) = self.rate else { return Ok(()) };
-        self.taken.take("", 1, rate, BEGIN.elapsed()).map_err(Refusal::TooMany)
+        self.taken.take("", 1, rate, BEGIN.elapsed()).map_err(AuthRejection::TooMany)
     }
 }

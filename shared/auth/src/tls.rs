@@ -1,4 +1,4 @@
-//! TLS as a web configuration asks for it.
+//! Builds the rustls server configuration from `tls_server_config`.
 
 mod certificates;
 mod config;
@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::error::{WebConfigError, wrong};
-use certificates::{Asked, verifier};
+use certificates::{ClientAuthType, verifier};
 use config::Pem;
 pub(crate) use config::TlsConfig;
 pub use peers::{PeerStream, PeerTls, Roles};
@@ -30,7 +30,7 @@ pub struct Tls {
     acceptor: TlsAcceptor,
     /// For ports that need HTTP/2, whatever is said of that.
     grpc: TlsAcceptor,
-    asked: Asked,
+    asked: ClientAuthType,
     end_s: Option<i64>,
     peer: Option<PeerTls>,
 }
@@ -61,13 +61,13 @@ impl Tls {
             Some(pem) => certificates_of_clients(pem)?,
             None => Vec::new(),
         };
-        let asked = Asked::read(config.client_auth_type.as_deref().unwrap_or_default())?;
+        let asked = ClientAuthType::read(config.client_auth_type.as_deref().unwrap_or_default())?;
         let provider = Arc::new(provider(config)?);
         let allowed = config.client_allowed_sans.clone().unwrap_or_default();
         let peer = match asked {
-            Asked::VerifiedIfGiven | Asked::Verified if !authorities.is_empty() => {
+            ClientAuthType::VerifiedIfGiven | ClientAuthType::Verified if !authorities.is_empty() => {
                 let own = (certificates.clone(), key.clone_key());
-                let is_optional = asked == Asked::VerifiedIfGiven;
+                let is_optional = asked == ClientAuthType::VerifiedIfGiven;
                 let peer = PeerTls::new(own, &authorities, &provider, is_optional);
                 Some(peer.map_err(|error| WebConfigError(format!("tls_server_config: {error}")))?)
             }
@@ -116,12 +116,12 @@ impl Tls {
 
     /// Whether clients may come without a certificate.
     pub(crate) fn is_optional(&self) -> bool {
-        self.asked == Asked::VerifiedIfGiven
+        self.asked == ClientAuthType::VerifiedIfGiven
     }
 
     /// Whether all clients have a certificate that was verified.
     pub(crate) fn verifies_clients(&self) -> bool {
-        self.asked == Asked::Verified
+        self.asked == ClientAuthType::Verified
     }
 
     pub(crate) fn end_s(&self) -> Option<i64> {

@@ -1,4 +1,5 @@
-//! Names with passwords, whose hashes by bcrypt take long to compare on purpose: one at a time, and each answer is kept.
+//! Basic authentication. bcrypt is slow by design, so comparisons run one at a time and their results are
+//! cached.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -19,27 +20,27 @@ use crate::error::{WebConfigError, wrong};
 /// More wait for no turn: it would take them longer than senders wait.
 const MAX_WAITING: usize = 100;
 /// When so many answers are remembered those to wrong passwords go.
-const MAX_ANSWERS: usize = 1000;
+const MAX_CACHED_PASSWORDS: usize = 1000;
 
 /// Who may come in. Without anybody all may.
 #[derive(Default)]
 pub(crate) struct Users {
     hashes: BTreeMap<String, String>,
-    answers: Arc<Answers>,
+    answers: Arc<PasswordCache>,
 }
 
 /// Passwords that were compared or are being so, by a hash of all that decides: the answers hold for later files too.
 #[derive(Default)]
-struct Answers {
+struct PasswordCache {
     known: Mutex<HashMap<[u8; 32], Arc<OnceCell<bool>>>>,
     turn: Arc<Turn<()>>,
 }
 
 /// What is known of who comes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Login {
+pub(crate) enum AuthResult {
     /// By this name; nobody is asked for one where there are no users.
-    Known(Option<String>),
+    Authenticated(Option<String>),
     Unknown,
     /// Nobody could look.
     Busy,
@@ -79,19 +80,21 @@ impl Users {
     }
 
     /// Whether what a request says of its sender is right.
-    pub(crate) async fn judge(&self, said: Option<&HeaderValue>) -> Login {
+    pub(crate) async fn judge(&self, said: Option<&HeaderValue>) -> AuthResult {
         if self.is_empty() {
-            return Login::Known(None);
+            return AuthResult::Authenticated(None);
         }
-        let Some((name, password)) = said.and_then(read) else { return Login::Unknown };
+        let Some((name, password)) = said.and_then(read) else { return AuthResult::Unknown };
         // Who is unknown must not be told apart by the time that it takes.
         let hash = self.hashes.get(&name).or_else(|| self.hashes.values().next());
         let (is_known, Some(hash)) = (self.hashes.contains_key(&name), hash.cloned()) else {
-            return Login::Unknown;
+            return AuthResult::Unknown;
         };
         // Each unknown name takes as long as a known one.
         let whose = if is_known { "" } else { &name };
-        let Some(answer) = self.answers.place(digest(whose, &hash, &password)) else { return Login::Busy };
+        let Some(answer) = self.answers.place(digest(whose, &hash, &password)) else {
+            return AuthResult::Busy;
+        };
         let turn = Arc::clone(&self.answers.turn);
         let compare = async move || {
             let turn = turn.lock_owned().await;
@@ -103,7 +106,7 @@ impl Users {
             blocking(compare).await
         };
         let is_right = *answer.get_or_init(compare).await;
-        if is_right && is_known { Login::Known(Some(name)) } else { Login::Unknown }
+        if is_right && is_known { AuthResult::Authenticated(Some(name)) } else { AuthResult::Unknown }
     }
 
     /// Takes over what another file's users have learnt.
@@ -112,14 +115,14 @@ impl Users {
     }
 }
 
-impl Answers {
+impl PasswordCache {
     /// Where the answer is, or will be; nothing where too many are being looked for.
     fn place(&self, said: [u8; 32]) -> Option<Arc<OnceCell<bool>>> {
         let mut known = self.known.lock();
         if let Some(answer) = known.get(&said) {
             return Some(Arc::clone(answer));
         }
-        if known.len() >= MAX_ANSWERS {
+        if known.len() >= MAX_CACHED_PASSWORDS {
             known.retain(|_, answer| answer.get() == Some(&true) || Arc::strong_count(answer) > 1);
         }
         let is_waiting =

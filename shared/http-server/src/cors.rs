@@ -1,4 +1,4 @@
-//! Which pages of other origins may read a router's answers (CORS).
+//! Cross-origin resource sharing (CORS) for a router.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What can go wrong around a role rather than in it.
+//! Errors of listening and serving.
 
 /// What kind of failure it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,5 +1,4 @@
-//! `/health/live`, `/health/ready` and `/metrics`, the same on every role. What "ready" means is said by named checks
-//! that the roles add.
+//! `/health/live`, `/health/ready` and `/metrics` for every role. Roles register named readiness checks.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -35,7 +35,7 @@ pub fn traced(router: Router, metrics: &Metrics) -> Router {
     let help = "How long HTTP requests took until their answer began";
     let latencies: Latencies =
         metrics.family_with("tricord_http_request_duration_seconds", help, latency_histogram);
-    router.layer(layer_fn(move |route| Observed { route, latencies: latencies.clone() }))
+    router.layer(layer_fn(move |route| InstrumentedRoute { route, latencies: latencies.clone() }))
 }
 
 /// Label values must be few: methods beyond these are written together.
@@ -74,12 +74,12 @@ fn request_span(request: &Request) -> (Span, &'static str, String) {
 
 /// A route whose requests are traced and counted.
 #[derive(Clone)]
-struct Observed {
+struct InstrumentedRoute {
     route: Route,
     latencies: Latencies,
 }
 
-impl Service<Request> for Observed {
+impl Service<Request> for InstrumentedRoute {
     type Response = Response;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Response, Infallible>>;

@@ -272,7 +272,7 @@ mod tests {
     use axum::extract::RawQuery;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
-    use tricord_auth::Web;
+    use tricord_auth::Authenticator;
     use tricord_runtime::Shutdown;
 
     use super::*;
@@ -284,7 +284,12 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let echo =
             async |RawQuery(query): RawQuery, body: String| format!("<{}|{body}>", query.unwrap_or_default());
-        tokio::spawn(serve_http(listener, Router::new().fallback(echo), Shutdown::new(), Web::default()));
+        tokio::spawn(serve_http(
+            listener,
+            Router::new().fallback(echo),
+            Shutdown::new(),
+            Authenticator::default(),
+        ));
         let mut stream = TcpStream::connect(address).await.unwrap();
         let mut came = String::new();
         for (piece, until) in pieces {

@@ -1,5 +1,5 @@
-//! Listening and serving: HTTP/1 and HTTP/2 on every port, with bounds on connections and on slow clients, panics
-//! turned into answers, and a drain on shutdown. gRPC is served the same way, since a tonic service is an HTTP service.
+//! Serves HTTP/1 and HTTP/2 on every port, with connection limits, timeouts for slow clients, panic handling
+//! and a drain on shutdown. gRPC uses the same server, because a tonic service is an HTTP service.
 
 mod drain_body;
 mod idle_timeout;
@@ -20,16 +20,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tricord_auth::{Roles, Web};
-use tricord_runtime::{Seldom, Shutdown};
+use tricord_auth::{Authenticator, Roles};
+use tricord_runtime::{LogLimiter, Shutdown};
 
 use crate::error::Error;
 use crate::request_line::RequestLines;
-use crate::write_timeout::Stalled;
-use idle_timeout::{Overdue, Socket, Waiting};
+use crate::write_timeout::WriteTimeoutStream;
+use idle_timeout::{IdleTracker, Socket, TimeoutKind};
 pub use service::panic_text;
-use service::{Answering, Routes, fixed};
-use tls_accept::Begun;
+use service::{ConnectionService, Routes, fixed};
+use tls_accept::MaybeTlsStream;
 
 pub use wrong_protocol::{grpc_only, grpc_unimplemented, is_grpc};
 
@@ -104,7 +104,7 @@ pub async fn serve_http(
     listener: TcpListener,
     router: Router,
     shutdown: Shutdown,
-    web: Web,
+    web: Authenticator,
 ) -> Result<(), Error> {
     serve_with(listener, router, shutdown, ServerLimits::default(), web).await
 }
@@ -117,7 +117,7 @@ pub async fn serve_changing(
     listener: TcpListener,
     routes: impl Fn() -> Router + Send + Sync + 'static,
     shutdown: Shutdown,
-    web: Web,
+    web: Authenticator,
 ) -> Result<(), Error> {
     serve_routes(listener, Arc::new(routes), shutdown, ServerLimits::default(), web).await
 }
@@ -130,7 +130,7 @@ pub async fn serve_grpc(
     listener: TcpListener,
     routes: tonic::service::Routes,
     shutdown: Shutdown,
-    web: Web,
+    web: Authenticator,
 ) -> Result<(), Error> {
     let router = routes.into_axum_router().fallback(wrong_protocol::no_service);
     // Streams that follow the shard map never end by themselves: a peer that goes away must not wait for them.
@@ -148,7 +148,7 @@ pub async fn serve_with(
     router: Router,
     shutdown: Shutdown,
     limits: ServerLimits,
-    web: Web,
+    web: Authenticator,
 ) -> Result<(), Error> {
     serve_routes(listener, fixed(router), shutdown, limits, web).await
 }
@@ -158,9 +158,9 @@ async fn serve_routes(
     routes: Routes,
     shutdown: Shutdown,
     limits: ServerLimits,
-    web: Web,
+    web: Authenticator,
 ) -> Result<(), Error> {
-    let answering = Answering { routes, web: web.clone(), is_grpc: limits.is_grpc, roles: None };
+    let answering = ConnectionService { routes, web: web.clone(), is_grpc: limits.is_grpc, roles: None };
     let builder = Arc::new(connection_builder(limits));
     let room = Arc::new(Semaphore::new(limits.connections));
     let mut connections = JoinSet::new();
@@ -180,7 +180,7 @@ async fn serve_routes(
             }
             Err(error) => return Err(error.into()),
         };
-        let served = Served {
+        let served = ListenerState {
             answering: answering.clone(),
             builder: Arc::clone(&builder),
             room: Arc::clone(&room),
@@ -191,14 +191,16 @@ async fn serve_routes(
         connections.spawn(async move {
             let _permit = permit;
             let Some(tls) = tls else {
-                return served.converse(Stalled::new(stream, limits.write_timeout), speaks_tls).await;
+                return served
+                    .serve_connection(WriteTimeoutStream::new(stream, limits.write_timeout), speaks_tls)
+                    .await;
             };
             match tls_accept::begin(&tls, takes_plain, stream, limits).await {
-                Some(Begun::Encrypted(stream)) => {
+                Some(MaybeTlsStream::Encrypted(stream)) => {
                     let roles = Roles::from_certificates(stream.get_ref().1.peer_certificates());
-                    served.called_by(roles).converse(*stream, || ()).await;
+                    served.called_by(roles).serve_connection(*stream, || ()).await;
                 }
-                Some(Begun::Plain(stream)) => served.converse(stream, || ()).await,
+                Some(MaybeTlsStream::Plain(stream)) => served.serve_connection(stream, || ()).await,
                 None => {}
             }
         });
@@ -216,27 +218,27 @@ async fn serve_routes(
 }
 
 /// What all connections of a listener have in common.
-struct Served {
-    answering: Answering,
+struct ListenerState {
+    answering: ConnectionService,
     builder: Arc<auto::Builder<TokioExecutor>>,
     room: Arc<Semaphore>,
     limits: ServerLimits,
     shutdown: Shutdown,
 }
 
-impl Served {
+impl ListenerState {
     /// Lets requests know which roles their sender has.
     fn called_by(self, roles: Option<Roles>) -> Self {
-        Self { answering: Answering { roles, ..self.answering }, ..self }
+        Self { answering: ConnectionService { roles, ..self.answering }, ..self }
     }
 
     /// Serves a connection until it ends.
-    async fn converse<S>(self, stream: S, speaks_tls: fn())
+    async fn serve_connection<S>(self, stream: S, speaks_tls: fn())
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let Self { answering, builder, room, limits, shutdown } = self;
-        let waiting = Waiting::new(speaks_tls);
+        let waiting = IdleTracker::new(speaks_tls);
         let socket = TokioIo::new(RequestLines::new(Socket { stream, waiting: waiting.clone() }));
         let connection =
             builder.serve_connection_with_upgrades(socket, waiting.observe(answering, limits.body_timeout));
@@ -244,8 +246,8 @@ impl Served {
         let result = tokio::select! {
             result = connection.as_mut() => result,
             overdue = waiting.too_long(&limits, || room.available_permits() <= limits.connections / 8) => match overdue {
-                Overdue::Head => return tracing::debug!(target: LOG_TARGET, "a request's head did not end: its connection is closed"),
-                Overdue::Idle => {
+                TimeoutKind::Head => return tracing::debug!(target: LOG_TARGET, "a request's head did not end: its connection is closed"),
+                TimeoutKind::Idle => {
                     // A request that comes at this moment is still answered.
                     connection.as_mut().graceful_shutdown();
                     connection.await
@@ -301,8 +303,8 @@ async fn accept(
 
 /// Tells people that a client expects TLS: it only sees something that it does not understand.
 fn speaks_tls() {
-    static TOLD: LazyLock<Seldom> = LazyLock::new(|| Seldom::every(Duration::from_secs(60)));
-    if let Some(others) = TOLD.happened() {
+    static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60)));
+    if let Some(others) = LOG_LIMITER.should_log() {
         tracing::warn!(
             target: LOG_TARGET,
             others,

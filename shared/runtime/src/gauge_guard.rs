@@ -1,13 +1,12 @@
-//! A gauge that counts things for as long as they are there.
+//! A guard that increments a gauge while it is alive.
 
 use prometheus_client::metrics::gauge::Gauge;
 
-/// One of the things that a gauge counts: it goes up when this is made, and down when it is dropped, however the work
-/// that holds it ends.
+/// Increments a gauge on creation and decrements it on drop.
 #[derive(Debug)]
-pub struct Counted(Gauge);
+pub struct GaugeGuard(Gauge);
 
-impl Counted {
+impl GaugeGuard {
     /// Counts one more.
     #[must_use = "dropping it at once takes the count back"]
     pub fn new(gauge: &Gauge) -> Self {
@@ -16,7 +15,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.dec();
     }
@@ -29,7 +28,7 @@ mod tests {
     #[test]
     fn the_gauge_follows_what_is_there() {
         let gauge = Gauge::default();
-        let (first, second) = (Counted::new(&gauge), Counted::new(&gauge));
+        let (first, second) = (GaugeGuard::new(&gauge), GaugeGuard::new(&gauge));
         assert_eq!(gauge.get(), 2);
         drop(first);
         assert_eq!(gauge.get(), 1);

@@ -18,12 +18,12 @@ mod token_bucket;
 
 pub use budget::{MemoryBudget, Reservation, machine_memory_bytes};
 pub use clock::{now_ms, since_epoch};
-pub use gauge_guard::Counted;
-pub use log_limiter::Seldom;
+pub use gauge_guard::GaugeGuard;
+pub use log_limiter::LogLimiter;
 pub use metrics::{LATENCY_BUCKETS, Metrics, SIZE_BUCKETS, latency_histogram, size_histogram};
 pub use pool::{Pool, blocking, blocking_when};
 pub use process::{observe_process, resident_bytes};
 pub use redact::redact_url;
 pub use shutdown::Shutdown;
 pub use throttle::Throttle;
-pub use token_bucket::{Rate, Rates};
+pub use token_bucket::{Rate, TokenBuckets};

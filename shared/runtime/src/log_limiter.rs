@@ -1,12 +1,12 @@
-//! Log lines for things that may happen thousands of times a second: one in a while, with a count of the others.
+//! Rate limiting for log messages that could otherwise repeat thousands of times per second.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Lets one of many same events through in each interval.
+/// Allows one log message per interval and counts the suppressed ones.
 #[derive(Debug)]
-pub struct Seldom {
+pub struct LogLimiter {
     interval: Duration,
     state: Mutex<State>,
 }
@@ -14,25 +14,25 @@ pub struct Seldom {
 #[derive(Debug, Default)]
 struct State {
     last: Option<Instant>,
-    held_back: u64,
+    suppressed: u64,
 }
 
-impl Seldom {
-    /// At most one event per interval is let through.
+impl LogLimiter {
+    /// Creates a limiter that allows at most one message per `interval`.
     #[must_use]
-    pub fn every(interval: Duration) -> Self {
+    pub fn new(interval: Duration) -> Self {
         Self { interval, state: Mutex::default() }
     }
 
-    /// Counts an event. When it is to be told, this gives how many were held back since the last one that was.
-    pub fn happened(&self) -> Option<u64> {
+    /// Records an event. If it should be logged, returns the number suppressed since the last logged one.
+    pub fn should_log(&self) -> Option<u64> {
         let mut state = self.state.lock();
         if state.last.is_some_and(|last| last.elapsed() < self.interval) {
-            state.held_back += 1;
+            state.suppressed += 1;
             return None;
         }
         state.last = Some(Instant::now());
-        Some(std::mem::take(&mut state.held_back))
+        Some(std::mem::take(&mut state.suppressed))
     }
 }
 
@@ -42,10 +42,10 @@ mod tests {
 
     #[test]
     fn the_first_is_told_and_the_next_are_counted() {
-        let seldom = Seldom::every(Duration::from_secs(3600));
-        assert_eq!(seldom.happened(), Some(0));
-        assert_eq!((seldom.happened(), seldom.happened()), (None, None));
-        let always = Seldom::every(Duration::ZERO);
-        assert_eq!((always.happened(), always.happened()), (Some(0), Some(0)));
+        let limiter = LogLimiter::new(Duration::from_secs(3600));
+        assert_eq!(limiter.should_log(), Some(0));
+        assert_eq!((limiter.should_log(), limiter.should_log()), (None, None));
+        let always = LogLimiter::new(Duration::ZERO);
+        assert_eq!((always.should_log(), always.should_log()), (Some(0), Some(0)));
     }
 }

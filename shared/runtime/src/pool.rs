@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tricord_model::Tenant;
 
 use crate::fair;
-use crate::gauge_guard::Counted;
+use crate::gauge_guard::GaugeGuard;
 use crate::metrics::Metrics;
 
 /// A bounded pool over tokio's blocking threads. Separate kinds of work take separate pools, so that queries cannot
@@ -66,7 +66,7 @@ impl Pool {
         let behind = fair::behind(asker.as_ref());
         let is_behind = behind.is_some();
         let permit = {
-            let _waiting = Counted::new(&self.waiting_gauge);
+            let _waiting = GaugeGuard::new(&self.waiting_gauge);
             let _count = Waiting::new(&self.waiting);
             behind.unwrap_or_else(|| self.permits.clone()).acquire_owned().await
         };
@@ -96,7 +96,7 @@ impl Pool {
     pub fn run_at_once<R>(&self, tenant: &Tenant, work: impl FnOnce() -> R) -> Option<R> {
         let asker = fair::asker_of(tenant.as_str());
         let _permit = self.permit_at_once(asker.as_ref())?;
-        let _running = Counted::new(&self.running_gauge);
+        let _running = GaugeGuard::new(&self.running_gauge);
         Some(fair::count_short(asker, work))
     }
 
@@ -127,7 +127,7 @@ impl Pool {
         let (running, span) = (self.running_gauge.clone(), tracing::Span::current());
         move || {
             let _permit = permit;
-            let _running = Counted::new(&running);
+            let _running = GaugeGuard::new(&running);
             fair::count_for(asker, is_behind, || span.in_scope(work))
         }
     }

@@ -1,4 +1,4 @@
-//! Token buckets by name: how much each may do per second. Time is an argument.
+//! Named token buckets for rate limits. The caller passes the time.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -43,9 +43,9 @@ impl Bucket {
 
 /// The buckets of all names. One that is new is full.
 #[derive(Debug, Default)]
-pub struct Rates(Mutex<HashMap<String, Bucket>>);
+pub struct TokenBuckets(Mutex<HashMap<String, Bucket>>);
 
-impl Rates {
+impl TokenBuckets {
     /// Takes so many items; `now` is any monotonic time. More than the burst passes when the bucket is full, and leaves a
     /// debt.
     ///
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn buckets_refill_and_bear_a_debt() {
-        let rates = Rates::default();
+        let rates = TokenBuckets::default();
         let take = |name, items, seconds| rates.take(name, items, ALLOWED, Duration::from_secs(seconds));
         assert_eq!(take("a", 100, 5), Ok(()));
         assert_eq!(take("a", 20, 6), Err(Duration::from_secs(1)));
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn full_buckets_are_forgotten_first() {
-        let rates = Rates::default();
+        let rates = TokenBuckets::default();
         for at in 0..MAX_BUCKETS {
             rates.take(&at.to_string(), 1, ALLOWED, Duration::ZERO).unwrap();
         }

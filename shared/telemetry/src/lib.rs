@@ -1,5 +1,5 @@
 //! Logging and self-monitoring. Logs go to stderr. With self-monitoring on, the process also buffers its
-//! request spans and log lines and writes them, with its metrics, to an [`OwnTelemetrySink`] that the binary
+//! request spans and log lines and writes them, with its metrics, to an [`SelfMonitoringSink`] that the binary
 //! supplies.
 
 mod logging;
@@ -7,6 +7,6 @@ mod self_monitoring;
 
 pub use logging::{LogFilterError, LogFormat, check_log_filter, init_logging};
 pub use self_monitoring::{
-    Collected, LineBuffer, OwnTelemetrySink, Source, SpanBuffer, TARGET, TENANT, current_trace_id,
+    LineBuffer, SelfMonitoringSink, Source, SpanBuffer, TARGET, TENANT, TelemetryBuffers, current_trace_id,
     current_traceparent, is_collecting_spans, run_self_monitoring,
 };

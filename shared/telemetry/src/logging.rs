@@ -1,4 +1,4 @@
-//! The log on stderr, for people or as JSON lines, and the place where the collection of own spans and lines hooks in.
+//! Sets up logging to stderr, as text or JSON, and installs the self-monitoring layers.
 
 mod fields;
 
@@ -9,7 +9,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt};
 
-use crate::self_monitoring::{Collected, LineLayer, SpanLayer};
+use crate::self_monitoring::{LineLayer, SpanLayer, TelemetryBuffers};
 
 /// A log filter that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
@@ -38,7 +38,7 @@ pub enum LogFormat {
 pub fn init_logging(
     format: LogFormat,
     filter: &str,
-    collected: Option<Collected>,
+    collected: Option<TelemetryBuffers>,
 ) -> Result<(), LogFilterError> {
     let parsed = parse_filter(filter)?;
     let lines = match format {
@@ -53,7 +53,7 @@ pub fn init_logging(
         LogFormat::Json => fmt::layer().json().flatten_event(true).with_writer(std::io::stderr).boxed(),
     };
     let (spans, kept) = match collected {
-        Some(Collected { spans, lines }) => {
+        Some(TelemetryBuffers { spans, lines }) => {
             (Some(SpanLayer::filtered(spans)), Some(LineLayer::filtered(lines, parse_filter(filter)?)))
         }
         None => (None, None),

@@ -1,8 +1,8 @@
-//! Tricord's observation of itself: finished request spans and log lines in bounded buffers, and loops that hand them and
-//! a snapshot of the metrics to a sink every few seconds. The sink writes them like anybody's data.
+//! Buffers the process's request spans and log lines, and periodically writes them and a snapshot of the
+//! metrics to a sink.
 //!
-//! Only spans of the target [`TARGET`] are collected, and neither spans nor lines for the tenant that they go to: work
-//! that storing telemetry causes must not make more of it.
+//! Only spans with the target [`TARGET`] are collected. Work for the self-monitoring tenant is excluded, so
+//! that storing telemetry does not produce more of it.
 
 mod line;
 mod span;
@@ -39,14 +39,14 @@ pub const TENANT: &str = tricord_model::Tenant::OWN;
 
 /// What a process collects of itself while it runs.
 #[derive(Clone)]
-pub struct Collected {
+pub struct TelemetryBuffers {
     /// Finished spans.
     pub spans: SpanBuffer,
     /// Log lines.
     pub lines: LineBuffer,
 }
 
-impl Collected {
+impl TelemetryBuffers {
     /// Buffers for so many spans and as many log lines.
     #[must_use]
     pub fn new(capacity: usize, metrics: &Metrics) -> Self {
@@ -56,7 +56,7 @@ impl Collected {
 
 /// Where Tricord's own telemetry goes. A failed write is the sink's to log; the loops go on.
 #[async_trait::async_trait]
-pub trait OwnTelemetrySink: Send + Sync + 'static {
+pub trait SelfMonitoringSink: Send + Sync + 'static {
     /// Writes a snapshot of the metrics: text exposition without timestamps, taken now.
     async fn write_metrics(&self, exposition: String);
     /// Writes finished spans.
@@ -81,21 +81,21 @@ const ITEMS_PER_REQUEST: usize = 1_000;
 /// Log lines are followed live, so they do not wait for the next snapshot of the metrics.
 const LINES_EVERY: Duration = Duration::from_secs(1);
 /// How long the last writes at a shutdown may take.
-const LAST_LIMIT: Duration = Duration::from_secs(2);
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Hands metrics and spans to the sink at every interval, log lines at least every second, and all once more at shutdown.
 pub async fn run_self_monitoring(
     metrics: Metrics,
-    collected: Collected,
+    collected: TelemetryBuffers,
     source: Source,
-    sink: Arc<dyn OwnTelemetrySink>,
+    sink: Arc<dyn SelfMonitoringSink>,
     interval: Duration,
     shutdown: Shutdown,
 ) {
-    let Collected { spans, lines } = collected;
+    let TelemetryBuffers { spans, lines } = collected;
     let snapshots = keep(interval, &shutdown, || hand_over(&metrics, &spans, &source, &*sink));
     let lines = keep(interval.min(LINES_EVERY), &shutdown, || hand_over_lines(&lines, &source, &*sink));
-    line::quietly(async { tokio::join!(snapshots, lines) }).await;
+    line::without_self_logging(async { tokio::join!(snapshots, lines) }).await;
 }
 
 /// Does work at every interval, and once more at shutdown. Work that is under way then is finished and not begun anew:
@@ -123,12 +123,12 @@ async fn keep<F: Future<Output = ()>>(interval: Duration, shutdown: &Shutdown, w
         work().await;
     };
     // The cluster may be stopping too: then nobody takes the last of it, and the stop must not wait.
-    if tokio::time::timeout(LAST_LIMIT, rest).await.is_err() {
+    if tokio::time::timeout(FINAL_FLUSH_TIMEOUT, rest).await.is_err() {
         tracing::debug!(target: LOG_TARGET, "the last own telemetry was not taken in time");
     }
 }
 
-async fn hand_over(metrics: &Metrics, spans: &SpanBuffer, source: &Source, sink: &dyn OwnTelemetrySink) {
+async fn hand_over(metrics: &Metrics, spans: &SpanBuffer, source: &Source, sink: &dyn SelfMonitoringSink) {
     let labels = [("job", source.service.as_str()), ("instance", source.instance.as_str())];
     sink.write_metrics(with_labels(&metrics.encode(), &labels)).await;
     loop {
@@ -140,7 +140,7 @@ async fn hand_over(metrics: &Metrics, spans: &SpanBuffer, source: &Source, sink:
     }
 }
 
-async fn hand_over_lines(lines: &LineBuffer, source: &Source, sink: &dyn OwnTelemetrySink) {
+async fn hand_over_lines(lines: &LineBuffer, source: &Source, sink: &dyn SelfMonitoringSink) {
     loop {
         let oldest = lines.oldest(ITEMS_PER_REQUEST);
         if oldest.is_empty() || !sink.write_lines(lines_request(oldest, source)).await {
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[derive(Default)]
-    struct Seen {
+    struct RecordingSink {
         metrics: Mutex<Vec<String>>,
         spans: Mutex<usize>,
         /// How many lines each request had.
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[async_trait::async_trait]
-    impl OwnTelemetrySink for Seen {
+    impl SelfMonitoringSink for RecordingSink {
         async fn write_metrics(&self, exposition: String) {
             self.metrics.lock().push(exposition);
         }
@@ -271,7 +271,7 @@ mod tests {
         let metrics = Metrics::new();
         metrics.counter("tricord_things", "Things").inc();
         let (collected, sink, shutdown) =
-            (Collected::new(10, &metrics), Arc::new(Seen::default()), Shutdown::new());
+            (TelemetryBuffers::new(10, &metrics), Arc::new(RecordingSink::default()), Shutdown::new());
         for _ in 0..12 {
             collected.spans.push(Span::default());
             collected.lines.push(LogRecord::default(), 1);
@@ -291,7 +291,7 @@ mod tests {
 
     #[tokio::test]
     async fn lines_that_were_not_written_come_again() {
-        let (lines, sink) = (LineBuffer::new(10, &Metrics::new()), Seen::default());
+        let (lines, sink) = (LineBuffer::new(10, &Metrics::new()), RecordingSink::default());
         lines.push(LogRecord::default(), 1);
         sink.refuses_lines.store(true, Ordering::Relaxed);
         hand_over_lines(&lines, &source(), &sink).await;

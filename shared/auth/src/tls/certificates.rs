@@ -1,4 +1,4 @@
-//! Certificates of clients: whether one is asked for, who must have signed it, and which names it may have.
+//! Client certificate verification: the authentication type, the trusted CAs and the allowed SANs.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::error::{WebConfigError, wrong};
 
 /// What is asked of clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Asked {
+pub(super) enum ClientAuthType {
     Nothing,
     /// Any certificate, if they have one.
     Any,
@@ -30,7 +30,7 @@ pub(super) enum Asked {
     Verified,
 }
 
-impl Asked {
+impl ClientAuthType {
     pub(super) fn read(name: &str) -> Result<Self, WebConfigError> {
         Ok(match name {
             "" | "NoClientCert" => Self::Nothing,
@@ -50,12 +50,12 @@ impl Asked {
 
 /// Who looks at certificates of clients.
 pub(super) fn verifier(
-    asked: Asked,
+    asked: ClientAuthType,
     authorities: Vec<CertificateDer<'static>>,
     allowed: Vec<String>,
     provider: &Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, WebConfigError> {
-    if asked == Asked::Nothing {
+    if asked == ClientAuthType::Nothing {
         if !authorities.is_empty() || !allowed.is_empty() {
             return wrong(
                 "tls_server_config: certificates of clients are described, but client_auth_type asks for none: say \
@@ -65,7 +65,7 @@ pub(super) fn verifier(
         return Ok(WebPkiClientVerifier::no_client_auth());
     }
     let signed = match asked {
-        Asked::VerifiedIfGiven | Asked::Verified => {
+        ClientAuthType::VerifiedIfGiven | ClientAuthType::Verified => {
             let mut roots = RootCertStore::empty();
             for authority in authorities {
                 roots
@@ -78,7 +78,7 @@ pub(super) fn verifier(
         }
         _ => None,
     };
-    Ok(Arc::new(Clients {
+    Ok(Arc::new(AllowlistVerifier {
         signed,
         is_mandatory: asked.is_mandatory(),
         allowed,
@@ -87,7 +87,7 @@ pub(super) fn verifier(
 }
 
 #[derive(Debug)]
-struct Clients {
+struct AllowlistVerifier {
     /// Looks who has signed a certificate, where that matters.
     signed: Option<Arc<dyn ClientCertVerifier>>,
     is_mandatory: bool,
@@ -96,7 +96,7 @@ struct Clients {
     provider: Arc<CryptoProvider>,
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for AllowlistVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.is_mandatory
     }

@@ -1,4 +1,4 @@
-//! Calls between Tricord's own processes, which know each other by certificates of one authority.
+//! Mutual TLS between cluster members, whose certificates come from one CA and may name their roles.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,7 +27,7 @@ use crate::error::{WebConfigError, wrong};
 const LOG_TARGET: &str = "tricord_runtime::web::peers";
 
 /// For opening a connection to any of a host's addresses. Whoever calls waits a little longer.
-const PATIENCE: Duration = Duration::from_millis(800);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// What a certificate's URIs begin with that say the role of a process, and their last parts.
 const ROLE_URI: (&str, &str) = ("spiffe://", "/tricord-");
@@ -131,7 +131,7 @@ impl PeerTls {
             let mut failed = io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address"));
             for address in &addresses {
                 // One that does not answer leaves time for the others.
-                match timeout(PATIENCE / addresses.len() as u32, TcpStream::connect(address)).await {
+                match timeout(CONNECT_TIMEOUT / addresses.len() as u32, TcpStream::connect(address)).await {
                     Ok(Ok(stream)) => return stream.set_nodelay(true).map(|()| stream),
                     Ok(Err(error)) => failed = error,
                     Err(_) => {

@@ -1,3 +1,5 @@
+//! Tests of TLS, basic authentication and the rate limit over real sockets.
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,7 +14,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tricord_auth::{Web, WebConfig, WebConfigError, WebRules, crypto};
+use tricord_auth::{Authenticator, WebConfig, WebConfigError, WebRules, crypto};
 use tricord_runtime::{Metrics, Shutdown};
 
 use super::{bind, serve_http};
@@ -21,11 +23,11 @@ use super::{bind, serve_http};
 const HASH: &str = "$2b$04$J3x4u.LTFnDuvPQ8dLNhS.DB5ktliRcfoovAeupe0T5dKhIr2PzTW";
 
 /// An authority, and what it has signed.
-struct Signed {
+struct TestCa {
     authority: CertifiedIssuer<'static, KeyPair>,
 }
 
-impl Signed {
+impl TestCa {
     fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -72,7 +74,7 @@ fn rules(text: &str, files: &[(&str, &str)]) -> Result<WebRules, WebConfigError>
     WebConfig::read(text)?.rules(&files.collect::<BTreeMap<_, _>>())
 }
 
-async fn serve(web: &Web) -> SocketAddr {
+async fn serve(web: &Authenticator) -> SocketAddr {
     let listener = bind("127.0.0.1:0", "--http-listen").await.unwrap();
     let address = listener.local_addr().unwrap();
     let router = Router::new().route("/", get(async || "fine")).route("/", post(async || "taken"));
@@ -92,7 +94,7 @@ async fn ask(address: SocketAddr, request: &str) -> String {
 
 #[tokio::test]
 async fn who_speaks_no_tls_can_read_what_he_is_told() {
-    let (signed, web) = (Signed::new(), Web::default());
+    let (signed, web) = (TestCa::new(), Authenticator::default());
     let (certificate, key) = signed.sign("tricord.test");
     let files = [("c", &*certificate), ("k", &*key)];
     web.set(rules("tls_server_config: {cert_file: c, key_file: k}", &files).unwrap());
@@ -108,7 +110,7 @@ async fn who_speaks_no_tls_can_read_what_he_is_told() {
 #[tokio::test]
 async fn who_has_no_password_stays_outside() {
     let metrics = Metrics::new();
-    let web = Web::default().counted(&metrics);
+    let web = Authenticator::default().counted(&metrics);
     let address = serve(&web).await;
     assert!(ask(address, "GET / HTTP/1.1").await.ends_with("fine"));
     web.set(rules(&format!("basic_auth_users: {{ann: '{HASH}'}}"), &[]).unwrap());
@@ -143,7 +145,7 @@ async fn who_has_no_password_stays_outside() {
 
 #[tokio::test]
 async fn requests_beyond_the_rate_come_again_later() {
-    let web = Web::default();
+    let web = Authenticator::default();
     web.set(rules("rate_limit: {interval: 1h, burst: 2}", &[]).unwrap());
     let address = serve(&web).await;
     let mut answers = Vec::new();
@@ -157,9 +159,9 @@ async fn requests_beyond_the_rate_come_again_later() {
 
 #[tokio::test]
 async fn certificates_are_renewed_under_way() {
-    let (old, new) = (Signed::new(), Signed::new());
-    let web = Web::default();
-    let put = |signed: &Signed, more: &str| {
+    let (old, new) = (TestCa::new(), TestCa::new());
+    let web = Authenticator::default();
+    let put = |signed: &TestCa, more: &str| {
         let (certificate, key) = signed.sign("tricord.test");
         let text = format!("tls_server_config: {{cert_file: c, key_file: k, {more}}}");
         let files = [("c", &*certificate), ("k", &*key), ("ca", &*signed.authority.pem())];

@@ -1,8 +1,8 @@
-//! Requests that are answered before all of them has come, as at a wrong path. Most clients read the answer only after their
-//! last byte. A connection that is closed before looks broken to them: they never see what is wrong, and try again for
-//! ever. So the rest of the body is taken and thrown away.
+//! Drains unread request bodies and times out stalled ones.
 //!
-//! And a body that stops ends its request: whoever reads it would wait for ever.
+//! Most clients read the response only after sending their last byte. If the server responds early (to a
+//! wrong path, for example) and closes the connection, they see a reset instead of the error and retry
+//! forever.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -15,22 +15,22 @@ use hyper::body::{Frame, Incoming, SizeHint};
 use tokio::runtime::Handle;
 use tokio::time::{Sleep, sleep};
 
-use super::idle_timeout::Busy;
+use super::idle_timeout::ActiveRequestGuard;
 use super::wrong_protocol::is_grpc;
 
 /// How much is taken, and for how long.
 const MAX_BYTES: usize = 256 << 20;
-const PATIENCE: Duration = Duration::from_secs(30);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request's body, until it is read to its end.
-pub(super) struct Watched {
+pub(super) struct DrainOnDropBody {
     body: Option<Incoming>,
     /// Streams of gRPC may go on for ever, and their clients know that an answer may come before. HTTP/2 has a way to say that
     /// no more is needed, but curl throws the answer away then.
     is_grpc: bool,
     /// Whether its sender waits to be told to go on: the answer tells it enough.
     is_held_back: bool,
-    busy: Option<Busy>,
+    busy: Option<ActiveRequestGuard>,
     /// How long its next part may take; streams of gRPC may rest.
     patience: Option<Duration>,
     /// Runs while that is waited for.
@@ -38,11 +38,15 @@ pub(super) struct Watched {
 }
 
 /// The request, of which no part stays unread, and whose body ends where its next part takes longer than `patience`.
-pub(super) fn watched(request: Request<Incoming>, busy: Busy, patience: Duration) -> Request<Watched> {
+pub(super) fn watched(
+    request: Request<Incoming>,
+    busy: ActiveRequestGuard,
+    patience: Duration,
+) -> Request<DrainOnDropBody> {
     let is_grpc = is_grpc(request.headers());
     let is_held_back = request.headers().contains_key(header::EXPECT);
     let patience = (!is_grpc).then_some(patience);
-    request.map(|body| Watched {
+    request.map(|body| DrainOnDropBody {
         body: Some(body),
         is_grpc,
         is_held_back,
@@ -52,7 +56,7 @@ pub(super) fn watched(request: Request<Incoming>, busy: Busy, patience: Duration
     })
 }
 
-impl Drop for Watched {
+impl Drop for DrainOnDropBody {
     fn drop(&mut self) {
         let is_coming = !self.is_grpc && !self.is_held_back;
         let rest = self.body.take().filter(|body| is_coming && !body.is_end_stream());
@@ -62,7 +66,7 @@ impl Drop for Watched {
     }
 }
 
-async fn discard(mut body: Incoming, _busy: Option<Busy>) {
+async fn discard(mut body: Incoming, _busy: Option<ActiveRequestGuard>) {
     let mut left = MAX_BYTES;
     let all = async {
         while let Some(Ok(frame)) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
@@ -73,10 +77,10 @@ async fn discard(mut body: Incoming, _busy: Option<Busy>) {
         }
     };
     // Who is not done by then finds the connection closed.
-    let _ = tokio::time::timeout(PATIENCE, all).await;
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, all).await;
 }
 
-impl HttpBody for Watched {
+impl HttpBody for DrainOnDropBody {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -114,7 +118,7 @@ mod tests {
     use axum::routing::post;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
-    use tricord_auth::Web;
+    use tricord_auth::Authenticator;
     use tricord_runtime::Shutdown;
 
     use crate::{bind, serve_http};
@@ -124,7 +128,7 @@ mod tests {
         let listener = bind("127.0.0.1:0", "--http-listen").await.unwrap();
         let address = listener.local_addr().unwrap();
         let router = Router::new().route("/", post(async |body: String| format!("<{}>", body.len())));
-        tokio::spawn(serve_http(listener, router, Shutdown::new(), Web::default()));
+        tokio::spawn(serve_http(listener, router, Shutdown::new(), Authenticator::default()));
         let mut stream = TcpStream::connect(address).await.unwrap();
         let body = vec![b'x'; 16 << 20];
         for (path, status) in [("/wrong", "404"), ("/wrong", "404"), ("/", "413"), ("/", "413")] {
@@ -142,7 +146,7 @@ mod tests {
     async fn no_answer_by_http2_is_taken_back() {
         let listener = bind("127.0.0.1:0", "--http-listen").await.unwrap();
         let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        tokio::spawn(serve_http(listener, Router::new(), Shutdown::new(), Web::default()));
+        tokio::spawn(serve_http(listener, Router::new(), Shutdown::new(), Authenticator::default()));
         let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
             let length = (payload.len() as u32).to_be_bytes();
             [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()

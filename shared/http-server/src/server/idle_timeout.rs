@@ -1,8 +1,8 @@
-//! What an HTTP/1 connection waits for, and how long it may: the next request, or the rest of a request's head.
+//! Separate timeouts for an idle HTTP/1 connection and for an incomplete request head.
 //!
-//! hyper has one timeout for both. Clients keep idle connections for minutes (Prometheus five, the Collector one and a
-//! half, load balancers up to ten) and send into one that is just being closed; a head comes at once, or its sender only
-//! holds the connection. HTTP/2 has pings for both.
+//! hyper has one timeout for both. Clients keep idle connections for minutes (Prometheus 5, the Collector
+//! 1.5, load balancers up to 10), and a shorter idle timeout would race with their next request. A head
+//! should arrive at once. HTTP/2 uses pings instead.
 
 use std::convert::Infallible;
 use std::io;
@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-use super::service::Answering;
+use super::service::ConnectionService;
 use super::tls_accept::TLS;
 use super::{ServerLimits, drain_body};
 
@@ -33,14 +33,14 @@ enum Phase {
     /// For the rest of its head.
     Head,
     /// For an answer, which is the server's to give, or for the rest of a body.
-    Busy,
+    Active,
     /// For whatever comes: it has streams for that, and pings.
     Http2,
 }
 
 /// Which time is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Overdue {
+pub(super) enum TimeoutKind {
     /// No request came for long, or others may need its place: the connection can be closed in good order.
     Idle,
     /// A request's head does not end.
@@ -51,7 +51,7 @@ pub(super) enum Overdue {
 struct State {
     phase: Phase,
     since: Instant,
-    /// How many of [`Busy`] there are.
+    /// How many of [`ActiveRequestGuard`] there are.
     busy: usize,
     /// How many bytes of [`HTTP2`] have come, while nothing else has.
     preface: Option<usize>,
@@ -61,13 +61,13 @@ struct State {
 
 /// What one connection waits for; shared by its socket, its service and whoever looks at the clock.
 #[derive(Clone, Debug)]
-pub(super) struct Waiting(Arc<Mutex<State>>);
+pub(super) struct IdleTracker(Arc<Mutex<State>>);
 
 /// Part of a request or of its answer: while there is one, no other request is waited for.
 #[derive(Debug)]
-pub(super) struct Busy(Waiting);
+pub(super) struct ActiveRequestGuard(IdleTracker);
 
-impl Drop for Busy {
+impl Drop for ActiveRequestGuard {
     fn drop(&mut self) {
         let mut state = self.0.0.lock();
         state.busy -= 1;
@@ -86,18 +86,18 @@ impl State {
     }
 }
 
-impl Waiting {
+impl IdleTracker {
     /// A connection that was just accepted. `speaks_tls` is called where its client expects TLS.
     pub(super) fn new(speaks_tls: fn()) -> Self {
         let (phase, since, speaks_tls) = (Phase::Idle, Instant::now(), Some(speaks_tls));
         Self(Arc::new(Mutex::new(State { phase, since, busy: 0, preface: Some(0), speaks_tls })))
     }
 
-    fn begin(&self) -> Busy {
+    fn begin(&self) -> ActiveRequestGuard {
         let mut state = self.0.lock();
         state.busy += 1;
-        state.enter(Phase::Busy);
-        Busy(self.clone())
+        state.enter(Phase::Active);
+        ActiveRequestGuard(self.clone())
     }
 
     fn read(&self, bytes: &[u8]) {
@@ -121,14 +121,14 @@ impl Waiting {
         }
     }
 
-    fn overdue(&self, now: Instant, limits: &ServerLimits, is_full: bool) -> Option<Overdue> {
+    fn overdue(&self, now: Instant, limits: &ServerLimits, is_full: bool) -> Option<TimeoutKind> {
         let state = self.0.lock();
         let passed = now.saturating_duration_since(state.since);
         match state.phase {
-            Phase::Idle if passed >= limits.idle_timeout => Some(Overdue::Idle),
-            Phase::Head if passed >= limits.header_timeout => Some(Overdue::Head),
+            Phase::Idle if passed >= limits.idle_timeout => Some(TimeoutKind::Idle),
+            Phase::Head if passed >= limits.header_timeout => Some(TimeoutKind::Head),
             Phase::Idle | Phase::Http2 if is_full && state.busy == 0 && passed >= limits.header_timeout => {
-                Some(Overdue::Idle)
+                Some(TimeoutKind::Idle)
             }
             _ => None,
         }
@@ -136,7 +136,7 @@ impl Waiting {
 
     /// Ends when the connection has waited too long: for a shorter time while `is_full` says that few places are left. It
     /// looks every `header_timeout`, which costs less than a timer that each request sets again.
-    pub(super) async fn too_long(&self, limits: &ServerLimits, is_full: impl Fn() -> bool) -> Overdue {
+    pub(super) async fn too_long(&self, limits: &ServerLimits, is_full: impl Fn() -> bool) -> TimeoutKind {
         loop {
             tokio::time::sleep(limits.header_timeout.min(limits.idle_timeout)).await;
             if let Some(overdue) = self.overdue(Instant::now(), limits, is_full()) {
@@ -148,11 +148,11 @@ impl Waiting {
     /// Who answers as a service that notes when it is busy.
     pub(super) fn observe(
         &self,
-        answering: Answering,
+        answering: ConnectionService,
         body_timeout: Duration,
     ) -> impl HttpService<
         Request<Incoming>,
-        Response = Response<Answer>,
+        Response = Response<TrackedBody>,
         Error = Infallible,
         Future: Send + 'static,
     > + Send
@@ -161,18 +161,18 @@ impl Waiting {
         service_fn(move |request: Request<Incoming>| {
             let (busy, answering) = (waiting.begin(), Arc::clone(&answering));
             let request = drain_body::watched(request, waiting.begin(), body_timeout).map(Body::new);
-            async move { Ok(answering.answer(request).await.map(|body| Answer { body, _busy: busy })) }
+            async move { Ok(answering.answer(request).await.map(|body| TrackedBody { body, _busy: busy })) }
         })
     }
 }
 
 /// An answer's body.
-pub(super) struct Answer {
+pub(super) struct TrackedBody {
     body: Body,
-    _busy: Busy,
+    _busy: ActiveRequestGuard,
 }
 
-impl HttpBody for Answer {
+impl HttpBody for TrackedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -195,7 +195,7 @@ impl HttpBody for Answer {
 /// A socket that tells when bytes arrive.
 pub(super) struct Socket<S> {
     pub(super) stream: S,
-    pub(super) waiting: Waiting,
+    pub(super) waiting: IdleTracker,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
@@ -246,7 +246,7 @@ mod tests {
     use super::*;
 
     fn after(reads: &[&[u8]]) -> Phase {
-        let waiting = Waiting::new(|| ());
+        let waiting = IdleTracker::new(|| ());
         reads.iter().for_each(|bytes| waiting.read(bytes));
         waiting.0.lock().phase
     }
@@ -268,21 +268,21 @@ mod tests {
             idle_timeout: Duration::from_secs(600),
             ..ServerLimits::default()
         };
-        let waiting = Waiting::new(|| ());
+        let waiting = IdleTracker::new(|| ());
         let at = |seconds, is_full| {
             waiting.overdue(Instant::now() + Duration::from_secs(seconds), &limits, is_full)
         };
         let after = |seconds| at(seconds, false);
-        assert_eq!([after(500), after(601)], [None, Some(Overdue::Idle)]);
-        assert_eq!([at(5, true), at(11, true)], [None, Some(Overdue::Idle)]);
+        assert_eq!([after(500), after(601)], [None, Some(TimeoutKind::Idle)]);
+        assert_eq!([at(5, true), at(11, true)], [None, Some(TimeoutKind::Idle)]);
         waiting.read(b"GET /");
-        assert_eq!([after(5), after(11)], [None, Some(Overdue::Head)]);
+        assert_eq!([after(5), after(11)], [None, Some(TimeoutKind::Head)]);
         // An answer may take as long as it does, and so may what is left of the body then.
         let (answer, body) = (waiting.begin(), waiting.begin());
         assert_eq!([after(10_000), at(10_000, true)], [None, None]);
         drop(answer);
         assert_eq!(after(10_000), None);
         drop(body);
-        assert_eq!([after(500), after(601)], [None, Some(Overdue::Idle)]);
+        assert_eq!([after(500), after(601)], [None, Some(TimeoutKind::Idle)]);
     }
 }

@@ -1,5 +1,5 @@
-//! The way of a request from a connection to its route. It is one function and no layers of a router, each of which would be
-//! boxed and cloned for every request.
+//! Passes a request through authentication to its route. This is one function rather than router layers, each
+//! of which would be boxed and cloned per request.
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
@@ -12,7 +12,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use futures::FutureExt;
 use tower::ServiceExt;
-use tricord_auth::{Roles, Web};
+use tricord_auth::{Authenticator, Roles};
 
 use super::wrong_protocol::is_grpc;
 
@@ -31,15 +31,15 @@ pub(super) fn fixed(router: Router) -> Routes {
 
 /// Answers the requests of one connection.
 #[derive(Clone)]
-pub(super) struct Answering {
+pub(super) struct ConnectionService {
     pub(super) routes: Routes,
-    pub(super) web: Web,
+    pub(super) web: Authenticator,
     pub(super) is_grpc: bool,
     /// What the sender's certificate says of him.
     pub(super) roles: Option<Roles>,
 }
 
-impl Answering {
+impl ConnectionService {
     /// Lets a request in if its sender may, and turns a panic of its handler into an answer.
     pub(super) async fn answer(&self, mut request: Request) -> Response {
         if let Some(roles) = &self.roles {

@@ -15,10 +15,9 @@ async fn serve(
     let listener = bind("127.0.0.1:0", "--http-listen").await.unwrap();
     let (address, shutdown) = (listener.local_addr().unwrap(), Shutdown::new());
     let ended = shutdown.clone();
-    let task =
-        tokio::spawn(
-            async move { serve_with(listener, router, ended, limits, Web::default()).await.unwrap() },
-        );
+    let task = tokio::spawn(async move {
+        serve_with(listener, router, ended, limits, Authenticator::default()).await.unwrap()
+    });
     (address, shutdown, task)
 }
 

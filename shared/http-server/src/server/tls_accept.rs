@@ -1,4 +1,4 @@
-//! How a connection begins at a port with TLS.
+//! Accepts a connection on a TLS port: performs the handshake, or handles a plaintext client.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,10 +9,10 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tricord_auth::Tls;
-use tricord_runtime::Seldom;
+use tricord_runtime::LogLimiter;
 
 use super::ServerLimits;
-use crate::write_timeout::Stalled;
+use crate::write_timeout::WriteTimeoutStream;
 
 /// Differs from the module path so that existing `--log` filters keep matching.
 const LOG_TARGET: &str = "tricord_runtime::server::begin";
@@ -24,12 +24,12 @@ const ONLY_TLS: &[u8] = b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r
     This port speaks HTTPS: write the address with https://\n";
 
 /// How long a client that does not get in has to read why.
-const FAREWELL: Duration = Duration::from_secs(1);
+const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// A connection on which requests can come.
-pub(super) enum Begun {
-    Plain(Stalled<TcpStream>),
-    Encrypted(Box<TlsStream<Stalled<TcpStream>>>),
+pub(super) enum MaybeTlsStream {
+    Plain(WriteTimeoutStream<TcpStream>),
+    Encrypted(Box<TlsStream<WriteTimeoutStream<TcpStream>>>),
 }
 
 /// Begins a connection as its client does. None where it went away, or did not agree on TLS.
@@ -38,7 +38,7 @@ pub(super) async fn begin(
     takes_plain: bool,
     stream: TcpStream,
     limits: ServerLimits,
-) -> Option<Begun> {
+) -> Option<MaybeTlsStream> {
     let client = stream.peer_addr();
     // It has as long for that as for the head of a request.
     let begun = tokio::time::timeout(limits.header_timeout, agree(tls, takes_plain, stream, limits)).await;
@@ -54,16 +54,16 @@ async fn agree(
     takes_plain: bool,
     mut stream: TcpStream,
     limits: ServerLimits,
-) -> io::Result<Option<Begun>> {
+) -> io::Result<Option<MaybeTlsStream>> {
     let mut first = [0];
     if stream.peek(&mut first).await? == 0 {
         // Load balancers look in like this.
         return Ok(None);
     }
     if first == [TLS] {
-        let stream = Stalled::new(stream, limits.write_timeout);
+        let stream = WriteTimeoutStream::new(stream, limits.write_timeout);
         return match tls.acceptor(limits.is_grpc).accept(stream).into_fallible().await {
-            Ok(stream) => Ok(Some(Begun::Encrypted(Box::new(stream)))),
+            Ok(stream) => Ok(Some(MaybeTlsStream::Encrypted(Box::new(stream)))),
             Err((error, stream)) => {
                 // It has been told why, by an alert.
                 part(stream).await;
@@ -72,7 +72,7 @@ async fn agree(
         };
     }
     if takes_plain {
-        return Ok(Some(Begun::Plain(Stalled::new(stream, limits.write_timeout))));
+        return Ok(Some(MaybeTlsStream::Plain(WriteTimeoutStream::new(stream, limits.write_timeout))));
     }
     stream.write_all(ONLY_TLS).await?;
     part(stream).await;
@@ -83,14 +83,14 @@ async fn agree(
 /// system resets the connection, and the client sees nothing more of it.
 async fn part(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
     if stream.shutdown().await.is_ok() {
-        let _ = tokio::time::timeout(FAREWELL, copy(&mut stream, &mut sink())).await;
+        let _ = tokio::time::timeout(CLOSE_GRACE_PERIOD, copy(&mut stream, &mut sink())).await;
     }
 }
 
 /// Tells people that a client did not get in: it may lack a certificate, or not trust the server's.
 fn tell_refused(client: io::Result<SocketAddr>, error: &io::Error) {
-    static TOLD: LazyLock<Seldom> = LazyLock::new(|| Seldom::every(Duration::from_secs(60)));
-    if let Some(others) = TOLD.happened() {
+    static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60)));
+    if let Some(others) = LOG_LIMITER.should_log() {
         let client = client.map_or_else(|_| "gone".to_owned(), |address| address.to_string());
         tracing::warn!(target: LOG_TARGET, client, others, %error, "a client and this port did not agree on TLS");
     }

@@ -1,5 +1,5 @@
-//! What gRPC and HTTP clients are told that came to the other's port. Success is only answered for what was taken: a gRPC
-//! error lies in a trailer of an answer with status 200, which an HTTP client would take for success.
+//! Responses for gRPC clients on an HTTP port and HTTP clients on a gRPC port. A gRPC error has HTTP status
+//! 200, which an HTTP client would mistake for success.
 
 use axum::body::Body;
 use axum::extract::OriginalUri;

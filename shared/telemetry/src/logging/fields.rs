@@ -1,4 +1,5 @@
-//! Fields as text. Those of a request's span are written for every request, in case it logs anything.
+//! A fast formatter for log fields. A request span's fields are formatted for every request, even if it logs
+//! nothing.
 
 use std::fmt;
 

@@ -1,7 +1,7 @@
-//! From `tracing` events to OTLP log records: Tricord's own log lines, and the bounded buffer where they wait.
+//! Converts `tracing` events to OTLP log records and holds them in a bounded buffer.
 //!
-//! A line is kept where the log on stderr has it too, and nothing is kept of what keeping lines causes: neither what is
-//! logged [quietly], nor work for the tenant that the lines go to.
+//! The filter is the same as for stderr. Events inside [`without_self_logging`] and events for the
+//! self-monitoring tenant are skipped.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
@@ -34,7 +34,7 @@ tokio::task_local! {
 }
 
 /// Runs work whose log lines are on stderr only.
-pub(super) async fn quietly<T>(work: impl Future<Output = T>) -> T {
+pub(super) async fn without_self_logging<T>(work: impl Future<Output = T>) -> T {
     QUIET.scope((), work).await
 }
 
@@ -43,14 +43,14 @@ pub(super) async fn quietly<T>(work: impl Future<Output = T>) -> T {
 pub struct LineBuffer(Arc<Buffer>);
 
 struct Buffer {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<PendingLines>,
     capacity: usize,
     dropped: Counter,
     collected: Counter,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct PendingLines {
     /// Each with about the bytes that it takes.
     lines: VecDeque<(LogRecord, usize)>,
     bytes: usize,
@@ -104,11 +104,11 @@ impl LineBuffer {
 pub(crate) struct LineLayer(LineBuffer);
 
 /// What the log shows, and the spans that say whose work it is, which the log's filter may leave out.
-type Shown<S> = combinator::Or<EnvFilter, FilterFn, S>;
+type LogFilter<S> = combinator::Or<EnvFilter, FilterFn, S>;
 
 impl LineLayer {
     /// The layer with its filter, which is that of the log on stderr.
-    pub(crate) fn filtered<S>(buffer: LineBuffer, log: EnvFilter) -> Filtered<Self, Shown<S>, S>
+    pub(crate) fn filtered<S>(buffer: LineBuffer, log: EnvFilter) -> Filtered<Self, LogFilter<S>, S>
     where
         S: Subscriber + for<'a> LookupSpan<'a>,
     {
@@ -312,7 +312,7 @@ mod tests {
             });
             warn!(tenant = %TENANT, "about the own tenant");
             debug!("a connection tells of each message");
-            let quiet = quietly(async { error!("own lines were not written") });
+            let quiet = without_self_logging(async { error!("own lines were not written") });
             tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(quiet);
             info_span!(target: TARGET, "query", tenant = "shop").in_scope(|| debug!("planned"));
             info!("started");

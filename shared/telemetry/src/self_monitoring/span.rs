@@ -1,4 +1,5 @@
-//! From `tracing` spans to OTLP spans: identities, the caller's trace context, attributes, and the bounded buffer.
+//! Converts `tracing` spans to OTLP spans, propagates the W3C trace context and holds finished spans in a
+//! bounded buffer.
 
 use std::collections::VecDeque;
 use std::fmt;
