@@ -5,7 +5,7 @@
 
 mod budget;
 mod clock;
-pub mod fair;
+pub mod fair_scheduler;
 mod gauge_guard;
 mod log_limiter;
 mod metrics;
@@ -18,6 +18,7 @@ mod token_bucket;
 
 pub use budget::{MemoryBudget, Reservation, machine_memory_bytes};
 pub use clock::{now_ms, since_epoch};
+pub use fair_scheduler::FairScheduler;
 pub use gauge_guard::GaugeGuard;
 pub use log_limiter::LogLimiter;
 pub use metrics::{LATENCY_BUCKETS, Metrics, SIZE_BUCKETS, latency_histogram, size_histogram};

@@ -8,9 +8,8 @@ use std::thread::available_parallelism;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tricord_model::Tenant;
 
-use crate::fair;
+use crate::fair_scheduler::{self, TenantContext};
 use crate::gauge_guard::GaugeGuard;
 use crate::metrics::Metrics;
 
@@ -62,15 +61,20 @@ impl Pool {
     /// Runs work on a blocking thread and waits for it. A caller that goes away does not stop work that has begun. A
     /// panic of the work becomes a panic of the caller.
     pub async fn run<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
-        let asker = fair::asker();
-        let behind = fair::behind(asker.as_ref());
-        let is_behind = behind.is_some();
+        self.run_for(Submitter::current(), work).await
+    }
+
+    async fn run_for<R: Send + 'static>(
+        &self,
+        submitter: Submitter,
+        work: impl FnOnce() -> R + Send + 'static,
+    ) -> R {
         let permit = {
             let _waiting = GaugeGuard::new(&self.waiting_gauge);
-            let _count = Waiting::new(&self.waiting);
-            behind.unwrap_or_else(|| self.permits.clone()).acquire_owned().await
+            let _count = QueuedGuard::new(&self.waiting);
+            Arc::clone(submitter.throttled.as_ref().unwrap_or(&self.permits)).acquire_owned().await
         };
-        match tokio::task::spawn_blocking(self.counted(permit.ok(), asker, is_behind, work)).await {
+        match tokio::task::spawn_blocking(self.counted(permit.ok(), submitter, work)).await {
             Ok(result) => result,
             Err(error) => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
@@ -84,65 +88,82 @@ impl Pool {
     /// thread wakes up, and then this one again. Other tasks go on elsewhere meanwhile; nothing else of the caller's does.
     pub async fn run_in_place<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
         let has_threads = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-        let asker = fair::asker();
-        match has_threads.then(|| self.permit_at_once(asker.as_ref())).flatten() {
-            Some(permit) => tokio::task::block_in_place(self.counted(Some(permit), asker, false, work)),
-            None => self.run(work).await,
+        let submitter = Submitter::current();
+        match has_threads.then(|| self.permit_at_once(&submitter)).flatten() {
+            Some(permit) => tokio::task::block_in_place(self.counted(Some(permit), submitter, work)),
+            None => self.run_for(submitter, work).await,
         }
     }
 
     /// Runs work for a tenant right here that takes a few milliseconds at most and waits for nothing, so that it may keep an async thread. It
     /// is not begun where it would have to wait for its turn.
-    pub fn run_at_once<R>(&self, tenant: &Tenant, work: impl FnOnce() -> R) -> Option<R> {
-        let asker = fair::asker_of(tenant.as_str());
-        let _permit = self.permit_at_once(asker.as_ref())?;
+    pub fn run_at_once<R>(&self, tenant: Option<&TenantContext>, work: impl FnOnce() -> R) -> Option<R> {
+        if tenant.and_then(TenantContext::throttled_permits).is_some() {
+            return None;
+        }
+        let _permit = self.permits.try_acquire().ok()?;
         let _running = GaugeGuard::new(&self.running_gauge);
-        Some(fair::count_short(asker, work))
+        Some(fair_scheduler::run_short(tenant, work))
     }
 
     /// Begins work that nobody waits for. Within a tokio runtime.
     pub fn spawn(&self, work: impl FnOnce() + Send + 'static) {
-        let asker = fair::asker();
-        if let Some(permit) = self.permit_at_once(asker.as_ref()) {
-            tokio::task::spawn_blocking(self.counted(Some(permit), asker, false, work));
+        let submitter = Submitter::current();
+        if let Some(permit) = self.permit_at_once(&submitter) {
+            tokio::task::spawn_blocking(self.counted(Some(permit), submitter, work));
         } else {
             let pool = self.clone();
-            tokio::spawn(fair::working_on(asker, async move { pool.run(work).await }));
+            tokio::spawn(async move { pool.run_for(submitter, work).await });
         }
     }
 
-    /// A free thread, unless the work has to run behind that of others.
-    fn permit_at_once(&self, asker: Option<&Arc<str>>) -> Option<OwnedSemaphorePermit> {
-        fair::behind(asker).is_none().then(|| self.permits.clone().try_acquire_owned().ok())?
+    /// Returns a permit if one is free and the submitter is not throttled.
+    fn permit_at_once(&self, submitter: &Submitter) -> Option<OwnedSemaphorePermit> {
+        submitter.throttled.is_none().then(|| self.permits.clone().try_acquire_owned().ok())?
     }
 
-    /// The work with its permit, counted as running and for its asker.
+    /// Wraps work so that it holds its permit, counts as running and is charged to the submitter's tenant.
     fn counted<R, W: FnOnce() -> R>(
         &self,
         permit: Option<OwnedSemaphorePermit>,
-        asker: Option<Arc<str>>,
-        is_behind: bool,
+        submitter: Submitter,
         work: W,
     ) -> impl FnOnce() -> R + use<R, W> {
         let (running, span) = (self.running_gauge.clone(), tracing::Span::current());
+        let (tenant, is_low_priority) = (submitter.tenant, submitter.throttled.is_some());
         move || {
             let _permit = permit;
             let _running = GaugeGuard::new(&running);
-            fair::count_for(asker, is_behind, || span.in_scope(work))
+            fair_scheduler::run_on_thread(tenant, is_low_priority, || span.in_scope(work))
         }
     }
 }
 
-struct Waiting<'a>(&'a AtomicI64);
+/// The tenant that submits work, and its throttling state at that moment.
+struct Submitter {
+    tenant: Option<TenantContext>,
+    /// The permits that replace the pool's own while the tenant is throttled.
+    throttled: Option<Arc<Semaphore>>,
+}
 
-impl<'a> Waiting<'a> {
+impl Submitter {
+    fn current() -> Self {
+        let tenant = fair_scheduler::current_tenant();
+        let throttled = tenant.as_ref().and_then(TenantContext::throttled_permits);
+        Self { tenant, throttled }
+    }
+}
+
+struct QueuedGuard<'a>(&'a AtomicI64);
+
+impl<'a> QueuedGuard<'a> {
     fn new(count: &'a AtomicI64) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
         Self(count)
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for QueuedGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -165,7 +186,8 @@ pub async fn blocking_when<R: Send + 'static>(
     is_heavy: bool,
     work: impl FnOnce() -> R + Send + 'static,
 ) -> R {
-    if is_heavy || fair::behind(fair::asker().as_ref()).is_some() { blocking(work).await } else { work() }
+    let submitter = Submitter::current();
+    if is_heavy || submitter.throttled.is_some() { common().run_for(submitter, work).await } else { work() }
 }
 
 /// Shows the common pool in a registry.
@@ -175,7 +197,10 @@ pub(crate) fn observe_blocking_pool(metrics: &Metrics) {
 
 #[cfg(test)]
 mod tests {
+    use tricord_model::Tenant;
+
     use super::*;
+    use crate::fair_scheduler::FairScheduler;
 
     #[tokio::test]
     async fn runs_no_more_than_its_bound_at_once() {
@@ -201,7 +226,8 @@ mod tests {
 
     #[test]
     fn work_at_once_does_not_pass_the_bound() {
-        let (pool, own) = (Pool::new(1), &Tenant::new(Tenant::OWN).unwrap());
+        let context = FairScheduler::new().context(Tenant::OWN);
+        let (pool, own) = (Pool::new(1), context.as_ref());
         assert_eq!(pool.run_at_once(own, || pool.run_at_once(own, || ())), Some(None));
         assert_eq!(pool.run_at_once(own, || 7), Some(7));
     }
@@ -213,7 +239,9 @@ mod tests {
             let (caller, second) = (std::thread::current().id(), pool.clone());
             pool.run_in_place(move || {
                 let (tell, told) = std::sync::mpsc::channel();
-                tokio::spawn(async move { tell.send(second.permit_at_once(None).is_some()) });
+                tokio::spawn(
+                    async move { tell.send(second.permit_at_once(&Submitter::current()).is_some()) },
+                );
                 (std::thread::current().id() == caller, told.recv().unwrap())
             })
             .await
