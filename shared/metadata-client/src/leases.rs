@@ -13,7 +13,7 @@ use tricord_wire::{Error, Metadata};
 use uuid::Uuid;
 
 use crate::Cluster;
-use crate::members::{Members, jitter};
+use crate::members::Members;
 use crate::rules::{RuleBuckets, RuleKey, RuleLease};
 
 /// How long it is tried each time, and how long a process that ends waits for its goodbye to be taken.
@@ -121,7 +121,7 @@ impl Lender {
                     });
                     Duration::from_millis(answer.next_ms).clamp(MIN_GAP, MAX_GAP)
                 }
-                Err(_) => jitter(RETRY),
+                Err(_) => RETRY.mul_f64(rand::random_range(0.5..=1.0)),
             };
             match &result {
                 Ok(_) if failures >= TOLD => {

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tricord_wire::{Error, ErrorKind, Metadata};
 
+use crate::backoff::retry_delays;
 use crate::dial::Dial;
 use crate::metrics::Metrics;
 
@@ -132,7 +133,7 @@ impl Members {
         Answer: Future<Output = Result<T, Error>>,
     {
         let deadline = Instant::now() + limit;
-        let mut backoff = FIRST_BACKOFF;
+        let mut delays = retry_delays(FIRST_BACKOFF, MAX_BACKOFF);
         let (mut hints, mut cause) = (0, None);
         loop {
             let (address, member) = self.pick()?;
@@ -158,7 +159,7 @@ impl Members {
             // During an election two members may name each other; after a few hints the backoff applies again.
             let hinted = self.failed(&address, &error) && hints < self.addresses.len();
             hints += usize::from(hinted);
-            let wait = if hinted { Duration::ZERO } else { jitter(backoff) };
+            let wait = if hinted { Duration::ZERO } else { delays.next().unwrap_or(MAX_BACKOFF) };
             // Who the leader is says less than why the leader cannot be asked.
             let error = cause.take().filter(|_| leader_hint(&error).is_some()).unwrap_or(error);
             if Instant::now() + wait >= deadline {
@@ -166,16 +167,8 @@ impl Members {
             }
             cause = Some(error);
             sleep(wait).await;
-            if !hinted {
-                backoff = (backoff * 2).min(MAX_BACKOFF);
-            }
         }
     }
-}
-
-/// A wait between half and all of a backoff, so that many callers do not come back together.
-pub(crate) fn jitter(backoff: Duration) -> Duration {
-    backoff.mul_f64(rand::random_range(0.5..=1.0))
 }
 
 fn tries_again(kind: ErrorKind) -> bool {

@@ -18,7 +18,7 @@ use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind};
 
 use crate::Cluster;
-use crate::members::jitter;
+use crate::backoff::retry_delays;
 
 /// The first wait before trying again; it doubles up to [`MAX_BACKOFF`].
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
@@ -115,7 +115,7 @@ impl Cluster {
         deadline: Instant,
     ) -> BTreeMap<ShardId, Result<pb::WriteCounts, Error>> {
         let mut answers = BTreeMap::new();
-        let (mut pending, mut backoff) = (parts, MIN_BACKOFF);
+        let (mut pending, mut delays) = (parts, retry_delays(MIN_BACKOFF, MAX_BACKOFF));
         loop {
             let mut changed = self.changed();
             let map = changed.borrow_and_update().clone();
@@ -130,7 +130,7 @@ impl Cluster {
                     }
                 }
             }
-            let wait = jitter(backoff);
+            let wait = delays.next().unwrap_or(MAX_BACKOFF);
             if again.is_empty() || is_over || Instant::now() + wait >= deadline {
                 answers.extend(again.into_iter().map(|(shard, _, error)| (shard, Err(error))));
                 return answers;
@@ -139,7 +139,6 @@ impl Cluster {
             // A newer map is a reason to try at once, but not in a tight loop.
             sleep(wait / 4).await;
             let _ = timeout(wait - wait / 4, changed.changed()).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
             pending = again.into_iter().map(|(shard, body, _)| (shard, body)).collect();
         }
     }

@@ -12,8 +12,9 @@ use tricord_routing::ShardMap;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, Metadata};
 
+use crate::backoff::retry_delays;
 use crate::convert;
-use crate::members::{Members, TRY_TIMEOUT, jitter};
+use crate::members::{Members, TRY_TIMEOUT};
 use crate::metrics::Metrics;
 use crate::reach::Reach;
 
@@ -71,7 +72,7 @@ impl Watcher {
     }
 
     async fn follow_somebody(&self) {
-        let mut backoff = FIRST_BACKOFF;
+        let mut delays = retry_delays(FIRST_BACKOFF, MAX_BACKOFF);
         loop {
             let started = Instant::now();
             let (address, member) = match self.members.pick() {
@@ -86,10 +87,9 @@ impl Watcher {
             self.reach.failed(&address, &error);
             self.members.failed(&address, &error);
             if started.elapsed() > SILENCE {
-                backoff = FIRST_BACKOFF;
+                delays = retry_delays(FIRST_BACKOFF, MAX_BACKOFF);
             }
-            sleep(jitter(backoff)).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            sleep(delays.next().unwrap_or(MAX_BACKOFF)).await;
         }
     }
 
