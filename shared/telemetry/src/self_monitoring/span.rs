@@ -74,26 +74,14 @@ pub(super) struct TraceContext {
 impl TraceContext {
     fn traceparent(self) -> String {
         let flags = if self.muted { "00" } else { "01" };
-        format!("00-{}-{}-{flags}", hex(&self.trace_id), hex(&self.span_id))
+        format!("00-{}-{}-{flags}", hex::encode(self.trace_id), hex::encode(self.span_id))
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        text.push(char::from_digit(u32::from(byte >> 4), 16).unwrap_or('0'));
-        text.push(char::from_digit(u32::from(byte & 15), 16).unwrap_or('0'));
-        text
-    })
-}
-
-fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    if text.len() != N * 2 || !text.is_ascii() {
-        return None;
-    }
+/// Parses a trace or span ID. An ID of all zeros is invalid.
+fn parse_id<const N: usize>(text: &str) -> Option<[u8; N]> {
     let mut bytes = [0; N];
-    for (i, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(text.get(i * 2..i * 2 + 2)?, 16).ok()?;
-    }
+    hex::decode_to_slice(text, &mut bytes).ok()?;
     (bytes != [0; N]).then_some(bytes)
 }
 
@@ -103,7 +91,7 @@ fn parse_traceparent(text: &str) -> Option<([u8; 16], [u8; 8], bool)> {
     let (version, trace, span, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
     let flags = u8::from_str_radix(flags, 16).ok()?;
     (version.len() == 2 && version != "ff").then_some(())?;
-    Some((unhex(trace)?, unhex(span)?, flags & 1 == 1))
+    Some((parse_id(trace)?, parse_id(span)?, flags & 1 == 1))
 }
 
 /// Whether this process collects spans at all.
@@ -143,7 +131,7 @@ pub fn current_traceparent() -> String {
 pub fn current_trace_id() -> String {
     current_context()
         .filter(|context| !context.muted)
-        .map(|context| hex(&context.trace_id))
+        .map(|context| hex::encode(context.trace_id))
         .unwrap_or_default()
 }
 
@@ -338,13 +326,16 @@ mod tests {
         });
         assert_eq!(spans.len(), 2);
         let (inner, outer) = (&spans[0], &spans[1]);
-        assert_eq!(hex(&outer.trace_id), "0af7651916cd43dd8448eb211c80319c");
-        assert_eq!(hex(&outer.parent_span_id), "b7ad6b7169203331");
+        assert_eq!(hex::encode(&outer.trace_id), "0af7651916cd43dd8448eb211c80319c");
+        assert_eq!(hex::encode(&outer.parent_span_id), "b7ad6b7169203331");
         assert_eq!((outer.name.as_str(), outer.kind), ("GET /x", SpanKind::Server as i32));
         assert_eq!(outer.status.as_ref().unwrap().code, StatusCode::Error as i32);
         assert_eq!(inner.parent_span_id, outer.span_id);
         assert_eq!(inner.trace_id, outer.trace_id);
-        assert_eq!(handed_on, format!("00-{}-{}-01", hex(&inner.trace_id), hex(&inner.span_id)));
+        assert_eq!(
+            handed_on,
+            format!("00-{}-{}-01", hex::encode(&inner.trace_id), hex::encode(&inner.span_id))
+        );
         assert!(outer.end_time_unix_nano >= inner.end_time_unix_nano);
     }
 
