@@ -24,7 +24,7 @@ use tricord_auth::{Authenticator, Roles};
 use tricord_runtime::{LogLimiter, Shutdown};
 
 use crate::error::Error;
-use crate::request_line::RequestLines;
+use crate::request_line::RequestLineFilter;
 use crate::write_timeout::WriteTimeoutStream;
 use idle_timeout::{IdleTracker, Socket, TimeoutKind};
 pub use service::panic_text;
@@ -239,7 +239,7 @@ impl ListenerState {
     {
         let Self { answering, builder, room, limits, shutdown } = self;
         let waiting = IdleTracker::new(speaks_tls);
-        let socket = TokioIo::new(RequestLines::new(Socket { stream, waiting: waiting.clone() }));
+        let socket = TokioIo::new(RequestLineFilter::new(Socket { stream, waiting: waiting.clone() }));
         let connection =
             builder.serve_connection_with_upgrades(socket, waiting.observe(answering, limits.body_timeout));
         tokio::pin!(connection);

@@ -1,0 +1,97 @@
+//! Tests of the request line filter, mostly over real sockets.
+
+use axum::Router;
+use axum::extract::RawQuery;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tricord_auth::Authenticator;
+use tricord_runtime::Shutdown;
+
+use super::*;
+use crate::{bind, serve_http};
+
+/// Sends pieces over one connection, each when all answers to those before have come, and returns what came.
+async fn talk(pieces: &[(&[u8], &str)]) -> String {
+    let listener = bind("127.0.0.1:0", "--http-listen").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let echo =
+        async |RawQuery(query): RawQuery, body: String| format!("<{}|{body}>", query.unwrap_or_default());
+    tokio::spawn(serve_http(
+        listener,
+        Router::new().fallback(echo),
+        Shutdown::new(),
+        Authenticator::default(),
+    ));
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let mut came = String::new();
+    for (piece, until) in pieces {
+        stream.write_all(piece).await.unwrap();
+        while !came.ends_with(until) {
+            let mut bytes = [0; 1024];
+            let size = stream.read(&mut bytes).await.unwrap();
+            assert!(size > 0, "closed after {came}");
+            came.push_str(&String::from_utf8_lossy(&bytes[..size]));
+        }
+    }
+    came
+}
+
+#[tokio::test]
+async fn quotes_in_a_url_are_read_on_every_request_of_a_connection() {
+    let body = b"POST /?a<b> HTTP/1.1\r\nHost: x\r\nContent-Length: 24\r\n\r\nGET /?\"c\" HTTP/1.1\r\n\r\n..";
+    let came = talk(&[
+        (b"GET /?match[]=up{job=\"old\"} HTTP/1.1\r\nHost: x\r\n\r\n", "=up{job=%22old%22}|>"),
+        (body, "<a%3Cb%3E|GET /?\"c\" HTTP/1.1\r\n\r\n..>"),
+        (b"GET /?\"d", ""),
+        (b"\" HTTP/1.1\r\nHost", ""),
+        (b": x\r\n\r\n", "<%22d%22|>"),
+        (b"GET /?plain HTTP/1.1\r\nHost: x\r\n\r\n", "<plain|>"),
+        (b"GET /?\xff` HTTP/1.1\r\nHost: x\r\n\r\n", "<%FF%60|>"),
+        (
+            b"POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n\"\"\r\n0\r\n\r\n",
+            "<|\"\">",
+        ),
+        (b"GET /?after HTTP/1.1\r\nHost: x\r\n\r\n", "<after|>"),
+    ])
+    .await;
+    assert_eq!(came.matches("HTTP/1.1 200 OK").count(), 7, "{came}");
+}
+
+#[tokio::test]
+async fn lines_may_end_with_a_line_feed_alone() {
+    let came = talk(&[
+        (b"GET /?a HTTP/1.1\nHost: x\n\n", "<a|>"),
+        (b"POST /?\"b\" HTTP/1.1\nHost: x\nContent-Length: 2\n\n\n\n", "<%22b%22|\n\n>"),
+        (b"GET /?c HTTP/1.1\nHost: x\n\r\n", "<c|>"),
+    ])
+    .await;
+    assert_eq!(came.matches("HTTP/1.1 200 OK").count(), 3, "{came}");
+}
+
+#[tokio::test]
+async fn a_space_in_a_url_is_refused_with_words() {
+    let came = talk(&[(b"GET /?query=a b HTTP/1.1\r\nHost: x\r\n\r\n", "}")]).await;
+    assert!(came.starts_with("HTTP/1.1 400") && came.contains("%20"), "{came}");
+    assert_eq!(came.matches("HTTP/1.1").count(), 1, "{came}");
+}
+
+#[test]
+fn where_a_length_does_not_tell_nothing_is_touched() {
+    let untouched = Head::Unchanged(ParserState::Passthrough);
+    assert_eq!(parse_head(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), untouched);
+    assert_eq!(parse_head(b"\x16\x03\x01"), untouched);
+    assert_eq!(parse_head(&vec![b'A'; MAX_HEAD_BYTES + 1]), untouched);
+    assert_eq!(parse_head(b"GET / HTTP/1.1\r\nHost"), Head::Partial);
+    let head = |lines: &str| parse_head(format!("POST / HTTP/1.1\r\n{lines}\r\n\r\nab").as_bytes());
+    assert_eq!(head("content-length: 5"), Head::Unchanged(ParserState::Body(3)));
+    assert_eq!(head("Content-Length: 2"), Head::Unchanged(ParserState::Head));
+    for lines in [
+        "a: b",
+        "Content-Length: 1",
+        "Content-Length: 2\r\nContent-Length: 2",
+        "Expect: 100-continue",
+        "Content-Length: +2",
+    ] {
+        assert_eq!(head(lines), untouched, "{lines}");
+    }
+}
