@@ -2,17 +2,17 @@
 
 use thiserror::Error;
 
-/// What is wrong with a web configuration.
+/// An invalid web configuration or access file.
 #[derive(Debug, Error)]
 #[error("{0}")]
 pub struct WebConfigError(pub(crate) String);
 
-/// Says what is wrong.
+/// Returns an error with the given message.
 pub(crate) fn wrong<T>(text: impl Into<String>) -> Result<T, WebConfigError> {
     Err(WebConfigError(text.into()))
 }
 
-/// What is wrong with the form of a file, without any of its values: some are secret.
+/// Converts a YAML error, omitting the offending value because it may be a secret.
 pub(crate) fn malformed(error: &tricord_yaml::Error) -> WebConfigError {
     let text = error.to_string();
     let value = ["invalid type: ", "invalid value: "]

@@ -246,7 +246,10 @@ impl ListenerState {
         let result = tokio::select! {
             result = connection.as_mut() => result,
             overdue = waiting.too_long(&limits, || room.available_permits() <= limits.connections / 8) => match overdue {
-                TimeoutKind::Head => return tracing::debug!(target: LOG_TARGET, "a request's head did not end: its connection is closed"),
+                TimeoutKind::Head => return tracing::debug!(
+                    target: LOG_TARGET,
+                    "a request's head did not end: its connection is closed"
+                ),
                 TimeoutKind::Idle => {
                     // A request that comes at this moment is still answered.
                     connection.as_mut().graceful_shutdown();
@@ -266,7 +269,7 @@ impl ListenerState {
 
 fn connection_builder(limits: ServerLimits) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    // hyper's own timeout of heads also runs while there is no request: `waiting` has both.
+    // hyper's own timeout of heads also runs while there is no request: `idle_timeout` has both.
     builder.http1().timer(TokioTimer::new()).header_read_timeout(None);
     builder
         .http2()

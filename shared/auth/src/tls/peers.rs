@@ -157,7 +157,13 @@ impl PeerTls {
                 Ok(PeerStream::Plain(open().await?))
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, host, port, "no TLS with another process of the cluster");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %error,
+                    host,
+                    port,
+                    "no TLS with another process of the cluster"
+                );
                 Err(error)
             }
         }

@@ -92,6 +92,12 @@ fn tell_refused(client: io::Result<SocketAddr>, error: &io::Error) {
     static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60)));
     if let Some(others) = LOG_LIMITER.should_log() {
         let client = client.map_or_else(|_| "gone".to_owned(), |address| address.to_string());
-        tracing::warn!(target: LOG_TARGET, client, others, %error, "a client and this port did not agree on TLS");
+        tracing::warn!(
+            target: LOG_TARGET,
+            client,
+            others,
+            %error,
+            "a client and this port did not agree on TLS"
+        );
     }
 }
