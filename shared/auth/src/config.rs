@@ -1,0 +1,197 @@
+//! Parses and validates Prometheus' web configuration file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use axum::http::{HeaderName, HeaderValue};
+use serde::Deserialize;
+use tricord_model::HumanDuration;
+use tricord_runtime::Rate;
+
+use crate::error::{WebConfigError, malformed, wrong};
+use crate::rules::WebRules;
+use crate::tls::{Tls, TlsConfig};
+use crate::users::Users;
+
+/// A web configuration, as its file says it.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct WebConfig {
+    tls_server_config: Option<TlsConfig>,
+    http_server_config: Option<HttpConfig>,
+    basic_auth_users: Option<BTreeMap<String, String>>,
+    rate_limit: Option<RateLimit>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct HttpConfig {
+    http2: Option<bool>,
+    headers: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct RateLimit {
+    interval: Option<String>,
+    burst: Option<u32>,
+}
+
+impl WebConfig {
+    /// Reads it.
+    ///
+    /// # Errors
+    /// [`WebConfigError`] where it has another form.
+    pub fn read(text: &str) -> Result<Self, WebConfigError> {
+        // A file without anything is one that asks for nothing.
+        let config: Option<Self> = tricord_yaml::from_str(text).map_err(|error| malformed(&error))?;
+        Ok(config.unwrap_or_default())
+    }
+
+    /// The files that it names, relative to its own place.
+    pub fn files(&self) -> BTreeSet<&Path> {
+        let tls = self.tls_server_config.iter();
+        let files = tls.flat_map(|tls| [&tls.cert_file, &tls.key_file, &tls.client_ca_file]);
+        files.flatten().map(PathBuf::as_path).filter(|path| !path.as_os_str().is_empty()).collect()
+    }
+
+    /// What it comes to, with the contents of its [`WebConfig::files`].
+    ///
+    /// # Errors
+    /// [`WebConfigError`] for what cannot be served.
+    pub fn rules(&self, files: &BTreeMap<PathBuf, Vec<u8>>) -> Result<WebRules, WebConfigError> {
+        let http = self.http_server_config.as_ref();
+        let has_http2 = http.and_then(|http| http.http2).unwrap_or(true);
+        Ok(WebRules {
+            tls: match &self.tls_server_config {
+                Some(config) if *config != TlsConfig::default() => Some(Tls::new(config, files, has_http2)?),
+                _ => None,
+            },
+            users: Users::new(self.basic_auth_users.clone().unwrap_or_default())?,
+            headers: headers(http.and_then(|http| http.headers.as_ref()))?,
+            rate: self.rate_limit.as_ref().map_or(Ok(None), RateLimit::rate)?,
+            ..WebRules::default()
+        })
+    }
+}
+
+impl RateLimit {
+    /// One request more each interval, and so many at once.
+    fn rate(&self) -> Result<Option<Rate>, WebConfigError> {
+        let Some(text) = &self.interval else { return Ok(None) };
+        let interval: HumanDuration = match text.as_str() {
+            "0" => HumanDuration::default(),
+            text => text.parse().map_err(|error| WebConfigError(format!("rate_limit: interval: {error}")))?,
+        };
+        if interval.is_zero() {
+            return Ok(None);
+        }
+        let burst = f64::from(self.burst.unwrap_or(0));
+        if burst < 1.0 {
+            return wrong("rate_limit: burst must be at least 1, or no request passes");
+        }
+        Ok(Some(Rate { rate: 1000.0 / interval.as_millis() as f64, burst }))
+    }
+}
+
+/// Headers that may be set, each with the values that it may have; none for any.
+const HEADERS: [(&str, &[&str]); 5] = [
+    ("Strict-Transport-Security", &[]),
+    ("X-Content-Type-Options", &["nosniff"]),
+    ("X-Frame-Options", &["deny", "sameorigin"]),
+    ("X-XSS-Protection", &[]),
+    ("Content-Security-Policy", &[]),
+];
+
+fn headers(
+    asked: Option<&BTreeMap<String, String>>,
+) -> Result<Vec<(HeaderName, HeaderValue)>, WebConfigError> {
+    let mut headers = Vec::new();
+    for (name, value) in asked.into_iter().flatten() {
+        let known = HEADERS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
+        let Some((known, values)) = known else {
+            let all = HEADERS.map(|(name, _)| name).join(", ");
+            return wrong(format!("http_server_config: headers: {name:?} cannot be set, only {all}"));
+        };
+        // Unset, as with Prometheus.
+        if value.is_empty() {
+            continue;
+        }
+        let is_allowed = values.is_empty() || values.iter().any(|one| one.eq_ignore_ascii_case(value));
+        let (true, Ok(name), Ok(value)) =
+            (is_allowed, HeaderName::from_bytes(known.as_bytes()), HeaderValue::from_str(value))
+        else {
+            let others =
+                if values.is_empty() { String::new() } else { format!(": use {}", values.join(" or ")) };
+            return wrong(format!("http_server_config: headers: {known} cannot be {value:?}{others}"));
+        };
+        headers.push((name, value));
+    }
+    Ok(headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rules(text: &str, files: &[(&str, &str)]) -> Result<WebRules, WebConfigError> {
+        let files = files.iter().map(|(name, content)| (PathBuf::from(name), content.as_bytes().to_vec()));
+        WebConfig::read(text)?.rules(&files.collect())
+    }
+
+    #[test]
+    fn what_is_wrong_is_said() {
+        let self_signed = || {
+            let pair = rcgen::generate_simple_self_signed(["tricord.test".to_owned()]).unwrap();
+            (pair.cert.pem(), pair.signing_key.serialize_pem())
+        };
+        let (certificate, key) = self_signed();
+        let (authority, other_key) = self_signed();
+        let files =
+            [("c", &*certificate), ("k", &*key), ("k2", &*other_key), ("ca", &*authority), ("no", "no")];
+        let tls = |more: &str| format!("tls_server_config: {{cert_file: c, key_file: k, {more}}}");
+        for text in [
+            "",
+            "tls_server_config:\n",
+            "tls_server_config: {}",
+            "basic_auth_users:",
+            &tls("client_auth_type: RequireAndVerifyClientCert, client_ca_file: ca"),
+            &tls("client_auth_type: RequestClientCert"),
+            &tls("cipher_suites: [TLS_RSA_WITH_AES_128_CBC_SHA, TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]"),
+            &tls("curve_preferences: [CurveP521, CurveP256], min_version: TLS13"),
+            "http_server_config: {http2: false, headers: {X-Frame-Options: deny, Strict-Transport-Security: max-age=1}}",
+            "rate_limit: {interval: 1s, burst: 5}",
+        ] {
+            assert!(rules(text, &files).is_ok(), "{text}: {:?}", rules(text, &files));
+        }
+        for (text, why) in [
+            ("tls: {}", "unknown field"),
+            ("tls_server_config: {cert_file: c}", "key is needed"),
+            ("tls_server_config: {key_file: k}", "certificate is needed"),
+            ("tls_server_config: {cert_file: c, key_file: k2}", "not that of the certificate"),
+            ("tls_server_config: {cert_file: no, key_file: k}", "no certificate"),
+            ("tls_server_config: {cert_file: c, key_file: no}", "key"),
+            ("tls_server_config: {cert_file: c, cert: x, key_file: k}", "one is enough"),
+            (&tls("client_ca_file: ca"), "asks for none"),
+            (&tls("client_auth_type: RequireAndVerifyClientCert"), "client_ca"),
+            (&tls("client_auth_type: Maybe"), "Maybe"),
+            (&tls("min_version: TLS10"), "TLS12"),
+            (&tls("min_version: TLS13, max_version: TLS12"), "above"),
+            (&tls("min_version: SSL"), "SSL"),
+            (&tls("cipher_suites: [TLS_RSA_WITH_AES_128_CBC_SHA]"), "safe enough"),
+            (&tls("cipher_suites: [TLS_MINE]"), "TLS_MINE"),
+            (&tls("curve_preferences: [P1]"), "P1"),
+            ("http_server_config: {headers: {X-Frame-Options: perhaps}}", "sameorigin"),
+            ("http_server_config: {headers: {X-Mine: a}}", "X-Mine"),
+            ("basic_auth_users: {ann: secret}", "bcrypt"),
+            ("basic_auth_users: 'ann: secret'", "expected a map"),
+            ("basic_auth_users: {'ann:secret': x}", "ann"),
+            ("rate_limit: {interval: soon, burst: 5}", "interval"),
+            ("rate_limit: {interval: 1s}", "burst"),
+        ] {
+            let error = rules(text, &files).map(drop).unwrap_err().to_string();
+            assert!(error.contains(why), "{text} says {error}");
+            assert!(!error.contains("secret"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Mutual TLS between cluster members, whose certificates come from one CA and may name their roles.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{ServerName, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{ClientConfig, RootCertStore};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::certificates::names;
+use super::{Certificate, Key};
+use crate::error::{WebConfigError, wrong};
+
+/// Differs from the module path so that existing `--log` filters keep matching.
+const LOG_TARGET: &str = "tricord_runtime::web::peers";
+
+/// For opening a connection to any of a host's addresses. Whoever calls waits a little longer.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// What a certificate's URIs begin with that say the role of a process, and their last parts.
+const ROLE_URI: (&str, &str) = ("spiffe://", "/tricord-");
+
+/// The roles of whoever is at the other end of a connection, where his certificate names some.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Roles(pub(crate) Arc<[String]>);
+
+impl Roles {
+    /// Returns the roles named in the peer's leaf certificate, or `None` if it names none.
+    #[must_use]
+    pub fn from_certificates(shown: Option<&[Certificate]>) -> Option<Self> {
+        let names = names(shown?.first()?);
+        let role = |name: &String| {
+            let (before, role) = name.strip_prefix(ROLE_URI.0)?.rsplit_once(ROLE_URI.1)?;
+            (!before.is_empty() && !role.contains('/')).then(|| role.to_owned())
+        };
+        let roles: Vec<String> = names.iter().filter_map(role).collect();
+        (!roles.is_empty()).then(|| Self(roles.into()))
+    }
+}
+
+/// How a process calls others.
+#[derive(Clone)]
+pub struct PeerTls {
+    connector: TlsConnector,
+    /// What others see of this process, and by which authorities they judge it.
+    own: Arc<Vec<Certificate>>,
+    roots: Arc<RootCertStore>,
+    provider: Arc<CryptoProvider>,
+    /// Whether those are called, too, that do not know of certificates yet.
+    is_optional: bool,
+}
+
+impl std::fmt::Debug for PeerTls {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("PeerTls").field("is_optional", &self.is_optional).finish_non_exhaustive()
+    }
+}
+
+/// A connection to another process.
+#[derive(Debug)]
+pub enum PeerStream {
+    /// One that is encrypted, and whose other end is known.
+    Tls(Box<TlsStream<TcpStream>>),
+    /// One that is not.
+    Plain(TcpStream),
+}
+
+impl PeerTls {
+    pub(super) fn new(
+        own: (Vec<Certificate>, Key),
+        authorities: &[Certificate],
+        provider: &Arc<CryptoProvider>,
+        is_optional: bool,
+    ) -> Result<Self, rustls::Error> {
+        let mut roots = RootCertStore::empty();
+        authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
+        let builder = ClientConfig::builder_with_provider(Arc::clone(provider))
+            .with_safe_default_protocol_versions()?;
+        let (roots, chain) = (Arc::new(roots), Arc::new(own.0.clone()));
+        let builder = builder.with_root_certificates(Arc::clone(&roots));
+        let mut config = builder.with_client_auth_cert(own.0, own.1)?;
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        let connector = TlsConnector::from(Arc::new(config));
+        Ok(Self { connector, own: chain, roots, provider: Arc::clone(provider), is_optional })
+    }
+
+    /// Whether others take the certificate, from who calls and from who is called.
+    pub(crate) fn check(&self) -> Result<(), WebConfigError> {
+        let Some((own, others)) = self.own.split_first() else {
+            return wrong("tls_server_config: cert is empty");
+        };
+        let refused = |role: &str, error: &dyn std::fmt::Display| {
+            WebConfigError(format!("tls_server_config: others would refuse cert from a {role}: {error}"))
+        };
+        let (roots, provider) = (Arc::clone(&self.roots), Arc::clone(&self.provider));
+        let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
+        let clients = clients.build().map_err(|error| refused("client", &error))?;
+        let judged = clients.verify_client_cert(own, others, UnixTime::now());
+        judged.map_err(|error| refused("client", &error))?;
+        let servers = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
+        let servers = servers.map_err(|error| refused("server", &error))?;
+        let Some(name) = names(own).into_iter().find_map(|name| ServerName::try_from(name).ok()) else {
+            return wrong(
+                "tls_server_config: cert has no name or address by which others could call this process",
+            );
+        };
+        let judged = servers.verify_server_cert(own, others, &name, &[], UnixTime::now());
+        judged.map(drop).map_err(|error| refused("server", &error))
+    }
+
+    /// Connects to `host` and a port. The certificate there must have that name.
+    ///
+    /// # Errors
+    /// When nobody answers, or somebody else.
+    pub async fn connect(&self, host: &str, port: u16) -> io::Result<PeerStream> {
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let open = async || {
+            let addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
+            let mut failed = io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address"));
+            for address in &addresses {
+                // One that does not answer leaves time for the others.
+                match timeout(CONNECT_TIMEOUT / addresses.len() as u32, TcpStream::connect(address)).await {
+                    Ok(Ok(stream)) => return stream.set_nodelay(true).map(|()| stream),
+                    Ok(Err(error)) => failed = error,
+                    Err(_) => {
+                        failed =
+                            io::Error::new(io::ErrorKind::TimedOut, format!("{address} does not answer"));
+                    }
+                }
+            }
+            Err(failed)
+        };
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        match self.connector.connect(name, open().await?).await {
+            Ok(stream) => Ok(PeerStream::Tls(Box::new(stream))),
+            Err(error) if self.is_optional => {
+                if !speaks_plain(&error) {
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        %error, host, port,
+                        "a process of the cluster is called without TLS, as a certificate is refused: mend that before \
+                         client_auth_type becomes RequireAndVerifyClientCert"
+                    );
+                }
+                Ok(PeerStream::Plain(open().await?))
+            }
+            Err(error) => {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %error,
+                    host,
+                    port,
+                    "no TLS with another process of the cluster"
+                );
+                Err(error)
+            }
+        }
+    }
+}
+
+/// Whether the other end does not know TLS, rather than refuse it.
+fn speaks_plain(error: &io::Error) -> bool {
+    let tls = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
+    tls.is_none_or(|error| matches!(error, rustls::Error::InvalidMessage(_)))
+}
+
+impl AsyncRead for PeerStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
+            Self::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
+        }
+    }
+}
+
+impl AsyncWrite for PeerStream {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
+            Self::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
+        }
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
+            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(context, slices),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        match self {
+            Self::Tls(stream) => stream.is_write_vectored(),
+            Self::Plain(stream) => stream.is_write_vectored(),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Tls(stream) => Pin::new(stream).poll_flush(context),
+            Self::Plain(stream) => Pin::new(stream).poll_flush(context),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Tls(stream) => Pin::new(stream).poll_shutdown(context),
+            Self::Plain(stream) => Pin::new(stream).poll_shutdown(context),
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Drains unread request bodies and times out stalled ones.
+//!
+//! Most clients read the response only after sending their last byte. If the server responds early (to a
+//! wrong path, for example) and closes the connection, they see a reset instead of the error and retry
+//! forever.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::BoxError;
+use axum::body::{Bytes, HttpBody};
+use axum::http::{Request, header};
+use hyper::body::{Frame, Incoming, SizeHint};
+use tokio::runtime::Handle;
+use tokio::time::{Sleep, sleep};
+
+use super::idle_timeout::ActiveRequestGuard;
+use super::wrong_protocol::is_grpc;
+
+/// How much is taken, and for how long.
+const MAX_BYTES: usize = 256 << 20;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A request's body, until it is read to its end.
+pub(super) struct DrainOnDropBody {
+    body: Option<Incoming>,
+    /// Streams of gRPC may go on for ever, and their clients know that an answer may come before. HTTP/2 has a way to say that
+    /// no more is needed, but curl throws the answer away then.
+    is_grpc: bool,
+    /// Whether its sender waits to be told to go on: the answer tells it enough.
+    is_held_back: bool,
+    busy: Option<ActiveRequestGuard>,
+    /// How long its next part may take; streams of gRPC may rest.
+    patience: Option<Duration>,
+    /// Runs while that is waited for.
+    silence: Option<Pin<Box<Sleep>>>,
+}
+
+/// The request, of which no part stays unread, and whose body ends where its next part takes longer than `patience`.
+pub(super) fn watched(
+    request: Request<Incoming>,
+    busy: ActiveRequestGuard,
+    patience: Duration,
+) -> Request<DrainOnDropBody> {
+    let is_grpc = is_grpc(request.headers());
+    let is_held_back = request.headers().contains_key(header::EXPECT);
+    let patience = (!is_grpc).then_some(patience);
+    request.map(|body| DrainOnDropBody {
+        body: Some(body),
+        is_grpc,
+        is_held_back,
+        busy: Some(busy),
+        patience,
+        silence: None,
+    })
+}
+
+impl Drop for DrainOnDropBody {
+    fn drop(&mut self) {
+        let is_coming = !self.is_grpc && !self.is_held_back;
+        let rest = self.body.take().filter(|body| is_coming && !body.is_end_stream());
+        if let (Some(rest), Ok(runtime)) = (rest, Handle::try_current()) {
+            runtime.spawn(discard(rest, self.busy.take()));
+        }
+    }
+}
+
+async fn discard(mut body: Incoming, _busy: Option<ActiveRequestGuard>) {
+    let mut left = MAX_BYTES;
+    let all = async {
+        while let Some(Ok(frame)) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+            left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
+            if left == 0 {
+                return;
+            }
+        }
+    };
+    // Who is not done by then finds the connection closed.
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, all).await;
+}
+
+impl HttpBody for DrainOnDropBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let Some(body) = &mut self.body else { return Poll::Ready(None) };
+        let Poll::Ready(frame) = Pin::new(body).poll_frame(cx) else {
+            let Some(patience) = self.patience else { return Poll::Pending };
+            ready!(self.silence.get_or_insert_with(|| Box::pin(sleep(patience))).as_mut().poll(cx));
+            self.body = None;
+            return Poll::Ready(Some(Err("nothing more of the body came".into())));
+        };
+        self.silence = None;
+        match frame {
+            Some(Ok(_)) => self.is_held_back = false,
+            _ => self.body = None,
+        }
+        Poll::Ready(frame.map(|frame| frame.map_err(BoxError::from)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.as_ref().is_none_or(HttpBody::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.as_ref().map_or(SizeHint::with_exact(0), HttpBody::size_hint)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::Router;
+    use axum::routing::post;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+    use tricord_auth::Authenticator;
+    use tricord_runtime::Shutdown;
+
+    use crate::{bind, serve_http};
+
+    #[tokio::test]
+    async fn who_sends_much_to_a_wrong_path_reads_so() {
+        let listener = bind("127.0.0.1:0", "--http-listen").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let router = Router::new().route("/", post(async |body: String| format!("<{}>", body.len())));
+        tokio::spawn(serve_http(listener, router, Shutdown::new(), Authenticator::default()));
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let body = vec![b'x'; 16 << 20];
+        for (path, status) in [("/wrong", "404"), ("/wrong", "404"), ("/", "413"), ("/", "413")] {
+            let head = format!("POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n", body.len());
+            stream.write_all(head.as_bytes()).await.unwrap();
+            stream.write_all(&body).await.unwrap();
+            let mut answer = vec![0; 4096];
+            let size = stream.read(&mut answer).await.unwrap();
+            let answer = String::from_utf8_lossy(&answer[..size]).into_owned();
+            assert!(answer.starts_with(&format!("HTTP/1.1 {status}")), "{answer}");
+        }
+    }
+
+    #[tokio::test]
+    async fn no_answer_by_http2_is_taken_back() {
+        let listener = bind("127.0.0.1:0", "--http-listen").await.unwrap();
+        let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        tokio::spawn(serve_http(listener, Router::new(), Shutdown::new(), Authenticator::default()));
+        let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
+            let length = (payload.len() as u32).to_be_bytes();
+            [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+        };
+        let (data, headers, reset, settings, ping) = (0, 1, 3, 4, 6);
+        let begin = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(settings, 0, 0, &[])].concat();
+        stream.write_all(&begin).await.unwrap();
+        // `POST http://x/`, whose body is still to come.
+        stream.write_all(&frame(headers, 0x4, 1, b"\x83\x86\x84\x41\x01x")).await.unwrap();
+        loop {
+            let mut head = [0; 9];
+            stream.read_exact(&mut head).await.unwrap();
+            let mut payload = vec![0; usize::from(head[1]) << 8 | usize::from(head[2])];
+            stream.read_exact(&mut payload).await.unwrap();
+            let (kind, is_last) = (head[3], head[4] & 1 == 1);
+            assert_ne!(kind, reset, "curl shows no answer then");
+            if is_last && kind == ping {
+                break;
+            }
+            if is_last && (kind == headers || kind == data) {
+                let rest = [frame(data, 1, 1, b"body"), frame(ping, 0, 0, &[7; 8])].concat();
+                stream.write_all(&rest).await.unwrap();
+            }
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Accepts a connection on a TLS port: performs the handshake, or handles a plaintext client.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, sink};
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+use tricord_auth::Tls;
+use tricord_runtime::LogLimiter;
+
+use super::ServerLimits;
+use crate::write_timeout::WriteTimeoutStream;
+
+/// Differs from the module path so that existing `--log` filters keep matching.
+const LOG_TARGET: &str = "tricord_runtime::server::begin";
+
+/// The first byte of a client that expects TLS.
+pub(super) const TLS: u8 = 0x16;
+/// What a client reads that speaks without TLS to a port with it.
+const ONLY_TLS: &[u8] = b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
+    This port speaks HTTPS: write the address with https://\n";
+
+/// How long a client that does not get in has to read why.
+const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(1);
+
+/// A connection on which requests can come.
+pub(super) enum MaybeTlsStream {
+    Plain(WriteTimeoutStream<TcpStream>),
+    Encrypted(Box<TlsStream<WriteTimeoutStream<TcpStream>>>),
+}
+
+/// Begins a connection as its client does. None where it went away, or did not agree on TLS.
+pub(super) async fn begin(
+    tls: &Tls,
+    takes_plain: bool,
+    stream: TcpStream,
+    limits: ServerLimits,
+) -> Option<MaybeTlsStream> {
+    let client = stream.peer_addr();
+    // It has as long for that as for the head of a request.
+    let begun = tokio::time::timeout(limits.header_timeout, agree(tls, takes_plain, stream, limits)).await;
+    let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "it says too little"));
+    begun.unwrap_or_else(late).unwrap_or_else(|error| {
+        tell_refused(client, &error);
+        None
+    })
+}
+
+async fn agree(
+    tls: &Tls,
+    takes_plain: bool,
+    mut stream: TcpStream,
+    limits: ServerLimits,
+) -> io::Result<Option<MaybeTlsStream>> {
+    let mut first = [0];
+    if stream.peek(&mut first).await? == 0 {
+        // Load balancers look in like this.
+        return Ok(None);
+    }
+    if first == [TLS] {
+        let stream = WriteTimeoutStream::new(stream, limits.write_timeout);
+        return match tls.acceptor(limits.is_grpc).accept(stream).into_fallible().await {
+            Ok(stream) => Ok(Some(MaybeTlsStream::Encrypted(Box::new(stream)))),
+            Err((error, stream)) => {
+                // It has been told why, by an alert.
+                part(stream).await;
+                Err(error)
+            }
+        };
+    }
+    if takes_plain {
+        return Ok(Some(MaybeTlsStream::Plain(WriteTimeoutStream::new(stream, limits.write_timeout))));
+    }
+    stream.write_all(ONLY_TLS).await?;
+    part(stream).await;
+    Err(io::Error::other("it speaks without"))
+}
+
+/// Ends a connection so that its client can read what was said last. What it still sends has to be read for that: else the
+/// system resets the connection, and the client sees nothing more of it.
+async fn part(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
+    if stream.shutdown().await.is_ok() {
+        let _ = tokio::time::timeout(CLOSE_GRACE_PERIOD, copy(&mut stream, &mut sink())).await;
+    }
+}
+
+/// Tells people that a client did not get in: it may lack a certificate, or not trust the server's.
+fn tell_refused(client: io::Result<SocketAddr>, error: &io::Error) {
+    static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60)));
+    if let Some(others) = LOG_LIMITER.should_log() {
+        let client = client.map_or_else(|_| "gone".to_owned(), |address| address.to_string());
+        tracing::warn!(
+            target: LOG_TARGET,
+            client,
+            others,
+            %error,
+            "a client and this port did not agree on TLS"
+        );
+    }
+}

@@ -1,0 +1,38 @@
+//! A guard that increments a gauge while it is alive.
+
+use prometheus_client::metrics::gauge::Gauge;
+
+/// Increments a gauge on creation and decrements it on drop.
+#[derive(Debug)]
+pub struct GaugeGuard(Gauge);
+
+impl GaugeGuard {
+    /// Counts one more.
+    #[must_use = "dropping it at once takes the count back"]
+    pub fn new(gauge: &Gauge) -> Self {
+        gauge.inc();
+        Self(gauge.clone())
+    }
+}
+
+impl Drop for GaugeGuard {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_gauge_follows_what_is_there() {
+        let gauge = Gauge::default();
+        let (first, second) = (GaugeGuard::new(&gauge), GaugeGuard::new(&gauge));
+        assert_eq!(gauge.get(), 2);
+        drop(first);
+        assert_eq!(gauge.get(), 1);
+        drop(second);
+        assert_eq!(gauge.get(), 0);
+    }
+}

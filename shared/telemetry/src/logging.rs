@@ -1,0 +1,84 @@
+//! Sets up logging to stderr, as text or JSON, and installs the self-monitoring layers.
+
+mod fields;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tracing_subscriber::filter::{EnvFilter, LevelFilter};
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Layer, fmt};
+
+use crate::self_monitoring::{LineLayer, SpanLayer, TelemetryBuffers};
+
+/// A log filter that cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+#[error("log filter {filter:?}: {reason}; write it as `info` or `info,tricord_querier=debug`")]
+pub struct LogFilterError {
+    filter: String,
+    reason: String,
+}
+
+/// How log lines look.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// For people at a terminal.
+    #[default]
+    Text,
+    /// One JSON object a line.
+    Json,
+}
+
+/// Starts logging to stderr for the whole process, once. The filter is `info` or `info,tricord_querier=debug`. Where
+/// `collected` is given, the same lines go there too, and finished request spans whatever the filter says.
+///
+/// # Errors
+/// When the filter cannot be parsed. A second call leaves the first one's logging as it is.
+pub fn init_logging(
+    format: LogFormat,
+    filter: &str,
+    collected: Option<TelemetryBuffers>,
+) -> Result<(), LogFilterError> {
+    let parsed = parse_filter(filter)?;
+    let lines = match format {
+        LogFormat::Text => {
+            let colours = std::io::IsTerminal::is_terminal(&std::io::stderr());
+            fmt::layer()
+                .fmt_fields(fields::Fields::default())
+                .with_writer(std::io::stderr)
+                .with_ansi(colours)
+                .boxed()
+        }
+        LogFormat::Json => fmt::layer().json().flatten_event(true).with_writer(std::io::stderr).boxed(),
+    };
+    let (spans, kept) = match collected {
+        Some(TelemetryBuffers { spans, lines }) => {
+            (Some(SpanLayer::filtered(spans)), Some(LineLayer::filtered(lines, parse_filter(filter)?)))
+        }
+        None => (None, None),
+    };
+    // A second start in one process (tests) keeps the first one's log.
+    let _ = tracing_subscriber::registry().with(spans).with(kept).with(lines.with_filter(parsed)).try_init();
+    Ok(())
+}
+
+/// Whether a log filter can be understood.
+///
+/// # Errors
+/// If the filter cannot be parsed.
+pub fn check_log_filter(filter: &str) -> Result<(), LogFilterError> {
+    parse_filter(filter).map(|_| ())
+}
+
+fn parse_filter(filter: &str) -> Result<EnvFilter, LogFilterError> {
+    // openraft tells every step of an election at level info, and several errors a second while a member is away,
+    // which the metadata service tells once itself; whoever wants more names it. What the verifier of certificates says
+    // stands in the error as well.
+    let quiet = ["openraft", "rustls_platform_verifier"].into_iter().filter(|name| !filter.contains(name));
+    let quieter = quiet.fold(filter.to_owned(), |filter, name| format!("{name}=off,{filter}"));
+    EnvFilter::builder()
+        .with_default_directive(LevelFilter::INFO.into())
+        .parse(quieter)
+        .map_err(|error| LogFilterError { filter: filter.to_owned(), reason: error.to_string() })
+}

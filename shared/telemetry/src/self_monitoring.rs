@@ -1,0 +1,303 @@
+//! Buffers the process's request spans and log lines, and periodically writes them and a snapshot of the
+//! metrics to a sink.
+//!
+//! Only spans with the target [`TARGET`] are collected. Work for the self-monitoring tenant is excluded, so
+//! that storing telemetry does not produce more of it.
+
+mod line;
+mod span;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
+use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
+use tricord_runtime::{Metrics, Shutdown};
+
+pub use line::LineBuffer;
+pub(crate) use line::LineLayer;
+pub(crate) use span::SpanLayer;
+pub use span::{SpanBuffer, current_trace_id, current_traceparent, is_collecting_spans};
+
+/// Differs from the module path so that existing `--log` filters keep matching.
+const LOG_TARGET: &str = "tricord_runtime::telemetry";
+
+/// The target of spans that are collected: `info_span!(target: "tricord::request", …)`.
+///
+/// Fields with a meaning: `traceparent` (W3C; continues the caller's trace), `tenant` (no span is made for the tenant
+/// `tricord`), `otel.name` (the span's name), `otel.kind` (`server`, `client`), `otel.status` (`error`) and
+/// `otel.status_message`. All other fields become attributes.
+pub const TARGET: &str = "tricord::request";
+
+/// The tenant that Tricord's own telemetry is stored under.
+pub const TENANT: &str = tricord_model::Tenant::OWN;
+
+/// What a process collects of itself while it runs.
+#[derive(Clone)]
+pub struct TelemetryBuffers {
+    /// Finished spans.
+    pub spans: SpanBuffer,
+    /// Log lines.
+    pub lines: LineBuffer,
+}
+
+impl TelemetryBuffers {
+    /// Buffers for so many spans and as many log lines.
+    #[must_use]
+    pub fn new(capacity: usize, metrics: &Metrics) -> Self {
+        Self { spans: SpanBuffer::new(capacity, metrics), lines: LineBuffer::new(capacity, metrics) }
+    }
+}
+
+/// Where Tricord's own telemetry goes. A failed write is the sink's to log; the loops go on.
+#[async_trait::async_trait]
+pub trait SelfMonitoringSink: Send + Sync + 'static {
+    /// Writes a snapshot of the metrics: text exposition without timestamps, taken now.
+    async fn write_metrics(&self, exposition: String);
+    /// Writes finished spans.
+    async fn write_spans(&self, request: ExportTraceServiceRequest);
+    /// Writes log lines, and answers whether they are done with. Those that are not come again.
+    async fn write_lines(&self, request: ExportLogsServiceRequest) -> bool;
+}
+
+/// Who the telemetry is about.
+#[derive(Clone, Debug)]
+pub struct Source {
+    /// The service: becomes label `job` (`tricord-<role>`, or `tricord` for all in one) and `service.name`.
+    pub service: String,
+    /// The role of the process, `all` for all in one.
+    pub role: String,
+    /// The process, mostly its HTTP address: becomes label `instance` and `service.instance.id`.
+    pub instance: String,
+}
+
+/// How many spans or log lines one request to the sink carries at most.
+const ITEMS_PER_REQUEST: usize = 1_000;
+/// Log lines are followed live, so they do not wait for the next snapshot of the metrics.
+const LINES_EVERY: Duration = Duration::from_secs(1);
+/// How long the last writes at a shutdown may take.
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Hands metrics and spans to the sink at every interval, log lines at least every second, and all once more at shutdown.
+pub async fn run_self_monitoring(
+    metrics: Metrics,
+    collected: TelemetryBuffers,
+    source: Source,
+    sink: Arc<dyn SelfMonitoringSink>,
+    interval: Duration,
+    shutdown: Shutdown,
+) {
+    let TelemetryBuffers { spans, lines } = collected;
+    let snapshots = keep(interval, &shutdown, || hand_over(&metrics, &spans, &source, &*sink));
+    let lines = keep(interval.min(LINES_EVERY), &shutdown, || hand_over_lines(&lines, &source, &*sink));
+    line::without_self_logging(async { tokio::join!(snapshots, lines) }).await;
+}
+
+/// Does work at every interval, and once more at shutdown. Work that is under way then is finished and not begun anew:
+/// the sink may have written a part of it.
+async fn keep<F: Future<Output = ()>>(interval: Duration, shutdown: &Shutdown, work: impl Fn() -> F) {
+    let mut ticks = tokio::time::interval(interval);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut under_way = pin!(None);
+    // The first tick comes at once, when there is nothing to see yet but the start itself.
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => under_way.set(Some(work())),
+            () = shutdown.cancelled() => break,
+        }
+        let Some(working) = under_way.as_mut().as_pin_mut() else { continue };
+        tokio::select! {
+            () = working => under_way.set(None),
+            () = shutdown.cancelled() => break,
+        }
+    }
+    let rest = async {
+        if let Some(working) = under_way.as_mut().as_pin_mut() {
+            working.await;
+        }
+        work().await;
+    };
+    // The cluster may be stopping too: then nobody takes the last of it, and the stop must not wait.
+    if tokio::time::timeout(FINAL_FLUSH_TIMEOUT, rest).await.is_err() {
+        tracing::debug!(target: LOG_TARGET, "the last own telemetry was not taken in time");
+    }
+}
+
+async fn hand_over(metrics: &Metrics, spans: &SpanBuffer, source: &Source, sink: &dyn SelfMonitoringSink) {
+    let labels = [("job", source.service.as_str()), ("instance", source.instance.as_str())];
+    sink.write_metrics(with_labels(&metrics.encode(), &labels)).await;
+    loop {
+        let finished = spans.drain(ITEMS_PER_REQUEST);
+        if finished.is_empty() {
+            return;
+        }
+        sink.write_spans(spans_request(finished, source)).await;
+    }
+}
+
+async fn hand_over_lines(lines: &LineBuffer, source: &Source, sink: &dyn SelfMonitoringSink) {
+    loop {
+        let oldest = lines.oldest(ITEMS_PER_REQUEST);
+        if oldest.is_empty() || !sink.write_lines(lines_request(oldest, source)).await {
+            return;
+        }
+        lines.written();
+    }
+}
+
+fn text_attribute(key: &str, value: &str) -> KeyValue {
+    let value = AnyValue { value: Some(any_value::Value::StringValue(value.to_owned())) };
+    KeyValue { key: key.to_owned(), value: Some(value), ..Default::default() }
+}
+
+/// The process, as OTLP names it.
+fn resource(source: &Source) -> Resource {
+    let attributes = vec![
+        text_attribute("service.name", &source.service),
+        text_attribute("service.instance.id", &source.instance),
+        text_attribute("service.version", env!("CARGO_PKG_VERSION")),
+        text_attribute("role", &source.role),
+    ];
+    Resource { attributes, ..Resource::default() }
+}
+
+fn spans_request(spans: Vec<Span>, source: &Source) -> ExportTraceServiceRequest {
+    let scope = InstrumentationScope {
+        name: "tricord".to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..Default::default()
+    };
+    let scope_spans = vec![ScopeSpans { scope: Some(scope), spans, ..Default::default() }];
+    let resource = Some(resource(source));
+    ExportTraceServiceRequest {
+        resource_spans: vec![ResourceSpans { resource, scope_spans, ..Default::default() }],
+    }
+}
+
+fn lines_request(log_records: Vec<LogRecord>, source: &Source) -> ExportLogsServiceRequest {
+    let scope_logs = vec![ScopeLogs { log_records, ..Default::default() }];
+    let resource = Some(resource(source));
+    ExportLogsServiceRequest {
+        resource_logs: vec![ResourceLogs { resource, scope_logs, ..Default::default() }],
+    }
+}
+
+/// Puts labels in front of those of every sample of an exposition.
+fn with_labels(exposition: &str, labels: &[(&str, &str)]) -> String {
+    let escape = |value: &str| value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', "\\n");
+    let added = labels
+        .iter()
+        .map(|(name, value)| format!("{name}=\"{}\"", escape(value)))
+        .collect::<Vec<_>>()
+        .join(",");
+    let mut out = String::with_capacity(exposition.len() * 3 / 2);
+    for line in exposition.lines() {
+        let name_end = line.find(['{', ' ']).filter(|_| !line.starts_with('#'));
+        match name_end {
+            None => out.push_str(line),
+            Some(end) => {
+                let (name, rest) = line.split_at(end);
+                out.push_str(name);
+                out.push('{');
+                out.push_str(&added);
+                match rest.strip_prefix('{') {
+                    Some(rest) if rest.starts_with('}') => out.push_str(rest),
+                    Some(rest) => {
+                        out.push(',');
+                        out.push_str(rest);
+                    }
+                    None => {
+                        out.push('}');
+                        out.push_str(rest);
+                    }
+                }
+            }
+        }
+        out.push('\n');
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    #[test]
+    fn adds_labels_to_every_sample() {
+        let text = "# HELP a b c.\n# TYPE a counter\na_total 1\nb{x=\"}\"} 2\nc{} 3\n# EOF\n";
+        let want = "# HELP a b c.\n# TYPE a counter\na_total{job=\"t\",instance=\"h:1\"} 1\n\
+                    b{job=\"t\",instance=\"h:1\",x=\"}\"} 2\nc{job=\"t\",instance=\"h:1\"} 3\n# EOF\n";
+        assert_eq!(with_labels(text, &[("job", "t"), ("instance", "h:1")]), want);
+    }
+
+    #[derive(Default)]
+    struct RecordingSink {
+        metrics: Mutex<Vec<String>>,
+        spans: Mutex<usize>,
+        /// How many lines each request had.
+        lines: Mutex<Vec<usize>>,
+        refuses_lines: AtomicBool,
+    }
+
+    #[async_trait::async_trait]
+    impl SelfMonitoringSink for RecordingSink {
+        async fn write_metrics(&self, exposition: String) {
+            self.metrics.lock().push(exposition);
+        }
+        async fn write_spans(&self, request: ExportTraceServiceRequest) {
+            *self.spans.lock() += request.resource_spans[0].scope_spans[0].spans.len();
+        }
+        async fn write_lines(&self, request: ExportLogsServiceRequest) -> bool {
+            self.lines.lock().push(request.resource_logs[0].scope_logs[0].log_records.len());
+            !self.refuses_lines.swap(false, Ordering::Relaxed)
+        }
+    }
+
+    fn source() -> Source {
+        Source { service: "tricord".into(), role: "all".into(), instance: "host:1".into() }
+    }
+
+    #[tokio::test]
+    async fn hands_over_everything_before_it_ends() {
+        let metrics = Metrics::new();
+        metrics.counter("tricord_things", "Things").inc();
+        let (collected, sink, shutdown) =
+            (TelemetryBuffers::new(10, &metrics), Arc::new(RecordingSink::default()), Shutdown::new());
+        for _ in 0..12 {
+            collected.spans.push(Span::default());
+            collected.lines.push(LogRecord::default(), 1);
+        }
+        shutdown.trigger();
+        run_self_monitoring(metrics, collected, source(), sink.clone(), Duration::from_secs(3600), shutdown)
+            .await;
+        let last = sink.metrics.lock().last().unwrap().clone();
+        for (name, value) in
+            [("things", 1), ("own_spans_dropped", 2), ("own_log_lines_dropped", 2), ("own_log_lines", 10)]
+        {
+            let line = format!("tricord_{name}_total{{job=\"tricord\",instance=\"host:1\"}} {value}");
+            assert!(last.contains(&line), "no {line} in {last}");
+        }
+        assert_eq!((*sink.spans.lock(), sink.lines.lock().as_slice()), (10, &[10][..]));
+    }
+
+    #[tokio::test]
+    async fn lines_that_were_not_written_come_again() {
+        let (lines, sink) = (LineBuffer::new(10, &Metrics::new()), RecordingSink::default());
+        lines.push(LogRecord::default(), 1);
+        sink.refuses_lines.store(true, Ordering::Relaxed);
+        hand_over_lines(&lines, &source(), &sink).await;
+        lines.push(LogRecord::default(), 1);
+        hand_over_lines(&lines, &source(), &sink).await;
+        hand_over_lines(&lines, &source(), &sink).await;
+        assert_eq!(*sink.lines.lock(), [1, 1, 1], "the same request, and then the rest");
+    }
+}
