@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
-use tricord_alertmanager::Notice;
+use tricord_alertmanager::Notification;
 use tricord_model::Tenant;
 use tricord_rules::{GroupState, Settings};
 
@@ -46,7 +46,7 @@ impl Evaluation {
         marks: &mut Marks,
         settings: &Settings,
         now_ms: i64,
-    ) -> Vec<Notice> {
+    ) -> Vec<Notification> {
         let telling = &self.shared.telling;
         let mut told: Vec<Told> = state
             .notices(now_ms)

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tricord_alertmanager::{Notice, Options};
+use tricord_alertmanager::{Notification, Options};
 use tricord_model::{Labels, Points, Sample, Tenant};
 use tricord_promql::eval::{EvalOptions, NoSources, evaluate};
 use tricord_promql::value::{Grid, QueryValue};
@@ -266,7 +266,7 @@ async fn rounds_wait_for_data_that_cannot_be_reached() {
 async fn notices_of(
     (ruler, memory, _, key): &(Ruler, Arc<Memory>, Arc<GivenGroups>, GroupKey),
     marks: &mut Marks,
-) -> Vec<Notice> {
+) -> Vec<Notification> {
     let now_s = now_ms() / 1000;
     for (metric, count) in [("request_total", 100.0), ("request_failed_total", 60.0)] {
         let name = format!("traces_service_graph_{metric}");
@@ -295,7 +295,7 @@ async fn alerts_go_out_with_their_incident_and_with_hints() {
     let config = Config { incidents: true, services: vec![notes], ..Config::default() };
     let ruler = ruler_with(&config, DOWN);
     let sent = notices_of(&ruler, &mut Marks::default()).await;
-    let [Notice { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
+    let [Notification { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
     assert_eq!((labels["incident"].as_str(), labels["incident_role"].as_str()), ("bank", "symptom"));
     assert_eq!(
         (annotations["incident_cause"].as_str(), annotations["owner"].as_str()),

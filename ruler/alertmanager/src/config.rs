@@ -1,18 +1,21 @@
 //! Which Alertmanagers get which alerts: addresses, or a file with the sections of Prometheus' configuration.
 
+mod file;
+
 use std::path::Path;
 use std::sync::Arc;
 
+use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use thiserror::Error;
+use tricord_discovery::{Sources, TargetGroup};
+use tricord_relabel::{LabelSet, Relabel, relabel};
 
-use crate::discovery::Sources;
-use crate::entry::{Entry, Group, without_login};
+use crate::alertmanager_set::{AlertmanagerSet, without_login};
 use crate::expand::expand;
-use crate::http::{Client, Http, Login, Secret, Text, Tls};
-use crate::notice::{Notice, enforce_tenant_label};
-use crate::relabel::{LabelSet, Relabel, relabel};
-use crate::written::{File, TIMEOUT};
+use crate::http::{Client, Http, Login, Secret, Text, Tls, has_valid_escapes};
+use crate::notification::{Notification, enforce_tenant_label};
+use file::{File, TIMEOUT};
 
 /// What is wrong with a configuration, without anything secret.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -24,7 +27,7 @@ pub struct ConfigError(String);
 pub struct Config {
     external_labels: LabelSet,
     relabel: Vec<Relabel>,
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Vec<AlertmanagerSet>,
 }
 
 impl Config {
@@ -56,8 +59,8 @@ impl Config {
         external_labels.retain(|_, value| !value.is_empty());
         let mut config =
             Self { external_labels, relabel: file.alerting.alert_relabel_configs, entries: Vec::new() };
-        for (at, written) in file.alerting.alertmanagers.into_iter().enumerate() {
-            let entry = written.entry(dir).and_then(checked);
+        for (at, alertmanager) in file.alerting.alertmanagers.into_iter().enumerate() {
+            let entry = alertmanager.into_set(dir).and_then(checked);
             config
                 .entries
                 .push(entry.map_err(|why| ConfigError(format!("alerting: alertmanagers[{at}]: {why}")))?);
@@ -86,10 +89,10 @@ impl Config {
         let has_login = !name.is_empty() || !password.is_empty();
         let [name, password] = [name, password].map(|text| Text::Here(Secret(text)));
         let target = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-        let entry = Entry {
+        let entry = AlertmanagerSet {
             scheme: url.scheme().to_owned(),
             path_prefix: url.path().to_owned(),
-            groups: vec![Group { targets: vec![target], labels: LabelSet::new() }],
+            groups: vec![TargetGroup { targets: vec![target], labels: LabelSet::new() }],
             sources: Sources::default(),
             relabel: Vec::new(),
             alert_relabel: Vec::new(),
@@ -118,7 +121,7 @@ impl Config {
     }
 
     /// An alert as all Alertmanagers get it; none where it is dropped.
-    pub(crate) fn outgoing(&self, mut notice: Notice) -> Option<Notice> {
+    pub(crate) fn outgoing(&self, mut notice: Notification) -> Option<Notification> {
         notice.labels.retain(|_, value| !value.is_empty());
         for (name, value) in &self.external_labels {
             if !notice.labels.contains_key(name) {
@@ -134,7 +137,7 @@ impl Config {
 }
 
 /// An entry whose own targets have addresses, and whose files are there.
-fn checked(entry: Entry) -> Result<Entry, String> {
+fn checked(entry: AlertmanagerSet) -> Result<AlertmanagerSet, String> {
     if let Some(wrong) = entry.targets(&[]).wrong.pop() {
         return Err(wrong);
     }
@@ -152,16 +155,10 @@ fn without_value(text: &str) -> String {
     }
 }
 
-/// A part of an address with what its `%` stand for.
+/// Percent-decodes a URL component. Returns `None` for a malformed escape or invalid UTF-8.
 fn unescape(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+    let decoded = percent_decode_str(text).decode_utf8().ok()?;
+    has_valid_escapes(text).then(|| decoded.into_owned())
 }
 
 #[cfg(test)]

@@ -2,9 +2,7 @@
 
 use std::error::Error;
 use std::fmt::{self, Debug, Formatter};
-use std::fs::File;
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,23 +46,11 @@ impl Text {
         match self {
             Self::Here(text) => Ok(text.0.clone()),
             Self::In(path) => {
-                let text = String::from_utf8(read(path)?);
+                let bytes = tricord_files::read_limited(path, MAX_FILE_BYTES);
+                let text = String::from_utf8(bytes.map_err(|error| error.to_string())?);
                 Ok(text.map_err(|_| format!("{} is not text", path.display()))?.trim().to_owned())
             }
         }
-    }
-}
-
-/// Reads a small file. An error names it.
-pub(crate) fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
-    match read {
-        Err(error) => Err(format!("cannot read {}: {error}", path.display())),
-        Ok(_) if bytes.len() as u64 > MAX_FILE_BYTES => {
-            Err(format!("{} has more than {MAX_FILE_BYTES} bytes", path.display()))
-        }
-        Ok(_) => Ok(bytes),
     }
 }
 
@@ -266,6 +252,15 @@ impl Client {
         }
         format!("it answers {status}: {reason}")
     }
+}
+
+/// Returns whether every `%` in a URL component is followed by two hex digits. `Url` and `percent_encoding` pass
+/// malformed escapes through.
+pub(crate) fn has_valid_escapes(text: &str) -> bool {
+    let is_escape = |after: &str| {
+        after.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+    };
+    text.split('%').skip(1).all(is_escape)
 }
 
 /// Whether credentials for one address may be sent to another one: on the same host, and never less protected.

@@ -11,19 +11,16 @@
 //! sender.send(notices);                               // never waits
 //! ```
 
+mod alertmanager_set;
 mod config;
-mod discovery;
-mod entry;
 mod expand;
 mod http;
-mod link;
-mod meters;
-mod notice;
-mod relabel;
+mod metrics;
+mod notification;
+mod send_queue;
 mod sender;
-mod written;
 
 pub use config::{Config, ConfigError};
-pub use notice::Notice;
-pub use relabel::{LabelSet, Relabel, relabel};
-pub use sender::{Alertmanager, Alertmanagers, Options, Sender};
+pub use notification::Notification;
+pub use send_queue::Options;
+pub use sender::{Alertmanager, Alertmanagers, Sender};

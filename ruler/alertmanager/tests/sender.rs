@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use tricord_alertmanager::{Config, Notice, Options, Sender};
+use tricord_alertmanager::{Config, Notification, Options, Sender};
 use tricord_runtime::{Metrics, Shutdown};
 
 /// For what should happen at once, on a busy machine.
@@ -72,10 +72,10 @@ fn config(urls: &[&str]) -> Config {
     config
 }
 
-fn alerts(names: impl IntoIterator<Item = u32>) -> Vec<Notice> {
-    let notice = |name: u32| Notice {
+fn alerts(names: impl IntoIterator<Item = u32>) -> Vec<Notification> {
+    let notice = |name: u32| Notification {
         labels: [("alertname".to_owned(), name.to_string())].into(),
-        ..Notice::default()
+        ..Notification::default()
     };
     names.into_iter().map(notice).collect()
 }

@@ -29,4 +29,6 @@ pub use expression::{Expression, Language};
 pub use file::{Alerting, ReadOptions, Rule, RuleError, RuleFile, RuleGroup, RuleKind};
 pub use language_guess::starts_with_selector;
 pub use schedule::Schedule;
-pub use state::{Alert, AlertState, Change, GroupState, Health, Notice, Outcome, Query, RuleState, Settings};
+pub use state::{
+    Alert, AlertState, Change, GroupState, Health, Notification, Outcome, Query, RuleState, Settings,
+};

@@ -18,7 +18,7 @@ use tricord_model::Labels;
 
 pub(crate) use alerts::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE};
 pub use alerts::{Alert, AlertState, Change};
-pub use notices::Notice;
+pub use notices::Notification;
 
 use crate::element::Element;
 use crate::file::{Rule, RuleGroup};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tricord_alertmanager::Notice;
+use tricord_alertmanager::Notification;
 use tricord_model::{Labels, Tenant};
 
 use super::hints::Hints;
@@ -16,18 +16,18 @@ pub(super) struct Told {
     /// Where it belongs.
     pub(super) place: Option<Place>,
     pub(super) cause: Option<Cause>,
-    pub(super) notice: Notice,
+    pub(super) notice: Notification,
     pub(super) is_firing: bool,
 }
 
 impl Told {
-    pub(super) fn new(notice: tricord_rules::Notice, tenant: &Tenant, now_ms: i64) -> Self {
+    pub(super) fn new(notice: tricord_rules::Notification, tenant: &Tenant, now_ms: i64) -> Self {
         let labels = notice.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Self {
             place: Place::of(&notice.labels),
             cause: None,
             is_firing: notice.ends_ms > now_ms,
-            notice: Notice {
+            notice: Notification {
                 tenant: tenant.clone(),
                 labels: labels.collect(),
                 annotations: notice.annotations,

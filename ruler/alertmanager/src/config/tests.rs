@@ -16,9 +16,9 @@ fn active(config: &Config) -> Vec<String> {
     config.entries.iter().flat_map(|entry| entry.targets(&[]).active).map(String::from).collect()
 }
 
-fn alert(pairs: &[(&str, &str)]) -> Notice {
+fn alert(pairs: &[(&str, &str)]) -> Notification {
     let labels = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    Notice { labels, ..Notice::default() }
+    Notification { labels, ..Notification::default() }
 }
 
 const WHOLE: &str = "
@@ -97,7 +97,8 @@ fn relabeling_sees_the_real_tenant_and_a_conflicting_value_is_exported() {
     let keep = "{source_labels: [tricord_tenant], regex: shop, action: keep}";
     let config = parse(&format!("alerting: {{alert_relabel_configs: [{keep}]}}")).unwrap();
     assert!(config.outgoing(alert(&[("alertname", "Down"), ("tricord_tenant", "shop")])).is_none());
-    let notice = Notice { tenant: Tenant::new("shop").unwrap(), ..alert(&[("tricord_tenant", "bank")]) };
+    let notice =
+        Notification { tenant: Tenant::new("shop").unwrap(), ..alert(&[("tricord_tenant", "bank")]) };
     let expected = alert(&[("tricord_tenant", "shop"), ("exported_tricord_tenant", "bank")]);
     assert_eq!(config.outgoing(notice).unwrap().labels, expected.labels);
 }

@@ -13,7 +13,7 @@ const UNCHECKED: &str = "unchecked_since";
 /// An alert as Alertmanagers take it.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
-pub struct Notice {
+pub struct Notification {
     /// The labels.
     pub labels: Labels,
     /// The annotations.
@@ -33,7 +33,7 @@ impl GroupState {
     ///
     /// Alerts of a rule that fails go on with an annotation that says since when, as they would end by themselves.
     /// Rounds that are made up for late need no call: only what holds after the last one is of interest.
-    pub fn notices(&mut self, now_ms: i64) -> Vec<Notice> {
+    pub fn notices(&mut self, now_ms: i64) -> Vec<Notification> {
         let delay_ms = self.settings.resend_delay_ms;
         let ends_ms = now_ms.saturating_add(self.interval_ms().max(delay_ms).saturating_mul(4));
         let mut notices = Vec::new();
@@ -53,7 +53,7 @@ impl GroupState {
                 if let Some(since_ms) = unchecked_ms.filter(|_| alert.state == AlertState::Firing) {
                     annotations.insert(UNCHECKED.to_owned(), moment(since_ms));
                 }
-                notices.push(Notice {
+                notices.push(Notification {
                     labels: labels.clone(),
                     annotations,
                     starts_ms: alert.fired_ms.unwrap_or(alert.active_since_ms),

@@ -1,4 +1,6 @@
-//! The way to one Alertmanager: a queue, and the loop that empties it in order. A slow one holds up nobody else.
+//! The bounded queue of one Alertmanager, and the loop that sends its alerts in order.
+//!
+//! Each Alertmanager has its own queue, so a slow one does not delay the others. Failed requests are not retried.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,20 +13,36 @@ use tokio::time::{Instant, sleep};
 use tricord_runtime::{Seldom, Shutdown, blocking};
 
 use crate::http::{Client, Http};
-use crate::meters::Meter;
-use crate::notice::{Notice, body};
-use crate::sender::Options;
+use crate::metrics::TargetMetrics;
+use crate::notification::{Notification, body};
 
-/// How often the log tells of the same trouble.
-const TELL_EVERY: Duration = Duration::from_secs(60);
+/// Minimum interval between repeated warnings.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Limits of each send queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Options {
+    /// The most alerts that wait for each Alertmanager. Beyond it the oldest are dropped.
+    pub queue_capacity: usize,
+    /// The most alerts in one request.
+    pub batch_size: usize,
+    /// How long alerts that wait are still sent after the shutdown.
+    pub drain: Duration,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { queue_capacity: 10_000, batch_size: 256, drain: Duration::from_secs(10) }
+    }
+}
 
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct SendQueue {
     pub(crate) url: Url,
     http: RwLock<Arc<Http>>,
     options: Options,
-    meter: Meter,
-    queue: Mutex<Queue>,
+    metrics: TargetMetrics,
+    queue: Mutex<QueueState>,
     /// Something waits, or the queue is closed.
     changed: Notify,
     closed: Shutdown,
@@ -33,8 +51,8 @@ pub(crate) struct Link {
 }
 
 #[derive(Debug, Default)]
-struct Queue {
-    waiting: VecDeque<Arc<Notice>>,
+struct QueueState {
+    waiting: VecDeque<Arc<Notification>>,
     /// How many are being sent.
     under_way: usize,
     is_closed: bool,
@@ -46,18 +64,18 @@ fn count(alerts: usize) -> u64 {
     u64::try_from(alerts).unwrap_or(u64::MAX)
 }
 
-impl Link {
-    pub(crate) fn new(url: Url, http: Arc<Http>, options: Options, meter: Meter) -> Self {
+impl SendQueue {
+    pub(crate) fn new(url: Url, http: Arc<Http>, options: Options, metrics: TargetMetrics) -> Self {
         Self {
             url,
             http: RwLock::new(http),
             options,
-            meter,
+            metrics,
             queue: Mutex::default(),
             changed: Notify::new(),
             closed: Shutdown::new(),
-            overflows: Seldom::every(TELL_EVERY),
-            failures: Seldom::every(TELL_EVERY),
+            overflows: Seldom::every(LOG_INTERVAL),
+            failures: Seldom::every(LOG_INTERVAL),
         }
     }
 
@@ -67,7 +85,7 @@ impl Link {
     }
 
     /// Adds alerts. Where there are too many the oldest go: newer ones say how things are.
-    pub(crate) fn push(&self, notices: &[Arc<Notice>]) {
+    pub(crate) fn push(&self, notices: &[Arc<Notification>]) {
         let capacity = self.options.queue_capacity;
         let fresh = &notices[notices.len().saturating_sub(capacity)..];
         let mut queue = self.queue.lock();
@@ -83,7 +101,7 @@ impl Link {
         drop(queue);
         self.changed.notify_one();
         if dropped > 0 {
-            self.meter.dropped.inc_by(count(dropped));
+            self.metrics.dropped.inc_by(count(dropped));
             if let Some(others) = self.overflows.happened() {
                 tracing::warn!(
                     alertmanager = %self.url, alerts = dropped, others,
@@ -93,13 +111,13 @@ impl Link {
         }
     }
 
-    fn show(&self, queue: &mut Queue) {
+    fn show(&self, queue: &mut QueueState) {
         let waiting = i64::try_from(queue.waiting.len()).unwrap_or(i64::MAX);
-        self.meter.waiting.inc_by(waiting - queue.shown);
+        self.metrics.waiting.inc_by(waiting - queue.shown);
         queue.shown = waiting;
     }
 
-    /// Takes no more alerts, and has [`Link::run`] end.
+    /// Takes no more alerts, and has [`SendQueue::run`] end.
     pub(crate) fn close(&self) {
         self.queue.lock().is_closed = true;
         self.closed.trigger();
@@ -122,7 +140,7 @@ impl Link {
         self.show(&mut queue);
         drop(queue);
         if lost > 0 {
-            self.meter.dropped.inc_by(count(lost));
+            self.metrics.dropped.inc_by(count(lost));
             tracing::warn!(alertmanager = %self.url, alerts = lost, "alerts could not be sent before the end");
         }
     }
@@ -135,13 +153,13 @@ impl Link {
             self.queue.lock().under_way = 0;
             let alerts = count(batch.len());
             let Err(error) = sent else {
-                self.meter.latency.observe(began.elapsed().as_secs_f64());
-                self.meter.sent.inc_by(alerts);
+                self.metrics.latency.observe(began.elapsed().as_secs_f64());
+                self.metrics.sent.inc_by(alerts);
                 continue;
             };
             // They come again by themselves, with what is true by then.
-            self.meter.errors.inc_by(alerts);
-            self.meter.dropped.inc_by(alerts);
+            self.metrics.errors.inc_by(alerts);
+            self.metrics.dropped.inc_by(alerts);
             if let Some(others) = self.failures.happened() {
                 tracing::warn!(alertmanager = %self.url, alerts, others, error, "alerts cannot be sent");
             }
@@ -149,7 +167,7 @@ impl Link {
     }
 
     /// The oldest alerts, as soon as there are some; none when the queue is closed and empty.
-    async fn next(&self) -> Option<Vec<Arc<Notice>>> {
+    async fn next(&self) -> Option<Vec<Arc<Notification>>> {
         loop {
             {
                 let mut queue = self.queue.lock();
@@ -168,7 +186,7 @@ impl Link {
         }
     }
 
-    async fn send(&self, batch: &[Arc<Notice>], client: &mut Option<Client>) -> Result<(), String> {
+    async fn send(&self, batch: &[Arc<Notification>], client: &mut Option<Client>) -> Result<(), String> {
         let (known, http) = (client.take(), Arc::clone(&self.http.read()));
         // Passwords and certificates may have changed in their files.
         let current = blocking(move || Client::current(known, http)).await?;

@@ -1,4 +1,4 @@
-//! The sections of Prometheus' configuration as people write them. Whatever is not here is refused by its name.
+//! The `global` and `alerting` sections of a Prometheus configuration file. Unknown fields are rejected.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -6,48 +6,47 @@ use std::time::Duration;
 
 use reqwest::tls::Version;
 use serde::Deserialize;
+use tricord_discovery::{DnsSdConfig, FileSdConfig, Sources, TargetGroup};
 use tricord_model::HumanDuration;
+use tricord_relabel::{LabelSet, Relabel};
 
-use crate::discovery::{Name, Sources};
-use crate::entry::{Entry, Group};
+use crate::alertmanager_set::AlertmanagerSet;
 use crate::http::{Http, Login, Secret, Text, Tls};
-use crate::relabel::{LabelSet, Relabel};
 
 /// How long an Alertmanager may take for a request.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
-const DNS_EVERY: HumanDuration = HumanDuration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct File {
-    pub(crate) global: Global,
-    pub(crate) alerting: Alerting,
+pub(super) struct File {
+    pub(super) global: Global,
+    pub(super) alerting: AlertingConfig,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Global {
-    pub(crate) external_labels: LabelSet,
+pub(super) struct Global {
+    pub(super) external_labels: LabelSet,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Alerting {
-    pub(crate) alert_relabel_configs: Vec<Relabel>,
-    pub(crate) alertmanagers: Vec<Written>,
+pub(super) struct AlertingConfig {
+    pub(super) alert_relabel_configs: Vec<Relabel>,
+    pub(super) alertmanagers: Vec<AlertmanagerConfig>,
 }
 
 /// An entry of `alertmanagers`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Written {
+pub(super) struct AlertmanagerConfig {
     scheme: Option<String>,
     path_prefix: String,
     timeout: Option<HumanDuration>,
     api_version: Option<String>,
-    static_configs: Vec<Group>,
-    file_sd_configs: Vec<Files>,
-    dns_sd_configs: Vec<Names>,
+    static_configs: Vec<TargetGroup>,
+    file_sd_configs: Vec<FileSdConfig>,
+    dns_sd_configs: Vec<DnsSdConfig>,
     relabel_configs: Vec<Relabel>,
     alert_relabel_configs: Vec<Relabel>,
     basic_auth: Option<BasicAuth>,
@@ -60,25 +59,6 @@ pub(crate) struct Written {
     /// Requests are too few for it to matter: they always go over HTTP/1.1.
     #[serde(rename = "enable_http2")]
     _enable_http2: Option<bool>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Files {
-    files: Vec<PathBuf>,
-    /// Files are looked at more often than anybody asks for.
-    #[serde(rename = "refresh_interval")]
-    _refresh_interval: Option<HumanDuration>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Names {
-    names: Vec<String>,
-    refresh_interval: Option<HumanDuration>,
-    #[serde(rename = "type")]
-    kind: Option<String>,
-    port: u16,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -113,9 +93,9 @@ struct TlsConfig {
     max_version: Option<String>,
 }
 
-impl Written {
-    /// The entry with its paths relative to the file's directory.
-    pub(crate) fn entry(self, dir: &Path) -> Result<Entry, String> {
+impl AlertmanagerConfig {
+    /// Validates the entry and resolves its paths against `dir`.
+    pub(super) fn into_set(self, dir: &Path) -> Result<AlertmanagerSet, String> {
         if let Some(version) = self.api_version.filter(|version| version != "v2") {
             return Err(format!("api_version {version:?} is not supported: Alertmanager has v2 since 0.16"));
         }
@@ -132,14 +112,13 @@ impl Written {
         if logins.next().is_some() {
             return Err("only one of basic_auth, authorization and bearer_token can be sent".to_owned());
         }
-        let files =
-            self.file_sd_configs.into_iter().map(|files| files.paths(dir)).collect::<Result<Vec<_>, _>>()?;
-        let names = self.dns_sd_configs.into_iter().map(Names::read).collect::<Result<Vec<_>, _>>()?;
+        let sources = Sources::new(self.file_sd_configs, self.dns_sd_configs, dir)
+            .map_err(|error| error.to_string())?;
         let scheme = self.scheme.unwrap_or_else(|| "http".to_owned());
-        Ok(Entry {
+        Ok(AlertmanagerSet {
             path_prefix: self.path_prefix,
             groups: self.static_configs,
-            sources: Sources { files: files.concat(), names: names.concat() },
+            sources,
             relabel: self.relabel_configs,
             alert_relabel: self.alert_relabel_configs,
             http: Arc::new(Http {
@@ -207,44 +186,5 @@ impl TlsConfig {
             least: version("min_version", self.min_version)?,
             most: version("max_version", self.max_version)?,
         })
-    }
-}
-
-impl Files {
-    fn paths(self, dir: &Path) -> Result<Vec<PathBuf>, String> {
-        if self.files.is_empty() {
-            return Err("file_sd_configs needs files".to_owned());
-        }
-        let path = |file: PathBuf| {
-            let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            let has_form =
-                [".json", ".yml", ".yaml"].iter().any(|form| name.to_ascii_lowercase().ends_with(form));
-            let stars = file.to_str().map_or(0, |path| path.matches('*').count());
-            if !has_form || stars > 1 || stars != name.matches('*').count() {
-                return Err(format!(
-                    "file_sd_configs: {} is not supported: files end in .json, .yml or .yaml, and their name may have one *",
-                    file.display()
-                ));
-            }
-            Ok(dir.join(file))
-        };
-        self.files.into_iter().map(path).collect()
-    }
-}
-
-impl Names {
-    fn read(self) -> Result<Vec<Name>, String> {
-        let kind = self.kind.unwrap_or_else(|| "SRV".to_owned()).to_ascii_uppercase();
-        if !matches!(kind.as_str(), "A" | "AAAA") {
-            return Err(format!(
-                "dns_sd_configs: type {kind} is not supported: write type A or AAAA, and a port"
-            ));
-        }
-        if self.names.is_empty() || self.port == 0 {
-            return Err("dns_sd_configs needs names and a port".to_owned());
-        }
-        let every = Duration::from(self.refresh_interval.unwrap_or(DNS_EVERY));
-        let name = |host| Name { host, port: self.port, is_v6: kind == "AAAA", every };
-        Ok(self.names.into_iter().map(name).collect())
     }
 }

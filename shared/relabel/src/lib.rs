@@ -1,4 +1,7 @@
-//! Prometheus' relabelling: rules that change a set of labels, or drop all of it.
+//! Prometheus relabeling: rules that rewrite a label set or drop it.
+//!
+//! A [`Relabel`] rule deserializes from one entry of `relabel_configs` and is validated and compiled at that
+//! point. [`relabel`] applies a list of rules to any label set, such as that of a target or an alert.
 
 use std::collections::BTreeMap;
 
@@ -31,9 +34,9 @@ enum Action {
     Uppercase,
 }
 
-/// A rule as an entry of `relabel_configs` has it, ready to run.
+/// A validated and compiled entry of `relabel_configs`.
 #[derive(Clone, Debug, Deserialize)]
-#[serde(try_from = "Written")]
+#[serde(try_from = "RelabelConfig")]
 pub struct Relabel {
     action: Action,
     sources: Vec<String>,
@@ -44,10 +47,10 @@ pub struct Relabel {
     replacement: String,
 }
 
-/// A rule as people write it.
+/// An entry of `relabel_configs` before validation.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Written {
+struct RelabelConfig {
     source_labels: Vec<String>,
     separator: Option<String>,
     regex: Option<String>,
@@ -57,7 +60,7 @@ struct Written {
     action: Option<String>,
 }
 
-/// Runs rules one after another. False as soon as one of them drops the set.
+/// Applies `rules` in order. Returns false as soon as a rule drops the label set.
 #[must_use]
 pub fn relabel(rules: &[Relabel], labels: &mut LabelSet) -> bool {
     rules.iter().all(|rule| rule.run(labels))
@@ -98,42 +101,42 @@ impl Action {
     }
 }
 
-impl TryFrom<Written> for Relabel {
+impl TryFrom<RelabelConfig> for Relabel {
     type Error = String;
 
-    fn try_from(written: Written) -> Result<Self, String> {
-        let name = written.action.as_deref().unwrap_or("replace").to_ascii_lowercase();
+    fn try_from(config: RelabelConfig) -> Result<Self, String> {
+        let name = config.action.as_deref().unwrap_or("replace").to_ascii_lowercase();
         let action = Action::read(&name).ok_or_else(|| format!("there is no relabel action {name:?}"))?;
         let differs = |field: &Option<String>, usual: &str| field.as_ref().is_some_and(|text| text != usual);
         let is_given = |field: &&&str| match **field {
-            "source_labels" => !written.source_labels.is_empty(),
-            "separator" => differs(&written.separator, SEPARATOR),
-            "regex" => differs(&written.regex, REGEX),
-            "modulus" => written.modulus != 0,
-            "target_label" => !written.target_label.is_empty(),
-            _ => differs(&written.replacement, REPLACEMENT),
+            "source_labels" => !config.source_labels.is_empty(),
+            "separator" => differs(&config.separator, SEPARATOR),
+            "regex" => differs(&config.regex, REGEX),
+            "modulus" => config.modulus != 0,
+            "target_label" => !config.target_label.is_empty(),
+            _ => differs(&config.replacement, REPLACEMENT),
         };
         if let Some(field) = action.idle_fields().iter().find(is_given) {
             return Err(format!("action {name} has no use for {field}: leave it out"));
         }
-        if action.has_target() && written.target_label.is_empty() {
+        if action.has_target() && config.target_label.is_empty() {
             return Err(format!("action {name} needs a target_label"));
         }
-        if action == Action::HashMod && written.modulus == 0 {
+        if action == Action::HashMod && config.modulus == 0 {
             return Err("action hashmod needs a modulus above 0".to_owned());
         }
-        let replacement = written.replacement.unwrap_or_else(|| REPLACEMENT.to_owned());
+        let replacement = config.replacement.unwrap_or_else(|| REPLACEMENT.to_owned());
         if action == Action::LabelMap && replacement.is_empty() {
             return Err("action labelmap needs a replacement: it is the new name".to_owned());
         }
-        let regex = compile_anchored(written.regex.as_deref().unwrap_or(REGEX));
+        let regex = compile_anchored(config.regex.as_deref().unwrap_or(REGEX));
         Ok(Self {
             action,
-            sources: written.source_labels,
-            separator: written.separator.unwrap_or_else(|| SEPARATOR.to_owned()),
+            sources: config.source_labels,
+            separator: config.separator.unwrap_or_else(|| SEPARATOR.to_owned()),
             regex: regex.map_err(|error| format!("regex: {error}"))?,
-            modulus: written.modulus,
-            target: written.target_label,
+            modulus: config.modulus,
+            target: config.target_label,
             replacement,
         })
     }

@@ -1,33 +1,24 @@
-//! An entry of `alertmanagers`: which ones it stands for, and what they get.
+//! One entry of `alertmanagers`: resolves its targets to URLs and relabels the alerts that they receive.
 
 use std::sync::Arc;
 
 use reqwest::Url;
-use serde::Deserialize;
+use tricord_discovery::{Sources, TargetGroup};
+use tricord_relabel::{LabelSet, Relabel, relabel};
 
-use crate::discovery::Sources;
 use crate::http::Http;
-use crate::notice::{Notice, enforce_tenant_label};
-use crate::relabel::{LabelSet, Relabel, relabel};
+use crate::notification::{Notification, enforce_tenant_label};
 
 const SCHEME: &str = "__scheme__";
 const ADDRESS: &str = "__address__";
 const PATH: &str = "__alerts_path__";
 
-/// Targets with labels that all of them have, as `static_configs` and files for `file_sd_configs` say it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(crate) struct Group {
-    pub(crate) targets: Vec<String>,
-    pub(crate) labels: LabelSet,
-}
-
-/// An entry, ready for use.
+/// A validated entry of `alertmanagers`.
 #[derive(Clone, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct AlertmanagerSet {
     pub(crate) scheme: String,
     pub(crate) path_prefix: String,
-    pub(crate) groups: Vec<Group>,
+    pub(crate) groups: Vec<TargetGroup>,
     pub(crate) sources: Sources,
     /// For Alertmanagers.
     pub(crate) relabel: Vec<Relabel>,
@@ -47,9 +38,9 @@ pub(crate) struct Targets {
     pub(crate) wrong: Vec<String>,
 }
 
-impl Entry {
+impl AlertmanagerSet {
     /// The Alertmanagers that it names itself, and those that were found for it.
-    pub(crate) fn targets(&self, found: &[Group]) -> Targets {
+    pub(crate) fn targets(&self, found: &[TargetGroup]) -> Targets {
         let mut targets = Targets::default();
         for group in self.groups.iter().chain(found) {
             for address in &group.targets {
@@ -80,17 +71,17 @@ impl Entry {
     }
 
     /// The alerts as the Alertmanagers of this entry get them.
-    pub(crate) fn relabelled(&self, notices: &[Arc<Notice>]) -> Vec<Arc<Notice>> {
+    pub(crate) fn relabelled(&self, notices: &[Arc<Notification>]) -> Vec<Arc<Notification>> {
         if self.alert_relabel.is_empty() {
             return notices.to_vec();
         }
-        let change = |notice: &Arc<Notice>| {
+        let change = |notice: &Arc<Notification>| {
             let mut labels = notice.labels.clone();
             let is_kept = relabel(&self.alert_relabel, &mut labels) && !labels.is_empty();
             enforce_tenant_label(&mut labels, &notice.tenant);
             is_kept.then(|| match labels == notice.labels {
                 true => Arc::clone(notice),
-                false => Arc::new(Notice { labels, ..Notice::clone(notice) }),
+                false => Arc::new(Notification { labels, ..Notification::clone(notice) }),
             })
         };
         notices.iter().filter_map(change).collect()

@@ -1,10 +1,11 @@
-//! An alert on its way, and how Alertmanager's API wants it.
+//! An outgoing alert and its encoding for the Alertmanager API.
 
 use reqwest::Url;
 use serde::Serialize;
 use tricord_model::{Tenant, moment};
+use tricord_relabel::LabelSet;
 
-use crate::relabel::LabelSet;
+use crate::http::has_valid_escapes;
 
 /// The last time that can be written, at the end of the year 9999. Alertmanager refuses a whole batch for a wrong one.
 const LAST_MS: i64 = 253_402_207_200_000;
@@ -14,7 +15,7 @@ const TENANT_LABEL: &str = "tricord_tenant";
 
 /// An alert that fires, or has ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Notice {
+pub struct Notification {
     /// The tenant that owns the rule.
     pub tenant: Tenant,
     /// What the alert is; with `alertname`. Two with the same labels are one alert.
@@ -50,7 +51,7 @@ pub(crate) fn enforce_tenant_label(labels: &mut LabelSet, tenant: &Tenant) {
 /// As `POST /api/v2/alerts` takes it.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Posted<'a> {
+struct PostableAlert<'a> {
     labels: &'a LabelSet,
     annotations: &'a LabelSet,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,9 +63,9 @@ struct Posted<'a> {
 }
 
 /// The body of a request with these alerts.
-pub(crate) fn body<'a>(notices: impl IntoIterator<Item = &'a Notice>) -> Result<Vec<u8>, String> {
+pub(crate) fn body<'a>(notices: impl IntoIterator<Item = &'a Notification>) -> Result<Vec<u8>, String> {
     let time = |ms: i64| (1..=LAST_MS).contains(&ms).then(|| moment(ms));
-    let posted = notices.into_iter().map(|notice| Posted {
+    let posted = notices.into_iter().map(|notice| PostableAlert {
         labels: &notice.labels,
         annotations: &notice.annotations,
         starts_at: time(notice.starts_at_ms),
@@ -77,10 +78,7 @@ pub(crate) fn body<'a>(notices: impl IntoIterator<Item = &'a Notice>) -> Result<
 /// An address in a form that Alertmanager takes, if it has one: a wrong one costs all alerts that are sent with it.
 fn link(text: &str) -> Option<String> {
     let url = Url::parse(text).ok()?;
-    let is_escape = |after: &str| {
-        after.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
-    };
-    url.path().split('%').skip(1).all(is_escape).then(|| url.into())
+    has_valid_escapes(url.path()).then(|| url.into())
 }
 
 #[cfg(test)]
@@ -89,7 +87,7 @@ mod tests {
 
     #[test]
     fn the_body_is_what_the_api_asks_for() {
-        let notice = Notice {
+        let notice = Notification {
             tenant: Tenant::default(),
             labels: LabelSet::from([("alertname".to_owned(), "Down".to_owned())]),
             annotations: LabelSet::from([("summary".to_owned(), "it is \"down\"".to_owned())]),
@@ -109,8 +107,11 @@ mod tests {
     #[test]
     fn what_would_cost_the_whole_batch_is_left_out() {
         for wrong in ["", "graph", "http://host/%zz", "http://host:port/"] {
-            let notice =
-                Notice { generator_url: wrong.to_owned(), ends_at_ms: i64::MAX, ..Notice::default() };
+            let notice = Notification {
+                generator_url: wrong.to_owned(),
+                ends_at_ms: i64::MAX,
+                ..Notification::default()
+            };
             assert_eq!(body([&notice]).unwrap(), b"[{\"labels\":{},\"annotations\":{}}]", "{wrong}");
         }
         assert_eq!(link("http://host/a b?q={x=\"y\"}").unwrap(), "http://host/a%20b?q={x=%22y%22}");

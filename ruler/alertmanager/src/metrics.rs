@@ -1,4 +1,4 @@
-//! What is counted, under the names that Prometheus' dashboards and alerts use.
+//! Notification metrics, named as in Prometheus so that its dashboards and alerts work.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -12,9 +12,9 @@ struct Labels {
     alertmanager: String,
 }
 
-/// All of them.
+/// The metrics of the sender.
 #[derive(Clone, Debug)]
-pub(crate) struct Meters {
+pub(crate) struct NotifierMetrics {
     sent: Family<Labels, Counter>,
     errors: Family<Labels, Counter>,
     dropped: Family<Labels, Counter>,
@@ -24,9 +24,9 @@ pub(crate) struct Meters {
     pub(crate) active: Gauge,
 }
 
-/// Those of one Alertmanager.
+/// The metrics of one Alertmanager.
 #[derive(Clone, Debug)]
-pub(crate) struct Meter {
+pub(crate) struct TargetMetrics {
     pub(crate) sent: Counter,
     pub(crate) errors: Counter,
     pub(crate) dropped: Counter,
@@ -34,7 +34,7 @@ pub(crate) struct Meter {
     pub(crate) latency: Histogram,
 }
 
-impl Meters {
+impl NotifierMetrics {
     pub(crate) fn new(metrics: &Metrics) -> Self {
         Self {
             sent: metrics
@@ -67,10 +67,10 @@ impl Meters {
         }
     }
 
-    /// Those of the Alertmanager at an address, from 0 on where they are new.
-    pub(crate) fn of(&self, url: &str) -> Meter {
+    /// Returns the metrics of the Alertmanager at `url`, creating them if needed.
+    pub(crate) fn for_target(&self, url: &str) -> TargetMetrics {
         let labels = Labels { alertmanager: url.to_owned() };
-        Meter {
+        TargetMetrics {
             sent: self.sent.get_or_create_owned(&labels),
             errors: self.errors.get_or_create_owned(&labels),
             dropped: self.dropped.get_or_create_owned(&labels),
