@@ -14,17 +14,16 @@
 //! whether one range query for each rule can answer all of them. A changed group goes on with [`GroupState::replace`], and
 //! one that was evaluated elsewhere with [`GroupState::rebuild`].
 
-mod depend;
-mod element;
+mod dependencies;
 mod expression;
 mod file;
 mod language_guess;
 mod schedule;
 mod state;
 mod text;
+mod vector_sample;
 
-pub use depend::{Dependencies, may_go_by_range};
-pub use element::{Element, elements_at};
+pub use dependencies::{Dependencies, may_go_by_range};
 pub use expression::{Expression, Language};
 pub use file::{Alerting, ReadOptions, Rule, RuleError, RuleFile, RuleGroup, RuleKind};
 pub use language_guess::starts_with_selector;
@@ -32,3 +31,4 @@ pub use schedule::Schedule;
 pub use state::{
     Alert, AlertState, Change, GroupState, Health, Notification, Outcome, Query, RuleState, Settings,
 };
+pub use vector_sample::{Element, elements_at};

@@ -5,9 +5,9 @@
 //! tried again after any failure. Nothing here reads a clock, asks for data or sends anything.
 
 mod alerts;
-mod endings;
-mod notices;
+mod notifications;
 mod rebuild;
+mod staleness;
 #[cfg(test)]
 mod tests;
 
@@ -18,13 +18,13 @@ use tricord_model::Labels;
 
 pub(crate) use alerts::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE};
 pub use alerts::{Alert, AlertState, Change};
-pub use notices::Notification;
+pub use notifications::Notification;
 
-use crate::element::Element;
 use crate::file::{Rule, RuleGroup};
 use crate::text::{Room, Surroundings};
+use crate::vector_sample::Element;
 use alerts::Alerts;
-use endings::Endings;
+use staleness::StaleSeries;
 
 /// What all groups of a ruler have in common.
 #[derive(Clone, Debug, PartialEq)]
@@ -126,7 +126,7 @@ pub struct Outcome {
 struct Next {
     series: BTreeSet<Labels>,
     alerts: Alerts,
-    endings: Endings,
+    endings: StaleSeries,
 }
 
 /// Why there is no result to write.

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use tricord_model::{Labels, METRIC_NAME, Value};
 
 use super::Failure;
-use crate::element::Element;
 use crate::file::{Alerting, Rule};
 use crate::text::{Surroundings, Writer};
+use crate::vector_sample::Element;
 
 /// The metric that has a series for each alert.
 pub(crate) const ALERTS: &str = "ALERTS";

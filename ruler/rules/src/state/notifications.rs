@@ -1,4 +1,4 @@
-//! What Alertmanagers are told: which alerts, and when again.
+//! Selects the alerts that are due to be sent or resent to Alertmanager.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! Which series end with a round, and get a stale marker.
+//! Decides which series get a stale marker after an evaluation.
 //!
-//! The first value for a millisecond wins, so a marker must never be written for a series that another rule of the group
-//! still writes in the same round. A series that a later rule may go on with is therefore left to that rule.
+//! The first value written for a timestamp wins, so a rule must not mark a series stale that another rule of the
+//! group writes in the same evaluation. If a later rule may write the series, that rule makes the decision.
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,12 @@ use tricord_model::{Labels, METRIC_NAME, STALE_NAN};
 
 use super::GroupState;
 use super::alerts::{ALERT_NAME, ALERT_STATE, ALERTS, ALERTS_FOR_STATE};
-use crate::element::Element;
 use crate::file::Rule;
+use crate::vector_sample::Element;
 
 /// What became of the series that a rule had to decide about.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Endings {
+pub(super) struct StaleSeries {
     ended: Vec<Labels>,
     /// Those for a later rule to decide.
     left: Vec<Labels>,
@@ -22,7 +22,7 @@ pub(super) struct Endings {
     decided: Vec<Labels>,
 }
 
-impl Endings {
+impl StaleSeries {
     /// The stale markers.
     pub(super) fn markers(&self) -> impl Iterator<Item = Element> {
         self.ended.iter().map(|labels| Element::float(labels.clone(), STALE_NAN))
@@ -39,7 +39,7 @@ impl Endings {
 
 impl GroupState {
     /// Decides about the series that a rule wrote in its last good round and not now, and about those left to it.
-    pub(super) fn endings(&self, rule: usize, written: &BTreeSet<Labels>) -> Endings {
+    pub(super) fn endings(&self, rule: usize, written: &BTreeSet<Labels>) -> StaleSeries {
         let rules = &self.group.rules;
         let is_ours = |labels: &&Labels| {
             let mut writers = rules.iter().enumerate().filter(|(_, rule)| rule.may_write(labels)).peekable();
@@ -47,7 +47,7 @@ impl GroupState {
         };
         let decided: Vec<Labels> = self.ending.iter().filter(is_ours).cloned().collect();
         let own = self.rules.get(rule).into_iter().flat_map(|state| &state.series);
-        let mut endings = Endings::default();
+        let mut endings = StaleSeries::default();
         for labels in own.chain(&decided).collect::<BTreeSet<_>>() {
             let mut others = self.rules.iter().enumerate().filter(|(at, _)| *at != rule);
             if written.contains(labels) || others.any(|(_, state)| state.series.contains(labels)) {

@@ -1,4 +1,4 @@
-//! Results of queries as rules take them: one value for each label set.
+//! Converts a query result to the instant vector that a rule evaluates: one value per label set.
 
 use tricord_model::{Labels, Value};
 use tricord_promql::value::{Column, QueryValue, is_absent};

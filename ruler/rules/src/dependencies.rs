@@ -1,4 +1,5 @@
-//! Which rules of a group read what others write: what may run together, and what can be made up for with range queries.
+//! Dependencies between the rules of a group: which rules can run concurrently, and whether range queries can
+//! catch up on missed evaluations.
 
 use std::collections::BTreeSet;
 
