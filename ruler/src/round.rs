@@ -168,7 +168,7 @@ impl Evaluation {
                 let result = at_step(&value, grid, step);
                 let outcome = self.judge(next.clone(), at, *round_ms, result).await;
                 if !is_stored {
-                    samples.extend(timed(outcome.samples(), outcome.time_ms()));
+                    samples.extend(outcome.timestamped_samples());
                 }
                 self.meter.evaluations.inc();
                 Arc::make_mut(&mut next).finish(outcome, Ok(()));
@@ -188,7 +188,7 @@ impl Evaluation {
 
     /// Stores what came of rules that do not read each other: one write takes less than many.
     async fn store(&self, evaluated: &mut [Result<Evaluated, Failure>]) {
-        let samples = |of: &Evaluated| timed(of.outcome.samples(), of.outcome.time_ms()).collect::<Vec<_>>();
+        let samples = |of: &Evaluated| of.outcome.timestamped_samples().collect::<Vec<_>>();
         let all: Vec<_> = evaluated.iter().flatten().flat_map(samples).collect();
         if all.len() <= MAX_SAMPLES {
             match self.write(all).await {
@@ -335,13 +335,6 @@ pub(crate) fn completed(key: &GroupKey) -> Labels {
         ("namespace", key.namespace.as_str()),
         ("rule_group", key.name.as_str()),
     ])
-}
-
-/// Samples as they are written.
-pub(crate) fn timed(samples: &[Element], t_ms: i64) -> impl Iterator<Item = (Labels, Sample)> {
-    samples.iter().map(move |element| {
-        (element.labels.clone(), Sample { t_ms, start_ms: 0, value: element.value.clone() })
-    })
 }
 
 /// Notes that a rule could not be evaluated. Its alerts stay as they are.

@@ -19,6 +19,7 @@ mod expression;
 mod file;
 mod language_guess;
 mod schedule;
+mod settings;
 mod state;
 mod text;
 mod vector_sample;
@@ -28,7 +29,6 @@ pub use expression::{Expression, Language};
 pub use file::{Alerting, ReadOptions, Rule, RuleError, RuleFile, RuleGroup, RuleKind};
 pub use language_guess::starts_with_selector;
 pub use schedule::Schedule;
-pub use state::{
-    Alert, AlertState, Change, GroupState, Health, Notification, Outcome, Query, RuleState, Settings,
-};
-pub use vector_sample::{Element, elements_at};
+pub use settings::Settings;
+pub use state::{Alert, AlertState, Change, GroupState, Health, Notification, Outcome, RuleState};
+pub use vector_sample::{Element, Query, elements_at};

@@ -11,47 +11,21 @@ mod staleness;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tricord_model::Labels;
+use tricord_model::{Labels, Sample};
 
 pub(crate) use alerts::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE};
 pub use alerts::{Alert, AlertState, Change};
 pub use notifications::Notification;
 
 use crate::file::{Rule, RuleGroup};
+use crate::settings::Settings;
 use crate::text::{Room, Surroundings};
-use crate::vector_sample::Element;
+use crate::vector_sample::{Element, Query};
 use alerts::Alerts;
 use staleness::StaleSeries;
-
-/// What all groups of a ruler have in common.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Settings {
-    /// The interval of groups that name none, in milliseconds.
-    pub interval_ms: i64,
-    /// How far in the past groups are evaluated that do not say so themselves, in milliseconds.
-    pub query_offset_ms: i64,
-    /// How long a firing alert is not sent again, in milliseconds.
-    pub resend_delay_ms: i64,
-    /// For templates.
-    pub external_labels: BTreeMap<String, String>,
-    /// Where people reach this system, for templates and for the links of notices.
-    pub external_url: String,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            interval_ms: 60_000,
-            query_offset_ms: 0,
-            resend_delay_ms: 60_000,
-            external_labels: BTreeMap::new(),
-            external_url: String::new(),
-        }
-    }
-}
 
 /// How the last evaluation of a rule went.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -94,9 +68,6 @@ impl RuleState {
         self.alerts.iter().filter(|(_, alert)| alert.state != AlertState::Inactive)
     }
 }
-
-/// Asks a query in PromQL for a template, at the time of the round.
-pub type Query<'a> = &'a dyn Fn(&str) -> Result<Vec<Element>, String>;
 
 /// A group with all that is known of its rules.
 #[derive(Clone, Debug)]
@@ -151,6 +122,13 @@ impl Outcome {
         &self.samples
     }
 
+    /// Returns [`Outcome::samples`] with their timestamp, ready to be written.
+    pub fn timestamped_samples(&self) -> impl Iterator<Item = (Labels, Sample)> {
+        self.samples.iter().map(|element| {
+            (element.labels.clone(), Sample { t_ms: self.time_ms, start_ms: 0, value: element.value.clone() })
+        })
+    }
+
     /// The time of the samples, in milliseconds: that of the round less the offset.
     #[must_use]
     pub fn time_ms(&self) -> i64 {
@@ -197,7 +175,7 @@ impl GroupState {
 
     /// Evaluates a rule, given by its place in the group, with what its expression answered at
     /// [`GroupState::query_time_ms`]. Rounds come in the order of their times; within one, rules come in their order, each
-    /// after the samples of those before it can be read (or as [`Dependencies`](crate::Dependencies) allows). `query` asks
+    /// after the samples of those before it can be read (or as `Dependencies` allows). `query` asks
     /// for templates, at `round_ms`.
     pub fn evaluate(
         &self,

@@ -20,6 +20,9 @@ impl Element {
     }
 }
 
+/// Runs a PromQL query for an alert template at the evaluation time.
+pub type Query<'a> = &'a dyn Fn(&str) -> Result<Vec<Element>, String>;
+
 /// What a query answers at one of its steps: step 0 of an instant query, or any of a range query, which gives the results
 /// of many rounds at once. A scalar becomes a series without labels.
 ///

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tricord_model::{Labels, moment};
 
 use super::alerts::{Alert, AlertState};
@@ -9,6 +10,10 @@ use super::{GroupState, Health};
 
 /// The annotation of an alert whose rule fails: the last round in which it was seen to hold.
 const UNCHECKED: &str = "unchecked_since";
+
+/// The bytes that Go's `url.QueryEscape` percent-encodes. It writes a space as `+`.
+const QUERY_ESCAPES: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
 
 /// An alert as Alertmanagers take it.
 #[derive(Clone, Debug, PartialEq)]
@@ -79,15 +84,6 @@ impl Alert {
 
 /// The page on which Prometheus shows an expression as a table.
 fn link(external_url: &str, expression: &str) -> String {
-    let mut link = format!("{}/graph?g0.expr=", external_url.trim_end_matches('/'));
-    for byte in expression.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                link.push(char::from(byte))
-            }
-            b' ' => link.push('+'),
-            _ => link.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    link + "&g0.tab=1"
+    let expression = utf8_percent_encode(expression, QUERY_ESCAPES).to_string().replace(' ', "+");
+    format!("{}/graph?g0.expr={expression}&g0.tab=1", external_url.trim_end_matches('/'))
 }

@@ -8,9 +8,10 @@ use tricord_promql::ast::{Duration, MatrixSelector, VectorSelector};
 use tricord_promql::value::QueryValue;
 
 use super::alerts::{ALERT_NAME, ALERT_STATE, ALERTS, ALERTS_FOR_STATE, Alert, AlertState, RESOLVED_KEPT_MS};
-use super::{GroupState, Health, RuleState, Settings};
+use super::{GroupState, Health, RuleState};
 use crate::file::RuleGroup;
 use crate::schedule::Schedule;
+use crate::settings::Settings;
 
 impl RuleGroup {
     /// Queries for all that the group writes. As instant queries at the time of a round's samples
