@@ -10,10 +10,10 @@
 
 mod api;
 mod config;
+mod enrichment;
 mod groups;
 mod incidents;
 mod metrics;
-mod notices;
 mod outside;
 mod recover;
 mod round;
@@ -40,8 +40,8 @@ pub use config::{Config, ServiceNotes};
 pub use groups::{Error, GroupKey, GroupSet, Groups};
 pub use outside::{Failure, Queries, Store, Trace};
 
+use enrichment::AlertEnricher;
 use metrics::Metrics;
-use notices::Telling;
 use runner::Runner;
 use seen::{Known, Seen};
 
@@ -84,7 +84,7 @@ struct Shared {
     /// When data was away last, and why.
     away: Mutex<Option<(Instant, String)>>,
     seen: RwLock<BTreeMap<GroupKey, Arc<Seen>>>,
-    telling: Telling,
+    enricher: AlertEnricher,
 }
 
 impl Ruler {
@@ -113,7 +113,7 @@ impl Ruler {
             late: Semaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
             away: Mutex::default(),
             seen: RwLock::default(),
-            telling: Telling::new(config),
+            enricher: AlertEnricher::new(config),
         })))
     }
 

@@ -10,9 +10,9 @@ use tricord_rules::{Dependencies, GroupState, RuleGroup, Schedule, Settings, may
 use tricord_runtime::{Shutdown, now_ms};
 
 use crate::Shared;
+use crate::enrichment::IncidentAssignments;
 use crate::groups::GroupKey;
 use crate::metrics::Meter;
-use crate::notices::Marks;
 use crate::outside::Failure;
 use crate::recover::Recovered;
 use crate::round::{Evaluation, Round};
@@ -55,7 +55,7 @@ struct Running {
     /// Whether the last round took so long that the group would never make up for others.
     is_too_much: bool,
     /// What its alerts were sent with.
-    marks: Marks,
+    marks: IncidentAssignments,
 }
 
 impl Runner {

@@ -14,8 +14,8 @@ use tricord_rules::{Dependencies, Expression, GroupState, Health, Language, Sche
 use tricord_runtime::now_ms;
 
 use super::*;
+use crate::enrichment::IncidentAssignments;
 use crate::metrics::Meter;
-use crate::notices::Marks;
 use crate::round::{COMPLETED, Evaluation, Round};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -265,7 +265,7 @@ async fn rounds_wait_for_data_that_cannot_be_reached() {
 /// Evaluates one round of a group over calls of which most fail; answers what is sent then.
 async fn notices_of(
     (ruler, memory, _, key): &(Ruler, Arc<Memory>, Arc<GivenGroups>, GroupKey),
-    marks: &mut Marks,
+    marks: &mut IncidentAssignments,
 ) -> Vec<Notification> {
     let now_s = now_ms() / 1000;
     for (metric, count) in [("request_total", 100.0), ("request_failed_total", 60.0)] {
@@ -294,7 +294,7 @@ async fn alerts_go_out_with_their_incident_and_with_hints() {
         ServiceNotes { service: "shop".to_owned(), owner: "Shop team".to_owned(), ..ServiceNotes::default() };
     let config = Config { incidents: true, services: vec![notes], ..Config::default() };
     let ruler = ruler_with(&config, DOWN);
-    let sent = notices_of(&ruler, &mut Marks::default()).await;
+    let sent = notices_of(&ruler, &mut IncidentAssignments::default()).await;
     let [Notification { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
     assert_eq!((labels["incident"].as_str(), labels["incident_role"].as_str()), ("bank", "symptom"));
     assert_eq!(
@@ -311,7 +311,7 @@ async fn alerts_go_out_with_their_incident_and_with_hints() {
     let now_s = now_ms() / 1000;
     let samples = (now_s - 20..now_s + 20).map(|second| Sample::float(second * 1000, 1.0)).collect();
     of_pod.1.series.lock().insert(&info, &samples);
-    let sent = notices_of(&of_pod, &mut Marks::default()).await;
+    let sent = notices_of(&of_pod, &mut IncidentAssignments::default()).await;
     assert_eq!(
         (sent[0].labels["incident"].as_str(), sent[0].labels["incident_role"].as_str()),
         ("bank", "cause")
@@ -325,10 +325,11 @@ async fn alerts_go_out_with_their_incident_and_with_hints() {
 async fn alerts_go_out_when_nothing_can_be_found_out_about_them() {
     let ruler = ruler_with(&Config { incidents: true, ..Config::default() }, DOWN);
     ruler.1.is_stuck.store(true, Ordering::Relaxed);
-    let sent = tokio::time::timeout(LIMIT, notices_of(&ruler, &mut Marks::default())).await.unwrap();
+    let sent =
+        tokio::time::timeout(LIMIT, notices_of(&ruler, &mut IncidentAssignments::default())).await.unwrap();
     assert_eq!((sent.len(), sent[0].labels["incident"].as_str()), (1, "bank"));
     // By default they are as Prometheus sends them.
     let ruler = ruler_with(&Config { hints: false, ..Config::default() }, DOWN);
-    let sent = notices_of(&ruler, &mut Marks::default()).await;
+    let sent = notices_of(&ruler, &mut IncidentAssignments::default()).await;
     assert_eq!((sent[0].labels.len(), sent[0].annotations.len()), (2, 1), "{sent:?}");
 }

@@ -1,4 +1,4 @@
-//! Looks up what alerts are sent with: each thing once for all who ask at the same time, and not longer than they wait.
+//! Cached lookups for alert enrichment. Concurrent callers share one lookup, and each waits only until its deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,51 +7,51 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tricord_model::Tenant;
 
-use super::calls;
 use super::hints::{self, Hints, Question};
-use super::kept::Kept;
+use super::lookup_cache::LookupCache;
 use super::pods::Pods;
+use super::service_graph;
 use crate::config::{Config, ServiceNotes};
 use crate::incidents::{Graph, Place};
 use crate::outside::Queries;
 
 /// How long looking may go on for later notices.
-const LOOK_LIMIT: Duration = Duration::from_secs(10);
-const GRAPH_FRESH: Duration = Duration::from_secs(5);
-const PODS_FRESH: Duration = Duration::from_secs(60);
-const HINTS_FRESH: Duration = Duration::from_secs(10 * 60);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+const GRAPH_TTL: Duration = Duration::from_secs(5);
+const PODS_TTL: Duration = Duration::from_secs(60);
+const HINTS_TTL: Duration = Duration::from_secs(10 * 60);
 /// Alerts of a service that begin in the same minutes have the same hints.
 const SAME_HINTS_MS: i64 = 5 * 60_000;
 const MAX_GRAPHS: usize = 100;
 const MAX_HINTS: usize = 1000;
 /// How many services are looked at at once: a storm comes when the cluster is busy.
-const SERVICES_AT_ONCE: usize = 4;
+const MAX_CONCURRENT_LOOKUPS: usize = 4;
 
 /// What all groups have in common.
-pub(crate) struct Telling {
+pub(crate) struct AlertEnricher {
     /// Whether alerts get the labels of their incident.
     pub(super) labels: bool,
     /// Whether they get hints.
     pub(super) hints: bool,
     pub(super) log_lines: u32,
     notes: Vec<ServiceNotes>,
-    graphs: Kept<Vec<Tenant>, Graph>,
-    pods: Kept<Vec<Tenant>, Pods>,
-    found: Kept<(Vec<Tenant>, Place, i64), Hints>,
+    graphs: LookupCache<Vec<Tenant>, Graph>,
+    pods: LookupCache<Vec<Tenant>, Pods>,
+    found: LookupCache<(Vec<Tenant>, Place, i64), Hints>,
     turns: Arc<Semaphore>,
 }
 
-impl Telling {
+impl AlertEnricher {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             labels: config.incidents,
             hints: config.hints,
             log_lines: config.log_lines,
             notes: config.services.clone(),
-            graphs: Kept::new(GRAPH_FRESH, MAX_GRAPHS),
-            pods: Kept::new(PODS_FRESH, MAX_GRAPHS),
-            found: Kept::new(HINTS_FRESH, MAX_HINTS),
-            turns: Arc::new(Semaphore::new(SERVICES_AT_ONCE)),
+            graphs: LookupCache::new(GRAPH_TTL, MAX_GRAPHS),
+            pods: LookupCache::new(PODS_TTL, MAX_GRAPHS),
+            found: LookupCache::new(HINTS_TTL, MAX_HINTS),
+            turns: Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS)),
         }
     }
 
@@ -65,7 +65,9 @@ impl Telling {
     ) -> Option<Arc<Graph>> {
         let (queries, tenants) = (Arc::clone(queries), tenants.to_vec());
         let key = tenants.clone();
-        let look = || async move { timeout(LOOK_LIMIT, calls::read(queries, tenants, now_ms)).await.ok()? };
+        let look = || async move {
+            timeout(LOOKUP_TIMEOUT, service_graph::read(queries, tenants, now_ms)).await.ok()?
+        };
         self.graphs.get(&key, until, look).await
     }
 
@@ -79,7 +81,8 @@ impl Telling {
     ) -> Option<Arc<Pods>> {
         let (queries, tenants) = (Arc::clone(queries), tenants.to_vec());
         let key = tenants.clone();
-        let look = || async move { timeout(LOOK_LIMIT, Pods::read(queries, tenants, now_ms)).await.ok()? };
+        let look =
+            || async move { timeout(LOOKUP_TIMEOUT, Pods::read(queries, tenants, now_ms)).await.ok()? };
         self.pods.get(&key, until, look).await
     }
 
@@ -95,7 +98,7 @@ impl Telling {
         let (queries, turns) = (Arc::clone(queries), Arc::clone(&self.turns));
         let look = || async move {
             let _turn = turns.acquire().await.ok()?;
-            timeout(LOOK_LIMIT, hints::look(queries, question)).await.ok()
+            timeout(LOOKUP_TIMEOUT, hints::look(queries, question)).await.ok()
         };
         self.found.get(&key, until, look).await
     }

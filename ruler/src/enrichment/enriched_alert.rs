@@ -1,4 +1,4 @@
-//! An alert on its way to Alertmanagers, and the annotations that it gets there.
+//! An outgoing alert and the annotations that enrichment adds to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,12 +6,12 @@ use std::sync::Arc;
 use tricord_alertmanager::Notification;
 use tricord_model::{Labels, Tenant};
 
+use super::enricher::AlertEnricher;
 use super::hints::Hints;
-use super::telling::Telling;
 use crate::incidents::{Cause, Place};
 
 /// An alert on its way.
-pub(super) struct Told {
+pub(super) struct EnrichedAlert {
     pub(super) alert: Labels,
     /// Where it belongs.
     pub(super) place: Option<Place>,
@@ -20,7 +20,7 @@ pub(super) struct Told {
     pub(super) is_firing: bool,
 }
 
-impl Told {
+impl EnrichedAlert {
     pub(super) fn new(notice: tricord_rules::Notification, tenant: &Tenant, now_ms: i64) -> Self {
         let labels = notice.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         Self {
@@ -45,12 +45,12 @@ impl Told {
     }
 
     /// Adds what is known: of its service by the settings and by what was found, and of the cause.
-    pub(super) fn annotate(&mut self, telling: &Telling, known: &BTreeMap<Place, Arc<Hints>>) {
+    pub(super) fn annotate(&mut self, enricher: &AlertEnricher, known: &BTreeMap<Place, Arc<Hints>>) {
         let changes: BTreeSet<&str> =
             self.places().filter_map(|place| known.get(place)?.change.as_deref()).collect();
         let changes = changes.into_iter().collect::<Vec<_>>().join("\n");
         if let Some(place) = self.place.clone() {
-            telling.notes(&place.service).for_each(|(name, text)| self.add(name, text));
+            enricher.notes(&place.service).for_each(|(name, text)| self.add(name, text));
             let hints = known.get(&place).into_iter().flat_map(|hints| &hints.annotations);
             hints.for_each(|(name, text)| self.add(name, text));
         }

@@ -1,4 +1,4 @@
-//! Answers that many alerts ask for at the same time: each is looked for once, and kept for some time.
+//! A TTL cache in which concurrent requests for one key share a single lookup.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -10,22 +10,22 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 /// Answers by what was asked.
-pub(super) struct Kept<K, V> {
-    answers: Mutex<BTreeMap<K, Answer<V>>>,
+pub(super) struct LookupCache<K, V> {
+    answers: Mutex<BTreeMap<K, CacheEntry<V>>>,
     /// How long an answer counts as new.
     fresh: Duration,
     /// The most answers that are kept.
     most: usize,
 }
 
-struct Answer<V> {
+struct CacheEntry<V> {
     asked: Instant,
     answer: watch::Receiver<Option<Arc<V>>>,
     /// What was answered the time before.
     former: Option<Arc<V>>,
 }
 
-impl<K: Ord + Clone, V: Send + Sync + 'static> Kept<K, V> {
+impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
     pub(super) fn new(fresh: Duration, most: usize) -> Self {
         Self { answers: Mutex::default(), fresh, most }
     }
@@ -49,7 +49,7 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> Kept<K, V> {
         let now = Instant::now();
         let mut answers = self.answers.lock();
         let known = answers.get(key);
-        if let Some(Answer { asked, answer, former }) = known
+        if let Some(CacheEntry { asked, answer, former }) = known
             && now.saturating_duration_since(*asked) < self.fresh
         {
             return (answer.clone(), former.clone());
@@ -62,7 +62,7 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> Kept<K, V> {
             }
         }
         let (tell, answer) = watch::channel(None);
-        let kept = Answer { asked: now, answer: answer.clone(), former: former.clone() };
+        let kept = CacheEntry { asked: now, answer: answer.clone(), former: former.clone() };
         answers.insert(key.clone(), kept);
         let looking = look();
         tokio::spawn(async move {
@@ -91,7 +91,7 @@ mod tests {
 
     #[tokio::test]
     async fn those_who_ask_together_get_one_answer() {
-        let (kept, looked) = (Kept::new(MINUTE, 2), AtomicU32::new(0));
+        let (kept, looked) = (LookupCache::new(MINUTE, 2), AtomicU32::new(0));
         let look = || ready(Some(looked.fetch_add(1, Ordering::Relaxed)));
         let (one, other) = tokio::join!(kept.get(&"a", later(), look), kept.get(&"a", later(), look));
         assert_eq!((one.as_deref(), other.as_deref()), (Some(&0), Some(&0)));
@@ -103,7 +103,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_late_answer_is_for_those_who_ask_later() {
-        let kept = Kept::new(MINUTE, 2);
+        let kept = LookupCache::new(MINUTE, 2);
         let (tell, told) = oneshot::channel();
         assert_eq!(kept.get(&(), Instant::now(), || async { told.await.ok() }).await, None);
         tell.send(1).unwrap();
@@ -112,7 +112,7 @@ mod tests {
 
     #[tokio::test]
     async fn after_a_failure_the_former_answer_goes_on() {
-        let kept = Kept::new(Duration::ZERO, 2);
+        let kept = LookupCache::new(Duration::ZERO, 2);
         for (answer, expected) in [(None, None), (Some(1), Some(1)), (None, Some(1)), (Some(2), Some(2))] {
             assert_eq!(kept.get(&(), later(), || ready(answer)).await.as_deref(), expected.as_ref());
         }

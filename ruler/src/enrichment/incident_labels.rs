@@ -1,8 +1,8 @@
-//! The labels and hints that alerts of a group went out with. Equal labels are an alert to an Alertmanager, so what it was told
-//! once stays until the alert ends, whoever evaluates the group and whatever is known by then.
+//! The incident labels and hints that each alert of a group was sent with.
 //!
-//! Each alert has a sample of [`INCIDENTS`] at the time when it began to fire, and some more while it goes on. The next one who
-//! evaluates the group reads them back.
+//! Alertmanager identifies an alert by its labels, so they must not change until the alert resolves, even if another
+//! ruler takes over the group. Each alert therefore writes a sample of [`INCIDENTS`] when it begins to fire and
+//! periodically afterwards. The next ruler reads these samples back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,15 +28,15 @@ const KEPT_MS: i64 = 20 * 60_000;
 
 /// The marks of all alerts of a group.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Marks {
-    by_alert: BTreeMap<Labels, Mark>,
+pub(crate) struct IncidentAssignments {
+    by_alert: BTreeMap<Labels, IncidentAssignment>,
     /// Somebody else may have sent the alerts that began to fire until then.
     taken_over_ms: i64,
 }
 
 /// What an alert went out with.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Mark {
+pub(super) struct IncidentAssignment {
     pub(super) starts_ms: i64,
     /// The values of [`INCIDENT`] and [`INCIDENT_ROLE`], as far as it has them.
     pub(super) incident: Option<String>,
@@ -50,7 +50,7 @@ pub(super) struct Mark {
     used_ms: i64,
 }
 
-impl Mark {
+impl IncidentAssignment {
     fn labels(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let role = self.role.as_deref().map(|role| (INCIDENT_ROLE, role));
         self.incident.as_deref().map(|id| (INCIDENT, id)).into_iter().chain(role)
@@ -67,7 +67,7 @@ impl Mark {
     }
 }
 
-impl Marks {
+impl IncidentAssignments {
     /// The mark of an alert that began to fire at that time. A new one has the labels of the incident that is looked up for
     /// it, unless the alert has such labels of its own.
     pub(super) fn of(
@@ -76,11 +76,11 @@ impl Marks {
         starts_ms: i64,
         now_ms: i64,
         incident: impl FnOnce() -> Option<Incident>,
-    ) -> &mut Mark {
+    ) -> &mut IncidentAssignment {
         let is_old = starts_ms <= self.taken_over_ms;
         let mark = self.by_alert.entry(alert.clone()).or_default();
         if mark.starts_ms != starts_ms && !(is_old && mark.starts_ms > 0) {
-            *mark = Mark { starts_ms, ..Mark::default() };
+            *mark = IncidentAssignment { starts_ms, ..IncidentAssignment::default() };
             let has_own = [INCIDENT, INCIDENT_ROLE].iter().any(|name| alert.get(name).is_some());
             // One that was sent without them goes on without them.
             let may_be_sent = starts_ms < self.taken_over_ms;
@@ -113,7 +113,7 @@ impl Marks {
 
     /// What others are to read, and cannot yet, or not much longer: alerts may fire for longer than data is kept.
     pub(super) fn unwritten(&self, now_ms: i64) -> Vec<(Labels, Sample)> {
-        let sample = |(alert, mark): (&Labels, &Mark)| {
+        let sample = |(alert, mark): (&Labels, &IncidentAssignment)| {
             let mut labels = alert.to_builder();
             labels.set(METRIC_NAME, INCIDENTS);
             mark.labels().for_each(|(name, value)| {
@@ -146,13 +146,13 @@ impl Marks {
             if mark.starts_ms < starts_ms {
                 let value = |name| labels.get(name).map(str::to_owned);
                 let (incident, role) = (value(INCIDENT), value(INCIDENT_ROLE));
-                *mark = Mark {
+                *mark = IncidentAssignment {
                     starts_ms,
                     incident,
                     role,
                     stored_ms: starts_ms,
                     used_ms: now_ms,
-                    ..Mark::default()
+                    ..IncidentAssignment::default()
                 };
             }
         }
@@ -170,8 +170,9 @@ impl Evaluation {
         done_ms: i64,
         stored_until_ms: i64,
         now_ms: i64,
-    ) -> Result<Marks, Failure> {
-        let mut marks = Marks { taken_over_ms: stored_until_ms, ..Marks::default() };
+    ) -> Result<IncidentAssignments, Failure> {
+        let mut marks =
+            IncidentAssignments { taken_over_ms: stored_until_ms, ..IncidentAssignments::default() };
         let alerting = state.rules().filter(|(rule, _)| rule.alerting().is_some());
         let names: Vec<String> = alerting.map(|(rule, _)| escape_regexp(&rule.name)).collect();
         let firing = state.rules().flat_map(|(_, rule)| rule.active_alerts());
@@ -179,7 +180,7 @@ impl Evaluation {
         let oldest_ms = firing.filter_map(|(_, alert)| alert.fired_ms).min();
         // Rounds that are evaluated again have alerts, too.
         let oldest_ms = oldest_ms.or((done_ms < stored_until_ms).then_some(done_ms));
-        let Some(oldest_ms) = oldest_ms.filter(|_| self.shared.telling.labels && !names.is_empty()) else {
+        let Some(oldest_ms) = oldest_ms.filter(|_| self.shared.enricher.labels && !names.is_empty()) else {
             return Ok(marks);
         };
         // All marks are written again so often. After a longer stop Alertmanagers have forgotten the alerts.
@@ -210,14 +211,14 @@ mod tests {
         Some(Incident { id: id.to_owned(), role: Some(Role::Symptom), cause: None })
     }
 
-    fn label(marks: &mut Marks, alert: &Labels, starts_ms: i64, now: &str) -> String {
+    fn label(marks: &mut IncidentAssignments, alert: &Labels, starts_ms: i64, now: &str) -> String {
         let mark = marks.of(alert, starts_ms, 5000, || incident(now));
         mark.incident.clone().unwrap_or_default()
     }
 
     #[test]
     fn labels_stay_until_an_alert_ends_whoever_sends_it() {
-        let mut marks = Marks::default();
+        let mut marks = IncidentAssignments::default();
         assert_eq!(label(&mut marks, &alert("a"), 1000, "bank"), "bank");
         assert_eq!(label(&mut marks, &alert("a"), 1000, "shop"), "bank");
         let written = marks.unwritten(5000);
@@ -229,7 +230,7 @@ mod tests {
 
         // Another one goes on, for whom the alert began a moment later: its rule may have changed.
         let series = |(labels, sample): (Labels, Sample)| (labels, [sample].into_iter().collect::<Points>());
-        let mut next = Marks { taken_over_ms: 3000, ..Marks::default() };
+        let mut next = IncidentAssignments { taken_over_ms: 3000, ..IncidentAssignments::default() };
         next.read(&QueryValue::Matrix(written.into_iter().map(series).collect()), 4000);
         assert_eq!(label(&mut next, &alert("a"), 2000, "shop"), "bank");
         let mut labels = BTreeMap::new();
@@ -241,7 +242,7 @@ mod tests {
 
     #[test]
     fn what_was_sent_without_labels_goes_on_without_them() {
-        let mut marks = Marks { taken_over_ms: 3000, ..Marks::default() };
+        let mut marks = IncidentAssignments { taken_over_ms: 3000, ..IncidentAssignments::default() };
         assert_eq!(label(&mut marks, &alert("a"), 2000, "bank"), "");
         // It may have begun in the very round after which somebody ended.
         assert_eq!(label(&mut marks, &alert("b"), 3000, "bank"), "bank");

@@ -1,4 +1,4 @@
-//! Reads who calls whom, and how often in vain, from the metrics of the service graph.
+//! Reads request and error counts between services from the service graph metrics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
