@@ -17,17 +17,17 @@ use axum::{Json, Router};
 use serde_json::{Value, json};
 use tricord_model::Tenant;
 
-use crate::Shared;
+use crate::context::RulerContext;
 pub use configuration::ConfigurationOf;
 pub(crate) use configuration::configuration_routes;
 
 /// The routes of Prometheus' API.
-pub(crate) fn state_routes(shared: Arc<Shared>) -> Router {
+pub(crate) fn state_routes(context: Arc<RulerContext>) -> Router {
     Router::new()
         .route("/rules", get(rules))
         .route("/alerts", get(alerts))
         .route("/alertmanagers", get(alertmanagers))
-        .with_state(shared)
+        .with_state(context)
 }
 
 /// A refused request, in the envelope of Prometheus.
@@ -65,23 +65,23 @@ fn tenants(headers: &HeaderMap) -> Result<BTreeSet<Tenant>, Refused> {
 type Parameters = Result<Query<Vec<(String, String)>>, QueryRejection>;
 
 async fn rules(
-    State(shared): State<Arc<Shared>>,
+    State(context): State<Arc<RulerContext>>,
     headers: HeaderMap,
     parameters: Parameters,
 ) -> Result<Response, Refused> {
     let Query(parameters) = parameters.map_err(|error| Refused::wrong(error.body_text()))?;
     let asked = state::Asked::read(&parameters).map_err(Refused::wrong)?;
-    let found = state::groups(&shared, &tenants(&headers)?, &parameters, &headers).await?;
+    let found = state::groups(&context, &tenants(&headers)?, &parameters, &headers).await?;
     let data = asked.answer(&found.groups).map_err(Refused::wrong)?;
     Ok(success(&data, &found.warnings))
 }
 
-async fn alerts(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Result<Response, Refused> {
+async fn alerts(State(context): State<Arc<RulerContext>>, headers: HeaderMap) -> Result<Response, Refused> {
     let of_alerts = [("type".to_owned(), "alert".to_owned())];
-    let found = state::groups(&shared, &tenants(&headers)?, &of_alerts, &headers).await?;
+    let found = state::groups(&context, &tenants(&headers)?, &of_alerts, &headers).await?;
     Ok(success(&json!({ "alerts": state::alerts(&found.groups) }), &found.warnings))
 }
 
-async fn alertmanagers(State(shared): State<Arc<Shared>>) -> Response {
-    success(&json!(shared.sender.alertmanagers()), &[])
+async fn alertmanagers(State(context): State<Arc<RulerContext>>) -> Response {
+    success(&json!(context.sender.alertmanagers()), &[])
 }

@@ -38,43 +38,44 @@ const WRITE_TIMEOUT: Duration = Duration::from_millis(500);
 /// So many services of a notice are looked at: a storm has a few causes.
 const MAX_SERVICES: usize = 20;
 
-impl Evaluation {
-    /// The notices that are due at a time, with all that is known by then.
-    pub(crate) async fn notices(
+impl AlertEnricher {
+    /// Returns the enriched notifications of a group that are due at `now_ms`, and marks them as sent.
+    pub(crate) async fn notifications(
         &self,
+        evaluation: &Evaluation,
         state: &mut GroupState,
         marks: &mut IncidentAssignments,
         settings: &Settings,
         now_ms: i64,
     ) -> Vec<Notification> {
-        let enricher = &self.shared.enricher;
         let mut enriched: Vec<EnrichedAlert> = state
             .notices(now_ms)
             .into_iter()
-            .map(|notice| EnrichedAlert::new(notice, &self.key.tenant, now_ms))
+            .map(|notice| EnrichedAlert::new(notice, &evaluation.key.tenant, now_ms))
             .collect();
-        if enriched.is_empty() || !enricher.labels && !enricher.hints {
+        if enriched.is_empty() || !self.labels && !self.hints {
             return enriched.into_iter().map(|enriched| enriched.notice).collect();
         }
-        let tenants = self.tenants(state.group()).unwrap_or_else(|_| vec![self.key.tenant.clone()]);
+        let tenants =
+            evaluation.tenants(state.group()).unwrap_or_else(|_| vec![evaluation.key.tenant.clone()]);
         let until = Instant::now() + ENRICHMENT_TIMEOUT;
         let (graph, pods) = tokio::join!(
-            self.graph(&tenants, &enriched, marks, now_ms),
-            self.pods(&tenants, &enriched, now_ms)
+            self.graph_if_needed(&tenants, &enriched, marks, now_ms),
+            self.pods_if_needed(&tenants, &enriched, now_ms)
         );
         let (graph, pods) = (graph.unwrap_or_default(), pods.unwrap_or_default());
         for enriched in &mut enriched {
             enriched.place = pods.place(&enriched.alert).or(enriched.place.take());
             let incident = graph.incident(&enriched.alert, enriched.place.as_ref());
             let cause = incident.cause.clone();
-            let labelled = || enricher.labels.then(|| self.of_tenant(incident));
+            let labelled = || self.labels.then(|| with_tenant_prefix(incident, &evaluation.key.tenant));
             let mark = marks.of(&enriched.alert, enriched.notice.starts_at_ms, now_ms, labelled);
             mark.put(&mut enriched.notice.labels);
             mark.cause = cause.or(mark.cause.take());
             enriched.cause = mark.cause.clone();
         }
-        self.write_marks(marks, now_ms).await;
-        if enricher.hints {
+        write_marks(evaluation, marks, now_ms).await;
+        if self.hints {
             self.add_hints(&tenants, &mut enriched, marks, settings, until, now_ms).await;
         }
         let interval_ms = state.group().interval_ms.unwrap_or(settings.interval_ms);
@@ -82,59 +83,35 @@ impl Evaluation {
         enriched.into_iter().map(|enriched| enriched.notice).collect()
     }
 
-    /// Who calls whom, where any of the alerts needs that.
-    async fn graph(
+    /// Returns the service graph if any of the alerts needs it.
+    async fn graph_if_needed(
         &self,
         tenants: &[Tenant],
         enriched: &[EnrichedAlert],
         marks: &IncidentAssignments,
         now_ms: i64,
     ) -> Option<Arc<Graph>> {
-        let enricher = &self.shared.enricher;
         let has_place =
             |enriched: &&EnrichedAlert| enriched.place.is_some() || pod(&enriched.alert).is_some();
         let is_needed = enriched.iter().filter(has_place).any(|enriched| {
-            enricher.hints && enriched.is_firing
-                || enricher.labels && !marks.know(&enriched.alert, enriched.notice.starts_at_ms)
+            self.hints && enriched.is_firing
+                || self.labels && !marks.know(&enriched.alert, enriched.notice.starts_at_ms)
         });
         if !is_needed {
             return None;
         }
-        enricher.graph(&self.shared.queries, tenants, now_ms, Instant::now() + GRAPH_TIMEOUT).await
+        self.graph(tenants, now_ms, Instant::now() + GRAPH_TIMEOUT).await
     }
 
-    /// Which services are in pods, where any of the alerts names one.
-    async fn pods(&self, tenants: &[Tenant], enriched: &[EnrichedAlert], now_ms: i64) -> Option<Arc<Pods>> {
+    /// Returns the services of pods if any of the alerts names a pod.
+    async fn pods_if_needed(
+        &self,
+        tenants: &[Tenant],
+        enriched: &[EnrichedAlert],
+        now_ms: i64,
+    ) -> Option<Arc<Pods>> {
         enriched.iter().find(|enriched| pod(&enriched.alert).is_some())?;
-        let (enricher, until) = (&self.shared.enricher, Instant::now() + GRAPH_TIMEOUT);
-        enricher.pods(&self.shared.queries, tenants, now_ms, until).await
-    }
-
-    /// Tenants may have services of one name.
-    fn of_tenant(&self, mut incident: Incident) -> Incident {
-        let tenant = &self.key.tenant;
-        if *tenant != Tenant::default() {
-            incident.id = format!("{tenant}:{}", incident.id);
-        }
-        incident
-    }
-
-    /// Has others know with which labels alerts went out. It is tried again with the next notices.
-    async fn write_marks(&self, marks: &mut IncidentAssignments, now_ms: i64) {
-        let samples = marks.unwritten(now_ms);
-        if samples.is_empty() {
-            return;
-        }
-        match timeout(WRITE_TIMEOUT, self.write(samples)).await {
-            Ok(Ok(refused)) => {
-                marks.written(now_ms);
-                if let Some(why) = refused {
-                    tracing::warn!(group = %self.key, why, "the incidents of alerts cannot be kept");
-                }
-            }
-            Ok(Err(why)) => tracing::debug!(group = %self.key, why, "the incidents of alerts wait"),
-            Err(_) => tracing::debug!(group = %self.key, "the incidents of alerts take long to write"),
-        }
+        self.pods(tenants, now_ms, Instant::now() + GRAPH_TIMEOUT).await
     }
 
     async fn add_hints(
@@ -146,7 +123,6 @@ impl Evaluation {
         until: Instant,
         now_ms: i64,
     ) {
-        let enricher = &self.shared.enricher;
         // They show how it was when an alert began to fire, and so are looked for once. A cause may show later.
         let mut at_ms: BTreeMap<&Place, i64> = BTreeMap::new();
         for enriched in enriched.iter().filter(|enriched| enriched.is_firing) {
@@ -165,10 +141,10 @@ impl Evaluation {
                 tenants: tenants.to_vec(),
                 place: place.clone(),
                 at_ms,
-                lines: enricher.log_lines,
+                lines: self.log_lines,
                 external_url: settings.external_url.clone(),
             };
-            Some((place.clone(), enricher.look(&self.shared.queries, question, until).await?))
+            Some((place.clone(), self.look(question, until).await?))
         });
         let found: BTreeMap<Place, Arc<Hints>> = join_all(looking).await.into_iter().flatten().collect();
         for enriched in enriched {
@@ -178,7 +154,33 @@ impl Evaluation {
                     mark.hints.entry(place.clone()).or_insert_with(|| Arc::clone(hints));
                 }
             }
-            enriched.annotate(enricher, &mark.hints);
+            enriched.annotate(self, &mark.hints);
         }
+    }
+}
+
+/// Prefixes the incident ID with the tenant, because tenants can have services with the same name.
+fn with_tenant_prefix(mut incident: Incident, tenant: &Tenant) -> Incident {
+    if *tenant != Tenant::default() {
+        incident.id = format!("{tenant}:{}", incident.id);
+    }
+    incident
+}
+
+/// Stores the incident labels for the next ruler of the group. A failed write is retried with the next notification.
+async fn write_marks(evaluation: &Evaluation, marks: &mut IncidentAssignments, now_ms: i64) {
+    let samples = marks.unwritten(now_ms);
+    if samples.is_empty() {
+        return;
+    }
+    match timeout(WRITE_TIMEOUT, evaluation.write(samples)).await {
+        Ok(Ok(refused)) => {
+            marks.written(now_ms);
+            if let Some(why) = refused {
+                tracing::warn!(group = %evaluation.key, why, "the incidents of alerts cannot be kept");
+            }
+        }
+        Ok(Err(why)) => tracing::debug!(group = %evaluation.key, why, "the incidents of alerts wait"),
+        Err(_) => tracing::debug!(group = %evaluation.key, "the incidents of alerts take long to write"),
     }
 }

@@ -56,7 +56,7 @@ impl Evaluation {
 
     /// The complete rounds of the time that counts, oldest first.
     async fn complete_rounds(&self, now_ms: i64) -> Result<Vec<Complete>, Failure> {
-        let range_ms = self.shared.catch_up_ms.max(MIN_LOOK_MS);
+        let range_ms = self.context.catch_up_ms.max(MIN_LOOK_MS);
         let labels = completed(&self.key);
         let matchers = labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect();
         let selector = VectorSelector { matchers, ..VectorSelector::default() };
@@ -72,7 +72,7 @@ impl Evaluation {
     pub(crate) async fn read_back(&self, text: &str, time_ms: i64) -> Result<QueryValue, Failure> {
         let expression = Expression::read(text, Some(Language::PromQl)).map_err(Failure::Lasting)?;
         let tenants = std::slice::from_ref(&self.key.tenant);
-        self.shared.queries.ask(tenants, &expression, Grid::instant(time_ms)).await
+        self.context.queries.ask(tenants, &expression, Grid::instant(time_ms)).await
     }
 }
 

@@ -13,7 +13,7 @@ use tricord_rules::{
 };
 use tricord_runtime::now_ms;
 
-use crate::Shared;
+use crate::context::RulerContext;
 use crate::groups::GroupKey;
 use crate::metrics::Meter;
 use crate::outside::Failure;
@@ -29,7 +29,7 @@ const MAX_SLOW: u32 = 3;
 /// How a group is evaluated: who it is, and its surroundings.
 #[derive(Clone)]
 pub(crate) struct Evaluation {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) context: Arc<RulerContext>,
     pub(crate) key: GroupKey,
     pub(crate) meter: Meter,
 }
@@ -74,7 +74,7 @@ impl Round {
 impl Evaluation {
     /// Whether this process may write for the group at this moment.
     pub(crate) fn may_write(&self) -> bool {
-        self.shared.groups.lease(&self.key).is_some_and(|until| until > Instant::now())
+        self.context.groups.lease(&self.key).is_some_and(|until| until > Instant::now())
     }
 
     /// Evaluates a round, or what is left of it. `is_stored` says that its results are there already.
@@ -160,7 +160,7 @@ impl Evaluation {
         for at in plan.batches().iter().flatten().copied() {
             let Some(rule) = state.group().rules.get(at) else { continue };
             let value = {
-                let _running = self.shared.running.acquire().await;
+                let _running = self.context.running.acquire().await;
                 self.ask(state.group(), &rule.expression, grid).await?
             };
             let mut samples = Vec::new();
@@ -219,13 +219,13 @@ impl Evaluation {
         round_ms: i64,
         may_be_slow: bool,
     ) -> Result<Evaluated, Failure> {
-        let _running = self.shared.running.acquire().await;
+        let _running = self.context.running.acquire().await;
         let (began_ms, began) = (now_ms(), Instant::now());
         let group = Arc::clone(state.group());
         let rule =
             group.rules.get(at).ok_or_else(|| Failure::Lasting("the group has no such rule".to_owned()))?;
         let time_ms = state.query_time_ms(round_ms);
-        let step_ms = group.interval_ms.unwrap_or(self.shared.settings().interval_ms);
+        let step_ms = group.interval_ms.unwrap_or(self.context.settings().interval_ms);
         let grid = Grid { start_ms: time_ms, end_ms: time_ms, step_ms };
         let result = match self.ask(&group, &rule.expression, grid).await {
             Ok(value) => elements_at(&value, 0),
@@ -244,12 +244,12 @@ impl Evaluation {
         grid: Grid,
     ) -> Result<QueryValue, Failure> {
         let tenants = self.tenants(group)?;
-        if let Some(why) = self.shared.away() {
+        if let Some(why) = self.context.away() {
             return Err(Failure::Passing(why));
         }
-        let answer = self.shared.queries.ask(&tenants, expression, grid).await;
+        let answer = self.context.queries.ask(&tenants, expression, grid).await;
         if let Err(Failure::Passing(why)) = &answer {
-            *self.shared.away.lock() = Some((Instant::now(), why.clone()));
+            *self.context.away.lock() = Some((Instant::now(), why.clone()));
         }
         answer
     }
@@ -305,7 +305,7 @@ impl Evaluation {
         if !self.may_write() {
             return Err("another process evaluates the group now".to_owned());
         }
-        match self.shared.store.write(&self.key.tenant, samples).await {
+        match self.context.store.write(&self.key.tenant, samples).await {
             Ok(refused) => Ok(refused),
             Err(Failure::Lasting(why)) => Ok(Some(why)),
             Err(Failure::Passing(why) | Failure::Slow(why)) => {

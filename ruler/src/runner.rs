@@ -9,8 +9,8 @@ use tricord_model::{Labels, STALE_NAN, Sample};
 use tricord_rules::{Dependencies, GroupState, RuleGroup, Schedule, Settings, may_go_by_range};
 use tricord_runtime::{Shutdown, now_ms};
 
-use crate::Shared;
-use crate::enrichment::IncidentAssignments;
+use crate::context::RulerContext;
+use crate::enrichment::{AlertEnricher, IncidentAssignments};
 use crate::groups::GroupKey;
 use crate::metrics::Meter;
 use crate::outside::Failure;
@@ -28,6 +28,7 @@ const MAX_RETRY: Duration = Duration::from_secs(10);
 /// Runs a group until it is removed, or until shutdown.
 pub(crate) struct Runner {
     evaluation: Evaluation,
+    enricher: Arc<AlertEnricher>,
     definition: watch::Receiver<Option<Arc<RuleGroup>>>,
     seen: Arc<Seen>,
     shutdown: Shutdown,
@@ -60,14 +61,15 @@ struct Running {
 
 impl Runner {
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        context: Arc<RulerContext>,
+        enricher: Arc<AlertEnricher>,
         key: GroupKey,
         definition: watch::Receiver<Option<Arc<RuleGroup>>>,
         shutdown: Shutdown,
     ) -> Self {
-        let seen = shared.see(&key);
-        let evaluation = Evaluation { shared, key, meter: Meter::default() };
-        Self { evaluation, definition, seen, shutdown, retry: FIRST_RETRY, told: None }
+        let seen = context.see(&key);
+        let evaluation = Evaluation { context, key, meter: Meter::default() };
+        Self { evaluation, enricher, definition, seen, shutdown, retry: FIRST_RETRY, told: None }
     }
 
     pub(crate) async fn run(mut self) {
@@ -77,13 +79,13 @@ impl Runner {
             if !self.evaluation.may_write() {
                 // Whoever evaluates it now knows more.
                 if running.take().is_some() {
-                    self.evaluation.shared.metrics.forget(&self.evaluation.key);
+                    self.evaluation.context.metrics.forget(&self.evaluation.key);
                 }
                 self.seen.set(None);
                 self.pause(Duration::from_secs(1)).await;
                 continue;
             }
-            let settings = self.evaluation.shared.settings();
+            let settings = self.evaluation.context.settings();
             let mut group = match running.take() {
                 Some(mut known) => {
                     if known.follow(&self.evaluation, group, settings) {
@@ -112,7 +114,7 @@ impl Runner {
         if let Some(running) = running.filter(|_| !self.shutdown.is_triggered()) {
             self.end(running).await;
         }
-        self.evaluation.shared.forget(&self.evaluation.key, &self.seen);
+        self.evaluation.context.forget(&self.evaluation.key, &self.seen);
     }
 
     /// Waits, but not when there is something new to do.
@@ -145,8 +147,11 @@ impl Runner {
         let schedule = schedule(&self.evaluation.key, &group, &settings);
         let recovered = self.evaluation.recover(&group, &settings, &schedule, now_ms()).await?;
         let Recovered { state, done_ms, stored_until_ms } = recovered;
-        let marks = self.evaluation.marks(&state, done_ms, stored_until_ms, now_ms()).await?;
-        self.evaluation.meter = self.evaluation.shared.metrics.of(&self.evaluation.key);
+        let marks = self
+            .enricher
+            .restore_assignments(&self.evaluation, &state, done_ms, stored_until_ms, now_ms())
+            .await?;
+        self.evaluation.meter = self.evaluation.context.metrics.of(&self.evaluation.key);
         let running = Running {
             state: Arc::new(state),
             settings,
@@ -177,8 +182,8 @@ impl Runner {
             return Duration::from_millis(next_ms.abs_diff(now_ms));
         }
         let is_late = due > 1;
-        let shared = Arc::clone(&self.evaluation.shared);
-        let mut turn = pin!(shared.late.acquire());
+        let context = Arc::clone(&self.evaluation.context);
+        let mut turn = pin!(context.late.acquire());
         let _late = loop {
             if !is_late {
                 break None;
@@ -253,13 +258,13 @@ impl Runner {
             return;
         }
         let Running { state, marks, settings, .. } = group;
-        let (state, sender) = (Arc::make_mut(state), &self.evaluation.shared.sender);
+        let (state, sender) = (Arc::make_mut(state), &self.evaluation.context.sender);
         if sender.alertmanagers().active_alertmanagers.is_empty() {
             // They count as sent, as those that are lost on the way do, and nothing is looked up for nobody.
             state.notices(now_ms);
             return;
         }
-        let notices = self.evaluation.notices(state, marks, settings, now_ms).await;
+        let notices = self.enricher.notifications(&self.evaluation, state, marks, settings, now_ms).await;
         if !notices.is_empty() {
             sender.send(notices);
         }
@@ -280,7 +285,7 @@ impl Runner {
         }
         let key = &self.evaluation.key;
         let others: Vec<Arc<Known>> = {
-            let all = self.evaluation.shared.seen.read();
+            let all = self.evaluation.context.seen.read();
             let others =
                 all.iter().filter(|(of, seen)| of.tenant == key.tenant && !Arc::ptr_eq(seen, &self.seen));
             others.filter_map(|(_, seen)| seen.get()).collect()
@@ -333,7 +338,7 @@ impl Running {
 
     /// Leaves out rounds that are too old, though never the latest one.
     fn give_up(&mut self, evaluation: &Evaluation, now_ms: i64) {
-        let oldest_ms = self.schedule.at_or_before(now_ms.saturating_sub(evaluation.shared.catch_up_ms));
+        let oldest_ms = self.schedule.at_or_before(now_ms.saturating_sub(evaluation.context.catch_up_ms));
         // What is stored already is read back first.
         if self.done_ms >= self.stored_until_ms.min(oldest_ms) {
             self.leave_out(evaluation, oldest_ms, now_ms);

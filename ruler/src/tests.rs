@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-use tricord_alertmanager::{Notification, Options};
+use parking_lot::{Mutex, RwLock};
+use tricord_alertmanager::{Notification, Options, Sender};
 use tricord_model::{Labels, Points, Sample, Tenant};
 use tricord_promql::eval::{EvalOptions, NoSources, evaluate};
 use tricord_promql::value::{Grid, QueryValue};
@@ -200,8 +200,8 @@ async fn missed_rounds_are_made_up_for_and_alerts_go_on() {
     let schedule = Schedule::new("default", "file", &group, 60_000);
     let first_ms = schedule.at_or_before(now_ms() - 110_000);
     let evaluation =
-        Evaluation { shared: ruler.0.clone(), meter: ruler.0.metrics.of(&key), key: key.clone() };
-    let mut state = Arc::new(GroupState::new(group.clone(), ruler.0.settings()));
+        Evaluation { shared: ruler.shared.clone(), meter: ruler.shared.metrics.of(&key), key: key.clone() };
+    let mut state = Arc::new(GroupState::new(group.clone(), ruler.shared.settings()));
     for second in 0..20 {
         let plan = Dependencies::of(&group);
         let round_ms = first_ms + second * 1000;
@@ -240,7 +240,7 @@ async fn rounds_wait_for_data_that_cannot_be_reached() {
     eventually("a round", || !rounds(&memory).is_empty()).await;
     memory.is_away.store(true, Ordering::Relaxed);
     let health = || {
-        let known = ruler.0.known(&key);
+        let known = ruler.context.known(&key);
         known.into_iter().flat_map(|known| {
             known.state.rules().map(|(_, state)| state.health().clone()).collect::<Vec<_>>()
         })
@@ -250,7 +250,7 @@ async fn rounds_wait_for_data_that_cannot_be_reached() {
         health.len() == 2 && health.iter().all(|health| matches!(health, Health::Failing(_)))
     };
     eventually("both rules say that they fail", all_fail).await;
-    let known = ruler.0.known(&key).unwrap();
+    let known = ruler.context.known(&key).unwrap();
     let (_, alert) = known.state.rules().nth(1).unwrap();
     assert_eq!(alert.active_alerts().count(), 1, "nothing ends because nobody knows");
     memory.is_away.store(false, Ordering::Relaxed);
@@ -277,13 +277,13 @@ async fn notices_of(
         let samples = samples.collect();
         memory.series.lock().insert(&labels, &samples);
     }
-    let group = ruler.0.groups.all().await.unwrap().groups[key].clone();
-    let evaluation = Evaluation { shared: ruler.0.clone(), meter: Meter::default(), key: key.clone() };
-    let mut state = Arc::new(GroupState::new(group.clone(), ruler.0.settings()));
+    let group = ruler.context.groups.all().await.unwrap().groups[key].clone();
+    let evaluation = Evaluation { context: ruler.context.clone(), meter: Meter::default(), key: key.clone() };
+    let mut state = Arc::new(GroupState::new(group.clone(), ruler.context.settings()));
     let plan = Dependencies::of(&group);
     evaluation.round(&mut state, &plan, now_ms(), false, &mut Round::default()).await.unwrap();
-    let (state, settings) = (Arc::make_mut(&mut state), ruler.0.settings());
-    evaluation.notices(state, marks, &settings, now_ms()).await
+    let (state, settings) = (Arc::make_mut(&mut state), ruler.context.settings());
+    ruler.enricher.notifications(&evaluation, state, marks, &settings, now_ms()).await
 }
 
 const DOWN: &str = "name: g\nrules: [{alert: Down, expr: up == 0, annotations: {log_lines: mine}}]\n";

@@ -15,7 +15,7 @@ use serde_json::json;
 use tricord_model::Tenant;
 use tricord_rules::{Language, ReadOptions, RuleFile, RuleGroup};
 
-use crate::Shared;
+use crate::context::RulerContext;
 use crate::groups::{Error, GroupKey, GroupSet};
 
 /// Whose clients ask. They differ in what an empty list is.
@@ -35,17 +35,17 @@ const MAX_BODY: usize = 512 << 10;
 
 #[derive(Clone)]
 struct Api {
-    shared: Arc<Shared>,
+    context: Arc<RulerContext>,
     of: ConfigurationOf,
 }
 
-pub(crate) fn configuration_routes(shared: Arc<Shared>, of: ConfigurationOf) -> Router {
+pub(crate) fn configuration_routes(context: Arc<RulerContext>, of: ConfigurationOf) -> Router {
     Router::new()
         .route("/", get(list))
         .route("/{namespace}", get(namespace).post(put).delete(remove_namespace))
         .route("/{namespace}/{group}", get(group).delete(remove))
         .layer(DefaultBodyLimit::max(MAX_BODY))
-        .with_state(Api { shared, of })
+        .with_state(Api { context, of })
 }
 
 /// A refusal: a line of text, whose begin clients show.
@@ -53,19 +53,19 @@ type Refused = (StatusCode, String);
 
 impl Api {
     async fn all(&self) -> Result<Arc<GroupSet>, Refused> {
-        self.shared.groups.all().await.map_err(refused)
+        self.context.groups.all().await.map_err(refused)
     }
 
     /// What is said where nothing is found.
     fn missing(&self, text: &str) -> Refused {
-        match self.shared.groups.is_writable() {
+        match self.context.groups.is_writable() {
             true => (StatusCode::NOT_FOUND, format!("{text}\n")),
             false => (StatusCode::NOT_FOUND, "there is none, and rules cannot be changed here\n".to_owned()),
         }
     }
 
     async fn put(&self, key: GroupKey, group: Option<RuleGroup>) -> Result<Response, Refused> {
-        self.shared.groups.put(key, group).await.map_err(refused)?;
+        self.context.groups.put(key, group).await.map_err(refused)?;
         let body = json!({ "status": "success", "data": null, "errorType": "", "error": "" });
         Ok((StatusCode::ACCEPTED, Json(body)).into_response())
     }

@@ -12,7 +12,7 @@ use tricord_promql::parser::parse_selector;
 use tricord_rules::{Alert, AlertState, Health, Rule, RuleGroup, RuleState, Schedule};
 
 use super::{Refused, elsewhere};
-use crate::Shared;
+use crate::context::RulerContext;
 use crate::groups::GroupKey;
 use crate::seen::{Known, Ran};
 
@@ -38,22 +38,22 @@ pub(super) struct Found {
 
 /// The groups of tenants, by file and name. Processes that evaluate some of them are asked with the same parameters.
 pub(super) async fn groups(
-    shared: &Shared,
+    context: &RulerContext,
     tenants: &BTreeSet<Tenant>,
     parameters: &[(String, String)],
     headers: &HeaderMap,
 ) -> Result<Found, Refused> {
-    let all = shared.groups.all().await;
+    let all = context.groups.all().await;
     let all = all.map_err(|error| Refused(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
-    let settings = shared.settings();
+    let settings = context.settings();
     let (mut groups, mut owners) = (Vec::new(), BTreeSet::new());
     for (key, group) in all.groups.iter().filter(|(key, _)| tenants.contains(&key.tenant)) {
         let (key, group) = (key.clone(), Arc::clone(group));
         let interval_ms = group.interval_ms.unwrap_or(settings.interval_ms);
         let offset_ms = group.query_offset_ms.unwrap_or(settings.query_offset_ms);
-        let known = shared.known(&key).filter(|known| **known.state.group() == *group);
-        if known.is_none() && shared.groups.lease(&key).is_none() {
-            owners.extend(shared.groups.owner(&key));
+        let known = context.known(&key).filter(|known| **known.state.group() == *group);
+        if known.is_none() && context.groups.lease(&key).is_none() {
+            owners.extend(context.groups.owner(&key));
         }
         groups.push(Shown { key, group, interval_ms, offset_ms, known, elsewhere: None });
     }

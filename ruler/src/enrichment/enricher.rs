@@ -27,8 +27,9 @@ const MAX_HINTS: usize = 1000;
 /// How many services are looked at at once: a storm comes when the cluster is busy.
 const MAX_CONCURRENT_LOOKUPS: usize = 4;
 
-/// What all groups have in common.
+/// The enrichment settings and lookup caches, shared by all groups.
 pub(crate) struct AlertEnricher {
+    queries: Arc<dyn Queries>,
     /// Whether alerts get the labels of their incident.
     pub(super) labels: bool,
     /// Whether they get hints.
@@ -42,8 +43,9 @@ pub(crate) struct AlertEnricher {
 }
 
 impl AlertEnricher {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config, queries: Arc<dyn Queries>) -> Self {
         Self {
+            queries,
             labels: config.incidents,
             hints: config.hints,
             log_lines: config.log_lines,
@@ -56,14 +58,8 @@ impl AlertEnricher {
     }
 
     /// Who calls whom.
-    pub(super) async fn graph(
-        &self,
-        queries: &Arc<dyn Queries>,
-        tenants: &[Tenant],
-        now_ms: i64,
-        until: Instant,
-    ) -> Option<Arc<Graph>> {
-        let (queries, tenants) = (Arc::clone(queries), tenants.to_vec());
+    pub(super) async fn graph(&self, tenants: &[Tenant], now_ms: i64, until: Instant) -> Option<Arc<Graph>> {
+        let (queries, tenants) = (Arc::clone(&self.queries), tenants.to_vec());
         let key = tenants.clone();
         let look = || async move {
             timeout(LOOKUP_TIMEOUT, service_graph::read(queries, tenants, now_ms)).await.ok()?
@@ -72,14 +68,8 @@ impl AlertEnricher {
     }
 
     /// Which services are in pods.
-    pub(super) async fn pods(
-        &self,
-        queries: &Arc<dyn Queries>,
-        tenants: &[Tenant],
-        now_ms: i64,
-        until: Instant,
-    ) -> Option<Arc<Pods>> {
-        let (queries, tenants) = (Arc::clone(queries), tenants.to_vec());
+    pub(super) async fn pods(&self, tenants: &[Tenant], now_ms: i64, until: Instant) -> Option<Arc<Pods>> {
+        let (queries, tenants) = (Arc::clone(&self.queries), tenants.to_vec());
         let key = tenants.clone();
         let look =
             || async move { timeout(LOOKUP_TIMEOUT, Pods::read(queries, tenants, now_ms)).await.ok()? };
@@ -87,15 +77,10 @@ impl AlertEnricher {
     }
 
     /// Hints about a service.
-    pub(super) async fn look(
-        &self,
-        queries: &Arc<dyn Queries>,
-        question: Question,
-        until: Instant,
-    ) -> Option<Arc<Hints>> {
+    pub(super) async fn look(&self, question: Question, until: Instant) -> Option<Arc<Hints>> {
         let minutes = question.at_ms / SAME_HINTS_MS;
         let key = (question.tenants.clone(), question.place.clone(), minutes);
-        let (queries, turns) = (Arc::clone(queries), Arc::clone(&self.turns));
+        let (queries, turns) = (Arc::clone(&self.queries), Arc::clone(&self.turns));
         let look = || async move {
             let _turn = turns.acquire().await.ok()?;
             timeout(LOOKUP_TIMEOUT, hints::look(queries, question)).await.ok()

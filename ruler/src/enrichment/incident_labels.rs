@@ -11,6 +11,7 @@ use tricord_model::{Labels, METRIC_NAME, Sample, escape_regexp};
 use tricord_promql::value::QueryValue;
 use tricord_rules::{AlertState, GroupState};
 
+use super::enricher::AlertEnricher;
 use super::hints::{Hints, quoted};
 use crate::incidents::{Cause, Incident, Place, Role};
 use crate::outside::Failure;
@@ -159,13 +160,15 @@ impl IncidentAssignments {
     }
 }
 
-impl Evaluation {
-    /// The marks of a group that others may have evaluated until a round, with its state as of that round or earlier.
+impl AlertEnricher {
+    /// Reads back the assignments of a group that another ruler may have evaluated until `stored_until_ms`. `state`
+    /// is the group state as of `done_ms`.
     ///
     /// # Errors
     /// [`Failure::Passing`]; without them alerts would go out as new ones.
-    pub(crate) async fn marks(
+    pub(crate) async fn restore_assignments(
         &self,
+        evaluation: &Evaluation,
         state: &GroupState,
         done_ms: i64,
         stored_until_ms: i64,
@@ -180,18 +183,20 @@ impl Evaluation {
         let oldest_ms = firing.filter_map(|(_, alert)| alert.fired_ms).min();
         // Rounds that are evaluated again have alerts, too.
         let oldest_ms = oldest_ms.or((done_ms < stored_until_ms).then_some(done_ms));
-        let Some(oldest_ms) = oldest_ms.filter(|_| self.shared.enricher.labels && !names.is_empty()) else {
+        let Some(oldest_ms) = oldest_ms.filter(|_| self.labels && !names.is_empty()) else {
             return Ok(marks);
         };
         // All marks are written again so often. After a longer stop Alertmanagers have forgotten the alerts.
         let range_ms =
             now_ms.saturating_sub(oldest_ms.min(done_ms)).min(2 * WRITE_EVERY_MS).saturating_add(2000);
         let query = format!("{INCIDENTS}{{alertname=~{}}}[{range_ms}ms]", quoted(&names.join("|")));
-        match self.read_back(&query, now_ms.saturating_add(1000)).await {
+        match evaluation.read_back(&query, now_ms.saturating_add(1000)).await {
             Ok(value) => marks.read(&value, now_ms),
             Err(failure @ Failure::Passing(_)) => return Err(failure),
             // The group must go on all the same.
-            Err(error) => tracing::warn!(group = %self.key, %error, "alerts that fire lose their incidents"),
+            Err(error) => {
+                tracing::warn!(group = %evaluation.key, %error, "alerts that fire lose their incidents")
+            }
         }
         Ok(marks)
     }
