@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use tokio::sync::watch;
 use tricord_model::{Labels, STALE_NAN, Sample};
 use tricord_rules::{Dependencies, GroupState, RuleGroup, Schedule, Settings, may_go_by_range};
@@ -22,8 +23,11 @@ use crate::seen::{Known, Ran, Seen};
 const MAX_ROUNDS: usize = 100;
 /// How long it takes at most until something is looked at again: clocks may jump.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
-const FIRST_RETRY: Duration = Duration::from_millis(500);
-const MAX_RETRY: Duration = Duration::from_secs(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
+const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(500))
+    .with_max_delay(MAX_BACKOFF)
+    .without_max_times();
 
 /// Runs a group until it is removed, or until shutdown.
 pub(crate) struct Runner {
@@ -32,8 +36,7 @@ pub(crate) struct Runner {
     definition: watch::Receiver<Option<Arc<RuleGroup>>>,
     seen: Arc<Seen>,
     shutdown: Shutdown,
-    /// How long to wait after the next failure.
-    retry: Duration,
+    backoff: ExponentialBackoff,
     told: Option<String>,
 }
 
@@ -69,7 +72,7 @@ impl Runner {
     ) -> Self {
         let seen = context.see(&key);
         let evaluation = Evaluation { context, key, meter: Meter::default() };
-        Self { evaluation, enricher, definition, seen, shutdown, retry: FIRST_RETRY, told: None }
+        Self { evaluation, enricher, definition, seen, shutdown, backoff: BACKOFF.build(), told: None }
     }
 
     pub(crate) async fn run(mut self) {
@@ -134,13 +137,11 @@ impl Runner {
             tracing::warn!(group = %self.evaluation.key, why, "a group of rules waits, and goes on where it is");
             self.told = Some(why.to_owned());
         }
-        let wait = self.retry;
-        self.retry = (wait * 2).min(MAX_RETRY);
-        wait
+        self.backoff.next().unwrap_or(MAX_BACKOFF)
     }
 
     fn succeeded(&mut self) {
-        (self.retry, self.told) = (FIRST_RETRY, None);
+        (self.backoff, self.told) = (BACKOFF.build(), None);
     }
 
     async fn begin(&mut self, group: Arc<RuleGroup>, settings: Arc<Settings>) -> Result<Running, Failure> {
