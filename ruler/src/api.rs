@@ -3,6 +3,7 @@
 
 mod configuration;
 mod elsewhere;
+mod graph;
 mod state;
 
 use std::collections::BTreeSet;
@@ -28,6 +29,16 @@ pub(crate) fn state_routes(context: Arc<RulerContext>) -> Router {
         .route("/alerts", get(alerts))
         .route("/alertmanagers", get(alertmanagers))
         .with_state(context)
+}
+
+/// Adds `/graph` and the configuration API at the paths of Mimir and of older Loki versions.
+pub(crate) fn add_root_routes(router: Router, context: &Arc<RulerContext>) -> Router {
+    let configuration = |of| configuration_routes(Arc::clone(context), of);
+    router
+        .route("/graph", get(graph::redirect))
+        .nest("/config/v1/rules", configuration(ConfigurationOf::Mimir))
+        .nest("/prometheus/config/v1/rules", configuration(ConfigurationOf::Mimir))
+        .nest("/api/prom/rules", configuration(ConfigurationOf::Loki))
 }
 
 /// A refused request, in the envelope of Prometheus.

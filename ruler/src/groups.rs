@@ -27,13 +27,16 @@ impl fmt::Display for GroupKey {
     }
 }
 
+/// Rule groups by key.
+pub type GroupMap = BTreeMap<GroupKey, Arc<RuleGroup>>;
+
 /// All groups at one time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GroupSet {
     /// Changes whenever any of them does.
     pub revision: u64,
     /// The groups.
-    pub groups: BTreeMap<GroupKey, Arc<RuleGroup>>,
+    pub groups: GroupMap,
 }
 
 /// Why groups cannot be read or changed.

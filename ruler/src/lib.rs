@@ -6,18 +6,21 @@
 //! that is, `recover` reads back where the group is, `runner` decides which round is next, `round` evaluates it. What goes out
 //! with alerts beyond what their rules say is looked up in `enrichment`, and `incidents` says which of them belong together.
 //!
-//! Other roles are behind [`Queries`] and [`Store`], and where groups come from is behind [`Groups`].
+//! Other roles are behind [`Queries`] and [`Store`], and where groups come from is behind [`Groups`], which
+//! [`ClusterGroupStore`] implements on cluster metadata and rule files.
 
 mod api;
 mod config;
 mod context;
 mod enrichment;
+mod group_store;
 mod groups;
 mod incidents;
 mod metrics;
 mod outside;
 mod recover;
 mod round;
+mod rule_files;
 mod runner;
 mod seen;
 #[cfg(test)]
@@ -36,8 +39,10 @@ use tricord_runtime::Shutdown;
 pub use api::ConfigurationOf;
 pub use config::{Config, ServiceNotes};
 pub use context::Deps;
-pub use groups::{Error, GroupKey, GroupSet, Groups};
+pub use group_store::ClusterGroupStore;
+pub use groups::{Error, GroupKey, GroupMap, GroupSet, Groups};
 pub use outside::{Failure, Queries, Store, Trace};
+pub use rule_files::parse_rule_files;
 
 use context::RulerContext;
 use enrichment::AlertEnricher;
@@ -86,8 +91,45 @@ impl Ruler {
         api::configuration_routes(self.context.clone(), of)
     }
 
+    /// Adds the routes that lie outside the Prometheus and Loki API prefixes to the root router.
+    pub fn add_root_routes(&self, router: Router) -> Router {
+        api::add_root_routes(router, &self.context)
+    }
+
+    /// Runs the ruler until shutdown: follows `store`, evaluates the groups leased to this process and sends alerts.
+    ///
+    /// `store` must be the value passed as [`Deps::groups`]. No leases are requested until a group exists. At that
+    /// point a hint is logged unless `has_alertmanagers` is set.
+    pub async fn run_in_cluster(
+        &self,
+        store: &ClusterGroupStore,
+        has_alertmanagers: bool,
+        shutdown: &Shutdown,
+    ) {
+        let evaluate_and_send = async {
+            store.wait_for_any(shutdown).await;
+            if !has_alertmanagers && !shutdown.is_triggered() {
+                tracing::info!("alerts are sent to nobody: say with --alertmanager URL who gets them");
+            }
+            store.wait_for_placement(shutdown).await;
+            if shutdown.is_triggered() {
+                return;
+            }
+            store.acquire_leases();
+            // The sender stops last, so that it drains the alerts of the final evaluations.
+            let stop_sender = Shutdown::new();
+            let evaluate = async {
+                self.run(shutdown.clone()).await;
+                store.release_leases().await;
+                stop_sender.trigger();
+            };
+            tokio::join!(evaluate, self.context.sender.run(stop_sender.clone()));
+        };
+        tokio::join!(evaluate_and_send, store.follow(shutdown));
+    }
+
     /// Evaluates groups until shutdown.
-    pub async fn run(&self, shutdown: Shutdown) {
+    async fn run(&self, shutdown: Shutdown) {
         let mut runners = JoinSet::new();
         let mut running: BTreeMap<GroupKey, watch::Sender<Option<Arc<RuleGroup>>>> = BTreeMap::new();
         let mut revision = None;

@@ -1,4 +1,4 @@
-//! Which Alertmanagers get alerts: those of a setting, and those of a file that is read again when it changes.
+//! Applies the Alertmanager URLs from the settings and the alerting configuration file, which is reloaded on change.
 
 use std::path::{Path, PathBuf};
 
@@ -6,24 +6,24 @@ use anyhow::{Context, Result, anyhow};
 use tricord_alertmanager::{Config, Sender};
 use tricord_ruler::Ruler;
 
-use crate::process::Process;
-use crate::rules_file::{self, RulesFile};
-use crate::settings::Settings;
+use crate::config::file::read_text;
+use crate::config::{Content, RulesFile, Settings};
+use crate::server::process::Process;
 
 /// The text of the file, and the folder that its paths start from.
 #[derive(Clone, PartialEq)]
-struct Content {
+struct AlertingFile {
     text: String,
     dir: PathBuf,
 }
 
-impl rules_file::Content for Content {
+impl Content for AlertingFile {
     type Rules = Config;
     const NAME: &'static str = "settings for alerts";
 
     fn read(path: &Path) -> Result<Self> {
         let dir = path.parent().unwrap_or(Path::new("")).to_owned();
-        Ok(Self { text: rules_file::read_text(path)?, dir })
+        Ok(Self { text: read_text(path)?, dir })
     }
 
     fn rules(&self) -> Result<Config> {
@@ -31,13 +31,13 @@ impl rules_file::Content for Content {
     }
 }
 
-/// What is known at the start.
-pub(super) struct Alerting {
+/// The sources of the Alertmanager configuration.
+pub(super) struct AlertingSources {
     urls: Vec<String>,
-    file: Option<RulesFile<Content>>,
+    file: Option<RulesFile<AlertingFile>>,
 }
 
-impl Alerting {
+impl AlertingSources {
     /// Reads the file, if settings name one.
     pub(super) fn open(settings: &Settings) -> Result<Self> {
         let urls = settings.alertmanager.clone();
@@ -45,15 +45,15 @@ impl Alerting {
         Ok(Self { file: RulesFile::open(&settings.alerting_config)?, urls })
     }
 
-    /// Whether nobody can get alerts.
-    pub(super) fn is_for_nobody(&self) -> bool {
-        self.urls.is_empty() && self.file.is_none()
+    /// Returns whether a URL or a configuration file is set.
+    pub(super) fn is_configured(&self) -> bool {
+        !self.urls.is_empty() || self.file.is_some()
     }
 
-    /// Has alerts sent to them, now and after each change.
+    /// Applies the configuration now and after each change of the file.
     pub(super) fn follow(self, process: &mut Process, ruler: Ruler, sender: Sender, external_url: String) {
         let Self { urls, file } = self;
-        let put_in_force = move |config: Config| {
+        let apply = move |config: Config| {
             ruler.introduce(&external_url, config.external_labels());
             match with_urls(config, &urls) {
                 Ok(config) => sender.apply(config),
@@ -65,9 +65,9 @@ impl Alerting {
         };
         match file {
             Some(file) => {
-                file.follow(process, "tricord_alerting_config_last_reload_successful", put_in_force);
+                file.follow(process, "tricord_alerting_config_last_reload_successful", apply);
             }
-            None => put_in_force(Config::default()),
+            None => apply(Config::default()),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The groups of a cluster: those that metadata keeps, which can be changed over HTTP, and those of files, which cannot.
-//! Metadata lends each to one process at a time.
+//! The rule groups of a cluster: those stored in metadata, which the HTTP API can change, and those from rule files,
+//! which are read-only. Metadata leases each group to one process at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,61 +8,61 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tricord_metadata_client::{Cluster, ErrorKind, RuleGroups, RuleKey, RuleLeases};
-use tricord_ruler::{Error, GroupKey, GroupSet, Groups};
 use tricord_rules::RuleGroup;
 use tricord_runtime::Shutdown;
 
-/// How long metadata may take.
-const LIMIT: Duration = Duration::from_secs(5);
-/// The wait after a failure.
-const RETRY: Duration = Duration::from_secs(1);
+use crate::groups::{Error, GroupKey, GroupMap, GroupSet, Groups};
 
-type ByKey = BTreeMap<GroupKey, Arc<RuleGroup>>;
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const PLACEMENT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Groups with their revisions, so that only what is new is read.
-type Read = BTreeMap<GroupKey, (u64, Arc<RuleGroup>)>;
+/// Groups with their revisions, so that only changed groups are parsed again.
+type ParsedGroups = BTreeMap<GroupKey, (u64, Arc<RuleGroup>)>;
 
-/// All groups, and which of them are lent to this process.
-pub(super) struct KeptGroups {
+/// All rule groups of a cluster, and the leases of this process.
+pub struct ClusterGroupStore {
     cluster: Cluster,
-    /// Where others reach this process, as `host:port`, and how.
-    own: String,
+    /// The HTTP address of this process, as `host:port`.
+    own_address: String,
     scheme: &'static str,
-    files: RwLock<ByKey>,
-    kept: Mutex<Kept>,
-    /// Both together.
+    files: RwLock<GroupMap>,
+    stored: Mutex<StoredGroups>,
+    /// The union of `files` and `stored`.
     all: watch::Sender<Arc<GroupSet>>,
     leases: RwLock<Option<RuleLeases>>,
 }
 
-/// What metadata keeps, and what was read of it.
+/// The groups stored in metadata, as text and parsed.
 #[derive(Default)]
-struct Kept {
-    told: Arc<RuleGroups>,
-    read: Read,
+struct StoredGroups {
+    raw: Arc<RuleGroups>,
+    parsed: ParsedGroups,
 }
 
-impl KeptGroups {
-    pub(super) fn new(cluster: Cluster, own: String, scheme: &'static str) -> Self {
+impl ClusterGroupStore {
+    /// Creates an empty store. Other rulers reach this process at `scheme://own_address`.
+    #[must_use]
+    pub fn new(cluster: Cluster, own_address: String, scheme: &'static str) -> Self {
         Self {
             cluster,
-            own,
+            own_address,
             scheme,
             files: RwLock::default(),
-            kept: Mutex::default(),
+            stored: Mutex::default(),
             all: watch::Sender::default(),
             leases: RwLock::default(),
         }
     }
 
-    /// Puts the groups of files in the place of all former ones.
-    pub(super) fn set_files(&self, groups: ByKey) {
+    /// Replaces all groups from rule files.
+    pub fn set_files(&self, groups: GroupMap) {
         *self.files.write() = groups;
-        self.join();
+        self.publish();
     }
 
-    /// Follows what metadata keeps until shutdown.
-    pub(super) async fn follow(&self, shutdown: &Shutdown) {
+    /// Reloads the stored groups whenever metadata reports a change, until shutdown.
+    pub(crate) async fn follow(&self, shutdown: &Shutdown) {
         let mut changed = self.cluster.rules_changed();
         let mut known = 0;
         while !shutdown.is_triggered() {
@@ -75,7 +75,7 @@ impl KeptGroups {
                     }
                     Err(error) => {
                         tracing::debug!(%error, "metadata does not tell its rules: those known go on");
-                        RETRY
+                        RETRY_DELAY
                     }
                 },
                 false => Duration::MAX,
@@ -89,7 +89,7 @@ impl KeptGroups {
     }
 
     /// Waits until there is any group.
-    pub(super) async fn wait_for_any(&self, shutdown: &Shutdown) {
+    pub(crate) async fn wait_for_any(&self, shutdown: &Shutdown) {
         let mut all = self.all.subscribe();
         tokio::select! {
             _ = all.wait_for(|set| !set.groups.is_empty()) => {}
@@ -97,16 +97,23 @@ impl KeptGroups {
         }
     }
 
-    /// Takes part in the evaluation.
-    pub(super) fn begin(&self) {
-        match self.cluster.rule_leases(&self.own) {
+    /// Waits until the shards are placed. Before that, every query would fail.
+    pub(crate) async fn wait_for_placement(&self, shutdown: &Shutdown) {
+        while !shutdown.is_triggered() && !self.cluster.map().is_placed() {
+            let _ = tokio::time::timeout(PLACEMENT_POLL_INTERVAL, shutdown.cancelled()).await;
+        }
+    }
+
+    /// Starts requesting and renewing leases.
+    pub(crate) fn acquire_leases(&self) {
+        match self.cluster.rule_leases(&self.own_address) {
             Ok(leases) => *self.leases.write() = Some(leases),
             Err(error) => tracing::error!(%error, "no rules are evaluated here"),
         }
     }
 
-    /// Gives all groups back.
-    pub(super) async fn end(&self) {
+    /// Releases all leases, so that other rulers take over without waiting for them to expire.
+    pub(crate) async fn release_leases(&self) {
         let leases = self.leases.write().take();
         if let Some(leases) = leases {
             leases.stop().await;
@@ -114,29 +121,29 @@ impl KeptGroups {
     }
 
     async fn refresh(&self) -> Result<(), tricord_metadata_client::Error> {
-        let told = self.cluster.rule_groups(LIMIT).await?;
-        let former = self.kept.lock().read.clone();
-        let groups = Arc::clone(&told);
-        let read = tricord_runtime::blocking(move || read(&groups, former)).await;
-        let mut kept = self.kept.lock();
-        if kept.told.revision > told.revision {
+        let raw = self.cluster.rule_groups(METADATA_TIMEOUT).await?;
+        let former = self.stored.lock().parsed.clone();
+        let groups = Arc::clone(&raw);
+        let parsed = tricord_runtime::blocking(move || parse_changed(&groups, former)).await;
+        let mut stored = self.stored.lock();
+        if stored.raw.revision > raw.revision {
             return Ok(());
         }
-        (kept.told, kept.read) = (told, read);
-        drop(kept);
-        self.join();
+        (stored.raw, stored.parsed) = (raw, parsed);
+        drop(stored);
+        self.publish();
         Ok(())
     }
 
-    /// Brings the set of all groups up to date.
-    fn join(&self) {
-        // Looked at in there, so that of two changes at once the later one stays.
+    /// Recomputes `all`.
+    fn publish(&self) {
+        // Read both sources under the channel's lock, so that the later of two concurrent changes wins.
         self.all.send_if_modified(|set| {
-            let kept = self.kept.lock();
-            let mut groups: ByKey =
-                kept.read.iter().map(|(key, (_, group))| (key.clone(), Arc::clone(group))).collect();
-            drop(kept);
-            // A file has its namespace for itself.
+            let stored = self.stored.lock();
+            let mut groups: GroupMap =
+                stored.parsed.iter().map(|(key, (_, group))| (key.clone(), Arc::clone(group))).collect();
+            drop(stored);
+            // A group from a file overrides a stored group with the same key.
             groups.extend(self.files.read().iter().map(|(key, group)| (key.clone(), Arc::clone(group))));
             let is_new = set.groups != groups;
             if is_new {
@@ -147,10 +154,10 @@ impl KeptGroups {
     }
 }
 
-/// Reads what is new of the groups that metadata keeps.
-fn read(told: &RuleGroups, mut former: Read) -> Read {
-    let mut all = Read::new();
-    for (key, group) in &told.groups {
+/// Parses the groups in `raw`, reusing those in `former` whose revision is unchanged.
+fn parse_changed(raw: &RuleGroups, mut former: ParsedGroups) -> ParsedGroups {
+    let mut all = ParsedGroups::new();
+    for (key, group) in &raw.groups {
         let (tenant, namespace) = (key.tenant.clone(), key.namespace.to_string());
         let key = GroupKey { tenant, namespace, name: key.group.to_string() };
         let known = former.remove(&key).filter(|(revision, _)| *revision == group.revision);
@@ -174,7 +181,7 @@ fn rule_key(key: &GroupKey) -> RuleKey {
 }
 
 #[async_trait::async_trait]
-impl Groups for KeptGroups {
+impl Groups for ClusterGroupStore {
     async fn all(&self) -> Result<Arc<GroupSet>, Error> {
         Ok(Arc::clone(&self.all.borrow()))
     }
@@ -184,8 +191,8 @@ impl Groups for KeptGroups {
     }
 
     fn owner(&self, key: &GroupKey) -> Option<String> {
-        let kept = self.kept.lock();
-        let address = kept.told.ruler(&rule_key(key)).filter(|address| *address != self.own)?;
+        let stored = self.stored.lock();
+        let address = stored.raw.ruler(&rule_key(key)).filter(|address| *address != self.own_address)?;
         Some(format!("{}://{address}", self.scheme))
     }
 
@@ -200,12 +207,12 @@ impl Groups for KeptGroups {
         }
         let text = group.map(|group| serde_yaml_ng::to_string(&group)).transpose();
         let text = text.map_err(|error| Error::Refused(error.to_string()))?;
-        let put = self.cluster.set_rule_group(&rule_key(&key), None, text.as_deref(), LIMIT).await;
+        let put = self.cluster.set_rule_group(&rule_key(&key), None, text.as_deref(), METADATA_TIMEOUT).await;
         put.map_err(|error| match error.kind {
             ErrorKind::Invalid | ErrorKind::Limit | ErrorKind::Conflict => Error::Refused(error.message),
             _ => Error::Unavailable(error.message),
         })?;
-        // Whoever asks next is to see it.
+        // The next read must see the change.
         self.refresh().await.map_err(|error| Error::Unavailable(error.message))
     }
 

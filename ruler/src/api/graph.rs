@@ -1,0 +1,24 @@
+//! `/graph`, the target of the generator URL in alerts.
+
+use axum::extract::Query;
+use axum::response::Redirect;
+use reqwest::Url;
+use serde::Deserialize;
+use tricord_rules::{Expression, Language};
+
+#[derive(Deserialize)]
+pub(super) struct GraphParams {
+    #[serde(rename = "g0.expr", default)]
+    expression: String,
+}
+
+/// Redirects to an instant query for the expression, because there is no graph page.
+pub(super) async fn redirect(Query(GraphParams { expression }): Query<GraphParams>) -> Redirect {
+    let (path, name) = match Expression::read(&expression, None).map(|read| read.language()) {
+        Ok(Language::LogQl) => ("loki/api/v1/query", "query"),
+        Ok(Language::TraceQl) => ("tempo/api/metrics/query", "q"),
+        _ => ("api/v1/query", "query"),
+    };
+    let url = Url::parse_with_params("http://here", [(name, expression)]);
+    Redirect::to(&format!("{path}?{}", url.as_ref().ok().and_then(Url::query).unwrap_or_default()))
+}

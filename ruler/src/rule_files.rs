@@ -1,0 +1,33 @@
+//! Parses rule files into groups. The path of a file is the namespace of its groups.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tricord_model::Tenant;
+use tricord_rules::{ReadOptions, RuleFile};
+
+use crate::groups::{GroupKey, GroupMap};
+
+/// Parses the contents of rule files, given by tenant and path.
+///
+/// # Errors
+/// Returns the errors of the first invalid file, one per line and prefixed with its path.
+pub fn parse_rule_files(texts: &BTreeMap<(Tenant, PathBuf), String>) -> Result<GroupMap, String> {
+    let mut groups = GroupMap::new();
+    for ((tenant, path), text) in texts {
+        let namespace = path.display().to_string();
+        let file = RuleFile::read(text, ReadOptions::default()).map_err(|errors| {
+            let errors: Vec<String> = errors.iter().map(|error| format!("{namespace}:{error}")).collect();
+            errors.join("\n")
+        })?;
+        if file.has_more_documents {
+            tracing::warn!(file = namespace, "only the first YAML document of a file with rules is read");
+        }
+        for group in file.groups {
+            let (tenant, namespace, name) = (tenant.clone(), namespace.clone(), group.name.clone());
+            groups.insert(GroupKey { tenant, namespace, name }, Arc::new(group));
+        }
+    }
+    Ok(groups)
+}
