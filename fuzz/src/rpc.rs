@@ -1,4 +1,4 @@
-//! What one process takes from another: batches, deletions, fragments and their answers, entries and snapshots of shards.
+//! Targets for messages between processes: batches, deletions, fragments, partials, WAL entries and snapshots.
 
 use std::sync::{Arc, OnceLock};
 
@@ -17,9 +17,9 @@ use tricord_promql::ast::{AggregateOp, Grouping};
 use tricord_promql::value::{Column, Grid};
 use tricord_storage::{Entry, Position, Store, StoreConfig, read_entry};
 
-use super::{Target, scratch};
+use crate::target::{Target, scratch};
 
-pub(super) const TARGETS: &[Target] = &[
+pub(crate) const TARGETS: &[Target] = &[
     Target::new("batch", || vec![batch().encode(), known().encode()], view),
     Target::new("deletion", deletion_seeds, deletion),
     Target::new("fragment", fragment_seeds, fragment),
@@ -33,7 +33,7 @@ pub(super) const TARGETS: &[Target] = &[
             let _ = read_entry(input);
         },
     ),
-    Target::new("snapshot", snapshot_seeds, snapshot).rarely(10),
+    Target::new("snapshot", snapshot_seeds, snapshot).with_cost(10),
 ];
 
 const NOW_MS: i64 = 1_700_000_000_000;

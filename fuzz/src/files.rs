@@ -1,18 +1,17 @@
-//! Files that people write or copy: settings, rules, who may come in, and the manifest of a backup.
+//! Targets for configuration files and the backup manifest.
 
 use std::collections::BTreeMap;
 use std::fs;
 
-use super::{Target, scratch, texts};
-use crate::backup::read_under_checksum;
-use crate::log_rules::LogRulesFile;
-use crate::rules_file::{Content, RulesFile};
-use crate::settings::{self, Sources};
-use crate::trace_rules::TraceRulesFile;
-use crate::web_config::{AccessFile, WebConfigFile};
+use tricord::config::{
+    self, AccessFile, Content, LogRulesFile, RulesFile, Sources, TraceRulesFile, WebConfigFile,
+};
+use tricord_backup::read_under_checksum;
 
-pub(super) const TARGETS: &[Target] = &[
-    Target::new("settings", || texts(&[SETTINGS]), settings).rarely(3),
+use crate::target::{Target, scratch, texts};
+
+pub(crate) const TARGETS: &[Target] = &[
+    Target::new("settings", || texts(&[SETTINGS]), settings).with_cost(3),
     Target::new("web-config", || texts(&[WEB, WEB_WITHOUT_TLS]), |input| rules(input, WebConfigFile::load)),
     Target::new("access", || texts(&[ACCESS]), |input| rules(input, AccessFile::load)),
     Target::new("log-rules", || texts(&[LOG_RULES]), |input| rules(input, LogRulesFile::load)),
@@ -93,13 +92,13 @@ const MANIFEST: &str = r#"{"created":"2023-11-14T22:13:20Z","build":"0.1.0","clu
 fn settings(input: &[u8]) {
     let path = scratch().join("settings.yaml");
     fs::write(&path, input).unwrap();
-    let read = settings::load(&Sources { file: Some(&path), environment: &|_| None, flags: BTreeMap::new() });
+    let read = config::load(&Sources { file: Some(&path), environment: &|_| None, flags: BTreeMap::new() });
     if let Ok(settings) = read {
         // What is printed is for a file again.
         let printed = settings.to_yaml().unwrap();
         fs::write(&path, &printed).unwrap();
         let again =
-            settings::load(&Sources { file: Some(&path), environment: &|_| None, flags: BTreeMap::new() });
+            config::load(&Sources { file: Some(&path), environment: &|_| None, flags: BTreeMap::new() });
         assert_eq!(again.expect("what is printed can be read").to_yaml().unwrap(), printed);
     }
 }

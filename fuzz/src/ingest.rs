@@ -1,4 +1,4 @@
-//! What senders of metrics, traces and logs send.
+//! Targets for the ingest protocols of metrics, traces and logs.
 
 use bytes::Bytes;
 use tricord_ingester::decode::logs::{Recorder, Records, bulk, journald, otlp as otlp_logs, push, syslog};
@@ -9,9 +9,9 @@ use tricord_ingester::{Error, split_messages};
 use tricord_model::{Batch, FloatHistogram, Labels, LogRow, LogsChunk, LogsWriter, Points, Sample, Value};
 use tricord_testkit::{RemoteSeries, prompb, remote_write_v2_body};
 
-use super::{Target, as_text, recorded, texts};
+use crate::target::{Target, as_text, recorded, texts};
 
-pub(super) const TARGETS: &[Target] = &[
+pub(crate) const TARGETS: &[Target] = &[
     Target::new("otlp-metrics", || in_protobuf(Signal::Metrics), metrics),
     Target::new("otlp-metrics-json", || in_json(Signal::Metrics), |input| json(Signal::Metrics, input)),
     Target::new("otlp-traces", || in_protobuf(Signal::Traces), traces),

@@ -1,4 +1,4 @@
-//! What is asked: queries of all languages, and the parameters and bodies that they come in.
+//! Targets for queries in all languages, and for the parameters and request bodies that carry them.
 
 use axum::body::Body;
 use axum::extract::FromRequest;
@@ -14,9 +14,9 @@ use tricord_proxy::api::{Origin, RequestContext, read_parameters};
 use tricord_proxy::is_read_request;
 use tricord_testkit::remote_read::{ReadQuery, remote_read_body};
 
-use super::{Target, as_text, recorded_queries, texts};
+use crate::target::{Target, as_text, recorded_queries, texts};
 
-pub(super) const TARGETS: &[Target] = &[
+pub(crate) const TARGETS: &[Target] = &[
     Target::new("promql", || texts(&PROMQL), |input| as_text(input, promql)),
     Target::new("logql", logql_seeds, |input| as_text(input, logql)),
     Target::new("traceql", traceql_seeds, |input| as_text(input, traceql)),

@@ -1,0 +1,77 @@
+//! The definition of a fuzz target, and helpers for writing one.
+
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::{env, fs, process};
+
+/// The environment variable that names the scratch directory. The caller creates and removes the directory.
+pub(crate) const SCRATCH_VARIABLE: &str = "FUZZ_SCRATCH";
+
+/// A decoder or parser under test.
+#[derive(Clone, Copy, Debug)]
+pub struct Target {
+    /// The name by which `FUZZ_TARGET` selects this target.
+    pub name: &'static str,
+    /// The relative cost of one input. The seeded run divides its number of inputs by this value.
+    pub cost: u64,
+    /// Returns valid inputs. Call this once before [`Target::run`], because it also sets up the target's state.
+    pub seeds: fn() -> Vec<Vec<u8>>,
+    read: fn(&[u8]),
+}
+
+impl Target {
+    pub(crate) const fn new(name: &'static str, seeds: fn() -> Vec<Vec<u8>>, read: fn(&[u8])) -> Self {
+        Self { name, cost: 1, seeds, read }
+    }
+
+    pub(crate) const fn with_cost(self, cost: u64) -> Self {
+        Self { cost, ..self }
+    }
+
+    /// Runs the target on one input.
+    ///
+    /// The input is first saved as `input` in the scratch directory, because a process that overflows its stack or
+    /// runs out of memory cannot report it.
+    ///
+    /// # Panics
+    /// If the code under test panics or violates an invariant.
+    pub fn run(&self, input: &[u8]) {
+        fs::write(scratch().join("input"), input).unwrap();
+        (self.read)(input);
+    }
+}
+
+/// Returns the directory for temporary files. The default is a new directory for this process.
+pub(crate) fn scratch() -> &'static Path {
+    static DIR: LazyLock<PathBuf> = LazyLock::new(|| {
+        let default = || env::temp_dir().join(format!("tricord-fuzz-{}", process::id()));
+        let dir = env::var_os(SCRATCH_VARIABLE).map_or_else(default, PathBuf::from);
+        fs::create_dir_all(&dir).unwrap();
+        dir
+    });
+    &DIR
+}
+
+/// Converts strings to seeds.
+pub(crate) fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
+    texts.iter().map(|text| text.as_bytes().to_vec()).collect()
+}
+
+/// Calls `read` with the input as text. Invalid UTF-8 is replaced.
+pub(crate) fn as_text(input: &[u8], read: impl FnOnce(&str)) {
+    read(&String::from_utf8_lossy(input));
+}
+
+/// Returns files from the optional fixture directory next to the repository as extra seeds.
+pub(crate) fn recorded(paths: &[&str]) -> Vec<Vec<u8>> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared");
+    paths.iter().filter_map(|path| fs::read(folder.join(path)).ok()).collect()
+}
+
+/// Returns one request parameter from each line of a JSON Lines fixture as extra seeds.
+pub(crate) fn recorded_queries(path: &str, parameter: &str) -> Vec<Vec<u8>> {
+    let file = recorded(&[path]).concat();
+    let lines = file.split(|byte| *byte == b'\n');
+    let cases = lines.filter_map(|line| serde_json::from_slice::<serde_json::Value>(line).ok());
+    cases.filter_map(|case| Some(case["params"][parameter].as_str()?.as_bytes().to_vec())).collect()
+}
