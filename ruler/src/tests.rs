@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-use tricord_alertmanager::{Notice, Options};
+use parking_lot::{Mutex, RwLock};
+use tricord_alertmanager::{Notification, Options, Sender};
 use tricord_model::{Labels, Points, Sample, Tenant};
 use tricord_promql::eval::{EvalOptions, NoSources, evaluate};
 use tricord_promql::value::{Grid, QueryValue};
@@ -14,8 +14,8 @@ use tricord_rules::{Dependencies, Expression, GroupState, Health, Language, Sche
 use tricord_runtime::now_ms;
 
 use super::*;
+use crate::enrichment::IncidentAssignments;
 use crate::metrics::Meter;
-use crate::notices::Marks;
 use crate::round::{COMPLETED, Evaluation, Round};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -200,8 +200,8 @@ async fn missed_rounds_are_made_up_for_and_alerts_go_on() {
     let schedule = Schedule::new("default", "file", &group, 60_000);
     let first_ms = schedule.at_or_before(now_ms() - 110_000);
     let evaluation =
-        Evaluation { shared: ruler.0.clone(), meter: ruler.0.metrics.of(&key), key: key.clone() };
-    let mut state = Arc::new(GroupState::new(group.clone(), ruler.0.settings()));
+        Evaluation { shared: ruler.shared.clone(), meter: ruler.shared.metrics.of(&key), key: key.clone() };
+    let mut state = Arc::new(GroupState::new(group.clone(), ruler.shared.settings()));
     for second in 0..20 {
         let plan = Dependencies::of(&group);
         let round_ms = first_ms + second * 1000;
@@ -240,7 +240,7 @@ async fn rounds_wait_for_data_that_cannot_be_reached() {
     eventually("a round", || !rounds(&memory).is_empty()).await;
     memory.is_away.store(true, Ordering::Relaxed);
     let health = || {
-        let known = ruler.0.known(&key);
+        let known = ruler.context.known(&key);
         known.into_iter().flat_map(|known| {
             known.state.rules().map(|(_, state)| state.health().clone()).collect::<Vec<_>>()
         })
@@ -250,7 +250,7 @@ async fn rounds_wait_for_data_that_cannot_be_reached() {
         health.len() == 2 && health.iter().all(|health| matches!(health, Health::Failing(_)))
     };
     eventually("both rules say that they fail", all_fail).await;
-    let known = ruler.0.known(&key).unwrap();
+    let known = ruler.context.known(&key).unwrap();
     let (_, alert) = known.state.rules().nth(1).unwrap();
     assert_eq!(alert.active_alerts().count(), 1, "nothing ends because nobody knows");
     memory.is_away.store(false, Ordering::Relaxed);
@@ -265,8 +265,8 @@ async fn rounds_wait_for_data_that_cannot_be_reached() {
 /// Evaluates one round of a group over calls of which most fail; answers what is sent then.
 async fn notices_of(
     (ruler, memory, _, key): &(Ruler, Arc<Memory>, Arc<GivenGroups>, GroupKey),
-    marks: &mut Marks,
-) -> Vec<Notice> {
+    marks: &mut IncidentAssignments,
+) -> Vec<Notification> {
     let now_s = now_ms() / 1000;
     for (metric, count) in [("request_total", 100.0), ("request_failed_total", 60.0)] {
         let name = format!("traces_service_graph_{metric}");
@@ -277,13 +277,13 @@ async fn notices_of(
         let samples = samples.collect();
         memory.series.lock().insert(&labels, &samples);
     }
-    let group = ruler.0.groups.all().await.unwrap().groups[key].clone();
-    let evaluation = Evaluation { shared: ruler.0.clone(), meter: Meter::default(), key: key.clone() };
-    let mut state = Arc::new(GroupState::new(group.clone(), ruler.0.settings()));
+    let group = ruler.context.groups.all().await.unwrap().groups[key].clone();
+    let evaluation = Evaluation { context: ruler.context.clone(), meter: Meter::default(), key: key.clone() };
+    let mut state = Arc::new(GroupState::new(group.clone(), ruler.context.settings()));
     let plan = Dependencies::of(&group);
     evaluation.round(&mut state, &plan, now_ms(), false, &mut Round::default()).await.unwrap();
-    let (state, settings) = (Arc::make_mut(&mut state), ruler.0.settings());
-    evaluation.notices(state, marks, &settings, now_ms()).await
+    let (state, settings) = (Arc::make_mut(&mut state), ruler.context.settings());
+    ruler.enricher.notifications(&evaluation, state, marks, &settings, now_ms()).await
 }
 
 const DOWN: &str = "name: g\nrules: [{alert: Down, expr: up == 0, annotations: {log_lines: mine}}]\n";
@@ -294,8 +294,8 @@ async fn alerts_go_out_with_their_incident_and_with_hints() {
         ServiceNotes { service: "shop".to_owned(), owner: "Shop team".to_owned(), ..ServiceNotes::default() };
     let config = Config { incidents: true, services: vec![notes], ..Config::default() };
     let ruler = ruler_with(&config, DOWN);
-    let sent = notices_of(&ruler, &mut Marks::default()).await;
-    let [Notice { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
+    let sent = notices_of(&ruler, &mut IncidentAssignments::default()).await;
+    let [Notification { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
     assert_eq!((labels["incident"].as_str(), labels["incident_role"].as_str()), ("bank", "symptom"));
     assert_eq!(
         (annotations["incident_cause"].as_str(), annotations["owner"].as_str()),
@@ -311,7 +311,7 @@ async fn alerts_go_out_with_their_incident_and_with_hints() {
     let now_s = now_ms() / 1000;
     let samples = (now_s - 20..now_s + 20).map(|second| Sample::float(second * 1000, 1.0)).collect();
     of_pod.1.series.lock().insert(&info, &samples);
-    let sent = notices_of(&of_pod, &mut Marks::default()).await;
+    let sent = notices_of(&of_pod, &mut IncidentAssignments::default()).await;
     assert_eq!(
         (sent[0].labels["incident"].as_str(), sent[0].labels["incident_role"].as_str()),
         ("bank", "cause")
@@ -325,10 +325,11 @@ async fn alerts_go_out_with_their_incident_and_with_hints() {
 async fn alerts_go_out_when_nothing_can_be_found_out_about_them() {
     let ruler = ruler_with(&Config { incidents: true, ..Config::default() }, DOWN);
     ruler.1.is_stuck.store(true, Ordering::Relaxed);
-    let sent = tokio::time::timeout(LIMIT, notices_of(&ruler, &mut Marks::default())).await.unwrap();
+    let sent =
+        tokio::time::timeout(LIMIT, notices_of(&ruler, &mut IncidentAssignments::default())).await.unwrap();
     assert_eq!((sent.len(), sent[0].labels["incident"].as_str()), (1, "bank"));
     // By default they are as Prometheus sends them.
     let ruler = ruler_with(&Config { hints: false, ..Config::default() }, DOWN);
-    let sent = notices_of(&ruler, &mut Marks::default()).await;
+    let sent = notices_of(&ruler, &mut IncidentAssignments::default()).await;
     assert_eq!((sent[0].labels.len(), sent[0].annotations.len()), (2, 1), "{sent:?}");
 }

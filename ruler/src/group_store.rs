@@ -1,0 +1,222 @@
+//! The rule groups of a cluster: those stored in metadata, which the HTTP API can change, and those from rule files,
+//! which are read-only. Metadata leases each group to one process at a time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+use tricord_metadata_client::{Cluster, ErrorKind, RuleGroups, RuleKey, RuleLeases};
+use tricord_rules::RuleGroup;
+use tricord_runtime::Shutdown;
+
+use crate::groups::{Error, GroupKey, GroupMap, GroupSet, Groups};
+
+const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const PLACEMENT_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Groups with their revisions, so that only changed groups are parsed again.
+type ParsedGroups = BTreeMap<GroupKey, (u64, Arc<RuleGroup>)>;
+
+/// All rule groups of a cluster, and the leases of this process.
+pub struct ClusterGroupStore {
+    cluster: Cluster,
+    /// The HTTP address of this process, as `host:port`.
+    own_address: String,
+    scheme: &'static str,
+    files: RwLock<GroupMap>,
+    stored: Mutex<StoredGroups>,
+    /// The union of `files` and `stored`.
+    all: watch::Sender<Arc<GroupSet>>,
+    leases: RwLock<Option<RuleLeases>>,
+}
+
+/// The groups stored in metadata, as text and parsed.
+#[derive(Default)]
+struct StoredGroups {
+    raw: Arc<RuleGroups>,
+    parsed: ParsedGroups,
+}
+
+impl ClusterGroupStore {
+    /// Creates an empty store. Other rulers reach this process at `scheme://own_address`.
+    #[must_use]
+    pub fn new(cluster: Cluster, own_address: String, scheme: &'static str) -> Self {
+        Self {
+            cluster,
+            own_address,
+            scheme,
+            files: RwLock::default(),
+            stored: Mutex::default(),
+            all: watch::Sender::default(),
+            leases: RwLock::default(),
+        }
+    }
+
+    /// Replaces all groups from rule files.
+    pub fn set_files(&self, groups: GroupMap) {
+        *self.files.write() = groups;
+        self.publish();
+    }
+
+    /// Reloads the stored groups whenever metadata reports a change, until shutdown.
+    pub(crate) async fn follow(&self, shutdown: &Shutdown) {
+        let mut changed = self.cluster.rules_changed();
+        let mut known = 0;
+        while !shutdown.is_triggered() {
+            let newest = *changed.borrow_and_update();
+            let wait = match newest != known {
+                true => match self.refresh().await {
+                    Ok(()) => {
+                        known = newest;
+                        continue;
+                    }
+                    Err(error) => {
+                        tracing::debug!(%error, "metadata does not tell its rules: those known go on");
+                        RETRY_DELAY
+                    }
+                },
+                false => Duration::MAX,
+            };
+            tokio::select! {
+                () = tokio::time::sleep(wait) => {}
+                _ = changed.changed() => {}
+                () = shutdown.cancelled() => {}
+            }
+        }
+    }
+
+    /// Waits until there is any group.
+    pub(crate) async fn wait_for_any(&self, shutdown: &Shutdown) {
+        let mut all = self.all.subscribe();
+        tokio::select! {
+            _ = all.wait_for(|set| !set.groups.is_empty()) => {}
+            () = shutdown.cancelled() => {}
+        }
+    }
+
+    /// Waits until the shards are placed. Before that, every query would fail.
+    pub(crate) async fn wait_for_placement(&self, shutdown: &Shutdown) {
+        while !shutdown.is_triggered() && !self.cluster.map().is_placed() {
+            let _ = tokio::time::timeout(PLACEMENT_POLL_INTERVAL, shutdown.cancelled()).await;
+        }
+    }
+
+    /// Starts requesting and renewing leases.
+    pub(crate) fn acquire_leases(&self) {
+        match self.cluster.rule_leases(&self.own_address) {
+            Ok(leases) => *self.leases.write() = Some(leases),
+            Err(error) => tracing::error!(%error, "no rules are evaluated here"),
+        }
+    }
+
+    /// Releases all leases, so that other rulers take over without waiting for them to expire.
+    pub(crate) async fn release_leases(&self) {
+        let leases = self.leases.write().take();
+        if let Some(leases) = leases {
+            leases.stop().await;
+        }
+    }
+
+    async fn refresh(&self) -> Result<(), tricord_metadata_client::Error> {
+        let raw = self.cluster.rule_groups(METADATA_TIMEOUT).await?;
+        let former = self.stored.lock().parsed.clone();
+        let groups = Arc::clone(&raw);
+        let parsed = tricord_runtime::blocking(move || parse_changed(&groups, former)).await;
+        let mut stored = self.stored.lock();
+        if stored.raw.revision > raw.revision {
+            return Ok(());
+        }
+        (stored.raw, stored.parsed) = (raw, parsed);
+        drop(stored);
+        self.publish();
+        Ok(())
+    }
+
+    /// Recomputes `all`.
+    fn publish(&self) {
+        // Read both sources under the channel's lock, so that the later of two concurrent changes wins.
+        self.all.send_if_modified(|set| {
+            let stored = self.stored.lock();
+            let mut groups: GroupMap =
+                stored.parsed.iter().map(|(key, (_, group))| (key.clone(), Arc::clone(group))).collect();
+            drop(stored);
+            // A group from a file overrides a stored group with the same key.
+            groups.extend(self.files.read().iter().map(|(key, group)| (key.clone(), Arc::clone(group))));
+            let is_new = set.groups != groups;
+            if is_new {
+                *set = Arc::new(GroupSet { revision: set.revision + 1, groups });
+            }
+            is_new
+        });
+    }
+}
+
+/// Parses the groups in `raw`, reusing those in `former` whose revision is unchanged.
+fn parse_changed(raw: &RuleGroups, mut former: ParsedGroups) -> ParsedGroups {
+    let mut all = ParsedGroups::new();
+    for (key, group) in &raw.groups {
+        let (tenant, namespace) = (key.tenant.clone(), key.namespace.to_string());
+        let key = GroupKey { tenant, namespace, name: key.group.to_string() };
+        let known = former.remove(&key).filter(|(revision, _)| *revision == group.revision);
+        let read = known.or_else(|| match RuleGroup::read(&group.text) {
+            Ok(read) => Some((group.revision, Arc::new(read))),
+            Err(errors) => {
+                let why = errors.first().map(ToString::to_string).unwrap_or_default();
+                tracing::error!(group = %key, why, "a group of rules cannot be read by this build, and is left out");
+                None
+            }
+        });
+        if let Some(read) = read {
+            all.insert(key, read);
+        }
+    }
+    all
+}
+
+fn rule_key(key: &GroupKey) -> RuleKey {
+    RuleKey::new(key.tenant.clone(), &key.namespace, &key.name)
+}
+
+#[async_trait::async_trait]
+impl Groups for ClusterGroupStore {
+    async fn all(&self) -> Result<Arc<GroupSet>, Error> {
+        Ok(Arc::clone(&self.all.borrow()))
+    }
+
+    fn lease(&self, key: &GroupKey) -> Option<Instant> {
+        self.leases.read().as_ref()?.lease(&rule_key(key)).map(|lease| lease.until)
+    }
+
+    fn owner(&self, key: &GroupKey) -> Option<String> {
+        let stored = self.stored.lock();
+        let address = stored.raw.ruler(&rule_key(key)).filter(|address| *address != self.own_address)?;
+        Some(format!("{}://{address}", self.scheme))
+    }
+
+    async fn put(&self, key: GroupKey, group: Option<RuleGroup>) -> Result<(), Error> {
+        let is_same = |of: &GroupKey| of.tenant == key.tenant && of.namespace == key.namespace;
+        if self.files.read().keys().any(is_same) {
+            let text = format!(
+                "namespace {:?} is a file that --rule-files names: change its rules there",
+                key.namespace
+            );
+            return Err(Error::ReadOnly(text));
+        }
+        let text = group.map(|group| serde_yaml_ng::to_string(&group)).transpose();
+        let text = text.map_err(|error| Error::Refused(error.to_string()))?;
+        let put = self.cluster.set_rule_group(&rule_key(&key), None, text.as_deref(), METADATA_TIMEOUT).await;
+        put.map_err(|error| match error.kind {
+            ErrorKind::Invalid | ErrorKind::Limit | ErrorKind::Conflict => Error::Refused(error.message),
+            _ => Error::Unavailable(error.message),
+        })?;
+        // The next read must see the change.
+        self.refresh().await.map_err(|error| Error::Unavailable(error.message))
+    }
+
+    fn is_writable(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,80 @@
+//! Applies the Alertmanager URLs from the settings and the alerting configuration file, which is reloaded on change.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, anyhow};
+use tricord_alertmanager::{Config, Sender};
+use tricord_ruler::Ruler;
+
+use crate::config::file::read_text;
+use crate::config::{Content, RulesFile, Settings};
+use crate::server::process::Process;
+
+/// The text of the file, and the folder that its paths start from.
+#[derive(Clone, PartialEq)]
+struct AlertingFile {
+    text: String,
+    dir: PathBuf,
+}
+
+impl Content for AlertingFile {
+    type Rules = Config;
+    const NAME: &'static str = "settings for alerts";
+
+    fn read(path: &Path) -> Result<Self> {
+        let dir = path.parent().unwrap_or(Path::new("")).to_owned();
+        Ok(Self { text: read_text(path)?, dir })
+    }
+
+    fn rules(&self) -> Result<Config> {
+        Ok(Config::parse(&self.text, &self.dir)?)
+    }
+}
+
+/// The sources of the Alertmanager configuration.
+pub(super) struct AlertingSources {
+    urls: Vec<String>,
+    file: Option<RulesFile<AlertingFile>>,
+}
+
+impl AlertingSources {
+    /// Reads the file, if settings name one.
+    pub(super) fn open(settings: &Settings) -> Result<Self> {
+        let urls = settings.alertmanager.clone();
+        with_urls(Config::default(), &urls)?;
+        Ok(Self { file: RulesFile::open(&settings.alerting_config)?, urls })
+    }
+
+    /// Returns whether a URL or a configuration file is set.
+    pub(super) fn is_configured(&self) -> bool {
+        !self.urls.is_empty() || self.file.is_some()
+    }
+
+    /// Applies the configuration now and after each change of the file.
+    pub(super) fn follow(self, process: &mut Process, ruler: Ruler, sender: Sender, external_url: String) {
+        let Self { urls, file } = self;
+        let apply = move |config: Config| {
+            ruler.introduce(&external_url, config.external_labels());
+            match with_urls(config, &urls) {
+                Ok(config) => sender.apply(config),
+                // They were right at the start.
+                Err(error) => {
+                    tracing::error!(error = format!("{error:#}"), "alerts go where they went before")
+                }
+            }
+        };
+        match file {
+            Some(file) => {
+                file.follow(process, "tricord_alerting_config_last_reload_successful", apply);
+            }
+            None => apply(Config::default()),
+        }
+    }
+}
+
+fn with_urls(mut config: Config, urls: &[String]) -> Result<Config> {
+    for url in urls {
+        config.add_url(url).map_err(|error| anyhow!(error)).context("setting alertmanager")?;
+    }
+    Ok(config)
+}
