@@ -57,8 +57,8 @@ fuzz-promql: test-deps rocksdb ## random queries against Debian's Prometheus, ra
 		$(CARGO_TEST) --test integration differential -- --nocapture
 
 fuzz: SECONDS = 600
-fuzz: rocksdb ## fuzzes the decoders and parsers with libFuzzer (SECONDS=600 TARGET=promql)
-	scripts/fuzz.sh
+fuzz: rocksdb ## coverage-guided fuzzing of all decoders and parsers (SECONDS=600 TARGET=promql)
+	scripts/fuzz.sh $(SECONDS) $(TARGET)
 
 simulate: SEEDS = 1..20000
 simulate: rocksdb ## the shard protocol and placement under random faults (SEEDS=1..20000), with bugs put in on purpose

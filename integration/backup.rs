@@ -1,8 +1,8 @@
 //! Backups of clusters and of single processes: what comes back is what was there, and only whole backups come back.
 
-mod live;
-mod legacy_format;
 mod incremental;
+mod legacy_format;
+mod live;
 mod storage;
 mod storage_faults;
 

@@ -1,23 +1,23 @@
 //! Faults of real processes under load: what was acknowledged is kept, and the cluster heals by itself. A part of them
 //! runs with all tests; `make soak` runs the rest, for longer.
 
-mod overload;
 mod clocks;
-mod disks;
 mod corruption;
 mod disk_full;
+mod disks;
 pub(crate) mod log_oracle;
-mod slow_network;
 mod logs;
-mod shard_moves;
 mod network;
 pub(crate) mod oracle;
+mod overload;
 mod partitions;
 mod processes;
+mod rolling_upgrade;
+mod shard_moves;
+mod slow_network;
 mod soak;
 mod spans;
 mod traces;
-mod rolling_upgrade;
 
 use std::time::Duration;
 

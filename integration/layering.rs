@@ -20,7 +20,8 @@ fn cargo(args: &str) -> String {
 
 /// Returns the packages of the workspace as `cargo metadata` describes them.
 fn packages() -> Vec<serde_json::Value> {
-    let metadata: serde_json::Value = serde_json::from_str(&cargo("metadata --no-deps --format-version 1")).unwrap();
+    let metadata: serde_json::Value =
+        serde_json::from_str(&cargo("metadata --no-deps --format-version 1")).unwrap();
     metadata["packages"].as_array().unwrap().clone()
 }
 

@@ -1,15 +1,17 @@
 #!/bin/sh
-# Compiles test harnesses with little or no optimization (see .cargo/config.toml).
-#
-# A Cargo profile cannot do this: it applies to a package's library and its tests alike, so a second profile would compile every
-# library once more. With this wrapper, tests link the optimized libraries and run the optimized binary of `make build`.
+# Shortens compilation in two ways that a Cargo profile cannot express (see .cargo/config.toml).
 case " $* " in
-    *" --test "*) ;;
+    *" --test "*)
+        # A profile applies to a package's library and its tests alike, so a second profile for tests would compile every library
+        # again. Here only the test harness gets less optimization; it links the libraries and runs the binary of `make build`.
+        case "$CARGO_CRATE_NAME" in
+            # These tests compute for longer than it takes to optimize them.
+            tricord_storage | simulation) level=1 ;;
+            *) level=0 ;;
+        esac
+        exec "$@" -C opt-level="$level" -C debug-assertions=off -C lto=off
+        ;;
+    # A profile cannot set `lto` per package. Crates that are off the hot paths skip the second optimization pass (local ThinLTO).
+    *" opt-level=1 "*) exec "$@" -C lto=off ;;
     *) exec "$@" ;;
 esac
-case "$CARGO_CRATE_NAME" in
-    # These tests compute for longer than it takes to optimize them.
-    tricord_storage | simulation) level=1 ;;
-    *) level=0 ;;
-esac
-exec "$@" -C opt-level="$level" -C debug-assertions=off

@@ -25,7 +25,7 @@ use anyhow::{Context, Result};
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use tricord_model::{ByteSize, HumanDuration};
-use tricord_runtime::LogFormat;
+use tricord_telemetry::LogFormat;
 
 use crate::config::{CliOverrides, settings, web_config};
 use crate::server::process::Process;
@@ -116,7 +116,7 @@ pub fn run() -> ExitCode {
     os::disable_huge_pages();
     os::raise_open_file_limit();
     // Needed by HTTPS clients. Fails only if a provider is already installed.
-    let _ = tricord_runtime::crypto().install_default();
+    let _ = tricord_auth::crypto().install_default();
     let mut command = command();
     let matches = command.get_matches_mut();
     let overrides = match CliOverrides::read(&command, &matches) {
@@ -161,7 +161,7 @@ async fn dispatch(command: Command, overrides: &CliOverrides) -> Result<ExitCode
         Command::Config { page: true } => table::print(&settings::reference_doc())?,
         Command::Config { page: false } => {
             let mut settings = overrides.load_settings()?;
-            tricord_runtime::init_logging(settings.log_format, &settings.log, None)?;
+            tricord_telemetry::init_logging(settings.log_format, &settings.log, None)?;
             warn_of_unknown_variables();
             if settings.redact_passwords() {
                 tracing::warn!(
@@ -184,7 +184,7 @@ async fn dispatch(command: Command, overrides: &CliOverrides) -> Result<ExitCode
         }
         Command::LocalCluster(arguments) => {
             os::exit_with_parent(arguments.parent.pid)?;
-            tricord_runtime::init_logging(LogFormat::Text, "info", None)?;
+            tricord_telemetry::init_logging(LogFormat::Text, "info", None)?;
             local_cluster::run(&arguments, os::shutdown_on_signals()?).await?;
         }
         Command::All(parent) => run_role(Role::All, parent, overrides).await?,
@@ -198,7 +198,7 @@ async fn dispatch(command: Command, overrides: &CliOverrides) -> Result<ExitCode
 
 /// Logs only warnings and errors, for commands that print their result.
 fn init_command_logging() -> Result<()> {
-    Ok(tricord_runtime::init_logging(LogFormat::Text, "warn", None)?)
+    Ok(tricord_telemetry::init_logging(LogFormat::Text, "warn", None)?)
 }
 
 async fn run_role(role: Role, parent: Parent, overrides: &CliOverrides) -> Result<()> {
@@ -206,7 +206,7 @@ async fn run_role(role: Role, parent: Parent, overrides: &CliOverrides) -> Resul
     let process = Process::new(overrides.load_settings()?);
     let settings = &process.settings;
     let collected = settings.own_telemetry.then(|| process.collected.clone());
-    tricord_runtime::init_logging(settings.log_format, &settings.log, collected)?;
+    tricord_telemetry::init_logging(settings.log_format, &settings.log, collected)?;
     warn_of_unknown_variables();
     let shutdown = os::shutdown_on_signals()?;
     server::run(role, process, shutdown).await

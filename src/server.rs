@@ -25,11 +25,13 @@ use anyhow::{Context, Result, bail};
 use axum::Router;
 use tokio::net::TcpListener;
 use tonic::service::Routes;
+use tricord_auth::Authenticator;
+use tricord_http_server::{bind, serve_grpc};
 use tricord_ingester::{Ingester, SyslogAddress, SyslogListener};
 use tricord_metadata_client::{Cluster, NodeAddress};
 use tricord_proxy::Proxy;
 use tricord_querier::{Door, Querier};
-use tricord_runtime::{Shutdown, Web, bind, serve_grpc};
+use tricord_runtime::Shutdown;
 use tricord_wire::{DataNodeServer, Metadata, MetadataServer};
 
 use self::process::Process;
@@ -44,7 +46,7 @@ struct Sockets {
 }
 
 impl Sockets {
-    async fn bind(role: Role, settings: &Settings, web: &Web) -> Result<Self> {
+    async fn bind(role: Role, settings: &Settings, web: &Authenticator) -> Result<Self> {
         let http = bind(&settings.http_listen, "--http-listen").await?;
         let rpc = if role.stores() { Some(bind(&settings.rpc_listen, "--rpc-listen").await?) } else { None };
         let otlp = if role.has_ingester() {
@@ -221,7 +223,7 @@ async fn start(
     serve_rpc(process, rpc, grpc);
     let (mut local, mut replay_check) = (None, None);
     if matches!(role, Role::All | Role::Querier) {
-        let querier = start_querier(process, &door, &cluster, address).await?;
+        let querier = start_querier(role, process, &door, &cluster, address).await?;
         local = Some((querier.identity().node_id, querier.local()));
         replay_check = Some(querier.replay_check());
         // Nothing is sampled after no time, as nothing is past retention then.
@@ -273,6 +275,7 @@ async fn start_metadata(role: Role, process: &Process, address: &NodeAddress) ->
 }
 
 async fn start_querier(
+    role: Role,
     process: &Process,
     door: &Door,
     cluster: &Cluster,
@@ -285,6 +288,8 @@ async fn start_querier(
         memory: process.memory.clone(),
         health: process.health.clone(),
         address: address.clone(),
+        is_single_process: role == Role::All,
+        scheduler: process.scheduler.clone(),
     };
     tricord_querier::start_behind(door, config, deps, process.back.clone()).await.context("data node")
 }
@@ -300,6 +305,7 @@ fn start_ingester(
         cluster: cluster.clone(),
         metrics: process.metrics.clone(),
         memory: process.memory.clone(),
+        scheduler: process.scheduler.clone(),
     };
     let ingester = Ingester::new(process.settings.ingester.clone(), deps);
     // Before any listener: the first record must not slip past them.
@@ -327,7 +333,12 @@ fn start_ingester(
 fn start_proxy(process: &Process, cluster: &Cluster) -> Result<Proxy> {
     let config = process.settings.proxy_config();
     let (metrics, memory) = (process.metrics.clone(), process.memory.clone());
-    let deps = tricord_proxy::Deps { cluster: cluster.clone(), metrics, memory };
+    let deps = tricord_proxy::Deps {
+        cluster: cluster.clone(),
+        metrics,
+        memory,
+        scheduler: process.scheduler.clone(),
+    };
     let proxy = Proxy::new(config, deps).context("query proxy")?;
     let checked = proxy.clone();
     process.health.check("proxy", move || checked.ready());

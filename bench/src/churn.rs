@@ -6,11 +6,11 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde::Serialize;
 
+use crate::binaries::Programs;
 use crate::ingest::{self, Acked, CONNECTIONS};
 use crate::load::{Part, Scenario, Wire};
 use crate::pods::Renewed;
 use crate::proc;
-use crate::binaries::Programs;
 use crate::queries::{self, Query};
 use crate::server::{Kind, Server};
 

@@ -14,11 +14,11 @@ use self::compare_results::Likeness;
 pub(crate) use self::traffic::Traffic;
 use crate::ingest::{self, Acked, Load, TICKS_TOGETHER};
 use crate::load::{Scenario, Wire};
-use crate::suites::Bench;
 use crate::queries::{self, Answerer, Timing};
-use crate::wait_for_idle::wait_for_quiet;
 use crate::report::{median, number};
 use crate::server::{Kind, SETTLE_LIMIT};
+use crate::suites::Bench;
+use crate::wait_for_idle::wait_for_quiet;
 use crate::{replication, say};
 
 const SCENARIO: Scenario = Scenario::A;

@@ -83,7 +83,11 @@ impl Host {
     /// The same without series.
     fn bare(number: usize) -> Self {
         let seed = mix(number as u64 + 1);
-        Self { lines: Vec::new(), random: SplitMix64::seed_from_u64(seed), shift: (seed % 1000) as f64 / 1000.0 }
+        Self {
+            lines: Vec::new(),
+            random: SplitMix64::seed_from_u64(seed),
+            shift: (seed % 1000) as f64 / 1000.0,
+        }
     }
 
     fn first_value(&mut self, course: Course) -> f64 {

@@ -8,9 +8,9 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tricord_testkit::Client;
 
+use crate::binaries::Programs;
 use crate::load::{Part, Request, Scenario, Wire};
 use crate::proc;
-use crate::binaries::Programs;
 use crate::server::{Kind, Server};
 
 /// Connections that send at the same time.

@@ -1,9 +1,9 @@
 //! Part `logs`: the same lines to Tricord and to its peers by Loki's push, then the same questions by turns.
 
-mod results;
 mod lines;
 mod push;
 mod queries;
+mod results;
 mod server;
 
 use std::path::{Path, PathBuf};

@@ -1,33 +1,33 @@
 //! Runs Tricord beside VictoriaMetrics and Prometheus on this machine, by turns and with the same load, and prints
 //! tables of medians and ratios. docs/benchmarks.md says what is measured and how to read it.
 
-mod comparison;
+mod binaries;
 mod churn;
 mod cluster;
-mod replication;
+mod comparison;
 mod flags;
 mod fleet;
-mod noisy_tenant;
-mod scaling;
 mod ingest;
 mod label_queries;
 mod load;
 mod logs;
-mod suites;
+mod noisy_tenant;
 mod pods;
 mod proc;
-mod binaries;
 mod queries;
-mod wait_for_idle;
 mod random;
+mod replication;
 mod report;
 mod restart;
 mod rules;
+mod scaling;
 mod server;
+mod suites;
 mod summary;
 mod tenants;
 mod traces;
 mod victoria;
+mod wait_for_idle;
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -37,11 +37,11 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail};
 use clap::ArgMatches;
 
+use crate::binaries::Programs;
 use crate::flags::{command, scenario, wire};
 use crate::load::Scenario;
-use crate::suites::{Bench, Measured};
-use crate::binaries::Programs;
 use crate::server::Kind;
+use crate::suites::{Bench, Measured};
 
 const PARTS: &str = "ingest, query, cold, month, million, window, copies, cluster, growth, lists, churn, logs, tenants, rules";
 

@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 
 use crate::churn::{Hour, Quiet};
-use crate::replication::Copies;
 use crate::ingest::Round;
 use crate::label_queries::{Asked, Day};
 use crate::queries::Timing;
+use crate::replication::Copies;
 use crate::restart::{Answer, Restart};
 use crate::server::Kind;
 

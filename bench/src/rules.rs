@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 use tricord_testkit::{Client, RemoteSeries};
 
-use crate::proc;
 use crate::binaries::Programs;
+use crate::proc;
 use crate::server::{Kind, Server};
 
 const GROUPS: usize = 100;

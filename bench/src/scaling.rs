@@ -11,10 +11,10 @@ use anyhow::{Result, ensure};
 use self::step::Step;
 use crate::fleet::SERIES_PER_HOST;
 use crate::load::Scenario;
-use crate::suites::Bench;
-use crate::wait_for_idle::wait_for_quiet;
 use crate::report::{number, ratio};
 use crate::say;
+use crate::suites::Bench;
+use crate::wait_for_idle::wait_for_quiet;
 
 /// Samples of each series while the series grow: few, so that ten million are written within minutes.
 const TICKS: i64 = 5;

@@ -7,8 +7,8 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 use tricord_testkit::{Client, Process, START_LIMIT, eventually, free_base_port};
 
-use crate::load::Wire;
 use crate::binaries::Programs;
+use crate::load::Wire;
 use crate::{proc, victoria};
 
 /// How long a server may have no room for what is written.

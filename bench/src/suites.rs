@@ -7,16 +7,18 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-use crate::comparison::Results;
+use crate::binaries::Programs;
 use crate::cluster::Traffic;
+use crate::comparison::Results;
 use crate::ingest::Round;
 use crate::load::{Scenario, Wire};
-use crate::binaries::Programs;
 use crate::queries::Timing;
-use crate::wait_for_idle::wait_for_quiet;
 use crate::restart::Restart;
 use crate::server::{Kind, Server};
-use crate::{churn, replication, ingest, label_queries, logs, queries, report, restart, rules, say, tenants, traces};
+use crate::wait_for_idle::wait_for_quiet;
+use crate::{
+    churn, ingest, label_queries, logs, queries, replication, report, restart, rules, say, tenants, traces,
+};
 
 /// Everything that a run needs to know.
 pub(crate) struct Bench {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tricord_http_server::Cors;
 use tricord_model::{ByteSize, HumanDuration};
-use tricord_runtime::Cors;
 
 use crate::error::Error;
 use crate::translate::Translation;

@@ -8,7 +8,7 @@ use parking_lot::RwLock;
 use tokio::time::Instant;
 use tricord_metadata_client::{Cluster, TenantUse};
 use tricord_model::{ShardId, Tenant};
-use tricord_runtime::{MemoryBudget, Seldom, fair, now_ms};
+use tricord_runtime::{FairScheduler, LogLimiter, MemoryBudget, now_ms};
 use tricord_wire::{Error as WireError, ErrorKind};
 
 use crate::config::{Config, TenantLimits};
@@ -41,6 +41,8 @@ pub struct Deps {
     pub metrics: tricord_runtime::Metrics,
     /// The process' memory bound.
     pub memory: MemoryBudget,
+    /// The process' CPU scheduler, which all roles share.
+    pub scheduler: FairScheduler,
 }
 
 /// The ingester. Shared by its listeners.
@@ -56,7 +58,8 @@ pub struct Ingester {
     usage: Usage,
     /// Rates are measured on this clock.
     started: Instant,
-    told_failed: Seldom,
+    told_failed: LogLimiter,
+    scheduler: FairScheduler,
 }
 
 impl Ingester {
@@ -88,8 +91,9 @@ impl Ingester {
             log_rules: RwLock::default(),
             metrics,
             usage: Usage::new(&deps.metrics),
+            scheduler: deps.scheduler,
             started: Instant::now(),
-            told_failed: Seldom::every(LOG_INTERVAL),
+            told_failed: LogLimiter::new(LOG_INTERVAL),
             config,
         })
     }
@@ -131,9 +135,9 @@ impl Ingester {
         bytes: usize,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> R {
-        let _write = fair::Write::begin();
-        let tenant = tenant.clone();
-        let work = move || fair::writing_for(&tenant, work);
+        let _write = self.scheduler.begin_write();
+        let (scheduler, tenant) = (self.scheduler.clone(), tenant.clone());
+        let work = move || scheduler.run_write(&tenant, work);
         if bytes <= INLINE_BYTES { work() } else { tricord_runtime::blocking(work).await }
     }
 
@@ -258,7 +262,7 @@ impl Ingester {
         let worst = failed.iter().find(|(_, error)| error.retryable()).or(failed.iter().next());
         let Some((shard, first)) = worst else { return Ok(Outcome { written, rejected }) };
         let error = failure(&failed, *shard, first, written, rejected);
-        if let Some(others) = self.told_failed.happened() {
+        if let Some(others) = self.told_failed.should_log() {
             tracing::warn!(%error, others, "writes are not acknowledged");
         }
         Err(error)

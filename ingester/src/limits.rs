@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use tricord_model::{ByteSize, LimitOverrides, METRIC_NAME, Tenant, TenantOverrides};
 use tricord_routing::ShardMap;
-use tricord_runtime::{Rate, Rates};
+use tricord_runtime::{Rate, TokenBuckets};
 
 use crate::config::{Limits, TenantLimits};
 use crate::decode::labels::short;
@@ -24,7 +24,7 @@ const MAX_HOLD: Duration = Duration::from_secs(1);
 pub struct Limiter {
     limits: Limits,
     overrides: RwLock<Overrides>,
-    rates: Rates,
+    rates: TokenBuckets,
     /// Tenants whose last request had to wait.
     held_back: Mutex<HashMap<Tenant, HeldBack>>,
 }
@@ -48,7 +48,12 @@ impl Limiter {
     /// A limiter whose buckets are full.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
-        Self { limits, overrides: RwLock::default(), rates: Rates::default(), held_back: Mutex::default() }
+        Self {
+            limits,
+            overrides: RwLock::default(),
+            rates: TokenBuckets::default(),
+            held_back: Mutex::default(),
+        }
     }
 
     /// Takes over what a newer map says of single tenants.

@@ -299,7 +299,7 @@ impl Router {
         labels: &[(&str, &str)],
         data: &SeriesData<'_>,
     ) -> Option<(u128, ShardId)> {
-        tricord_runtime::fair::offer_processor();
+        tricord_runtime::fair_scheduler::maybe_yield();
         if let Some(reason) = misshapen(labels, &self.limits) {
             let rejected = &mut self.routed.misshapen;
             rejected.samples += if self.is_side { 0 } else { data.samples.len() as u64 };

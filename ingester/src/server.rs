@@ -17,7 +17,7 @@ pub struct Listeners {
     /// Syslog, one for each address.
     pub syslog: Vec<SyslogListener>,
     /// Who may come in by OTLP.
-    pub web: tricord_runtime::Web,
+    pub web: tricord_auth::Authenticator,
 }
 
 /// Serves OTLP and syslog until shutdown. Remote write, the text format and logs of other senders share the process' HTTP port through [`router`].
@@ -29,12 +29,12 @@ pub async fn run(
     listeners: Listeners,
     metrics: &tricord_runtime::Metrics,
     shutdown: Shutdown,
-) -> Result<(), tricord_runtime::Error> {
+) -> Result<(), tricord_http_server::Error> {
     let routes = router(Arc::clone(&ingester)).fallback(not_found);
-    let routes = tricord_runtime::telemetry::traced(routes, metrics);
+    let routes = tricord_http_server::traced(routes, metrics);
     let http =
-        tricord_runtime::serve_http(listeners.otlp_http, routes, shutdown.clone(), listeners.web.clone());
-    let grpc = tricord_runtime::serve_grpc(
+        tricord_http_server::serve_http(listeners.otlp_http, routes, shutdown.clone(), listeners.web.clone());
+    let grpc = tricord_http_server::serve_grpc(
         listeners.otlp_grpc,
         grpc_routes(Arc::clone(&ingester)),
         shutdown.clone(),

@@ -11,7 +11,7 @@ use tricord_model::{
     Batch, BatchView, Epoch, Labels, LabelsView, LogsChunk, NodeId, SeriesBatch, ShardId, Value,
 };
 use tricord_routing::{NodeInfo, NodeRole, ShardConfig, ShardMap};
-use tricord_runtime::{MemoryBudget, Rate, Rates};
+use tricord_runtime::{MemoryBudget, Rate, TokenBuckets};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error as WireError, ErrorKind, ResponseStream};
 
@@ -59,7 +59,7 @@ pub(crate) struct FakeNode {
     /// Bytes of each batch.
     pub(crate) sizes: Mutex<Vec<usize>>,
     /// What tenants may send, at a time that stands still.
-    pub(crate) rates: Rates,
+    pub(crate) rates: TokenBuckets,
     /// Whether it is of a build that counts no rates.
     pub(crate) is_old: AtomicBool,
     /// Labels by fingerprint, as they were sent.
@@ -291,14 +291,27 @@ pub(crate) fn setup(config: Config) -> Setup {
         cluster.set_local(NodeId(id), Arc::<FakeNode>::clone(node));
     }
     let (metrics, memory) = (tricord_runtime::Metrics::new(), MemoryBudget::new(1 << 30));
-    let deps = Deps { cluster: cluster.clone(), metrics: metrics.clone(), memory: memory.clone() };
+    let deps = Deps {
+        cluster: cluster.clone(),
+        metrics: metrics.clone(),
+        memory: memory.clone(),
+        scheduler: tricord_runtime::FairScheduler::new(),
+    };
     Setup { ingester: Ingester::new(config, deps), cluster, nodes, metrics, memory }
 }
 
 /// Another ingester before the same nodes.
 pub(crate) fn another(setup: &Setup, config: Config) -> Arc<Ingester> {
     let metrics = tricord_runtime::Metrics::new();
-    Ingester::new(config, Deps { cluster: setup.cluster.clone(), metrics, memory: setup.memory.clone() })
+    Ingester::new(
+        config,
+        Deps {
+            cluster: setup.cluster.clone(),
+            metrics,
+            memory: setup.memory.clone(),
+            scheduler: tricord_runtime::FairScheduler::new(),
+        },
+    )
 }
 
 impl Setup {

@@ -1,8 +1,8 @@
 //! The metadata group as operators meet it: lost disks, bootstrap, wrong addresses, and the way back from a lost majority.
 
 mod addresses;
-mod quorum_loss;
 mod members;
+mod quorum_loss;
 
 use std::process::{Command, Output};
 use std::time::Duration;

@@ -95,7 +95,8 @@ fn module_graph(root_file: &Path) -> Graph {
         })
         .collect();
     // A name that the root imports or re-exports belongs to the module that defines it.
-    let mut owners: BTreeMap<String, String> = modules.keys().map(|name| (name.clone(), name.clone())).collect();
+    let mut owners: BTreeMap<String, String> =
+        modules.keys().map(|name| (name.clone(), name.clone())).collect();
     for item in &root.items {
         let Item::Use(declaration) = item else { continue };
         for path in use_paths(&declaration.tree) {

@@ -4,15 +4,15 @@
 //! out; it fails the test unless [`known`] explains it by a change between Prometheus 2.42 and 3.14.
 //! `make test` runs a few seeds; `make fuzz-promql SEEDS=1..100 QUERIES=500` runs many.
 
-mod query_case;
 mod compare;
 mod data;
 mod grammar;
 mod known_differences;
 mod mutate;
+mod query_case;
 mod run;
-mod shrink;
 mod servers;
+mod shrink;
 mod wire;
 
 use anyhow::{Context, Result, ensure};

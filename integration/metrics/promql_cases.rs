@@ -4,8 +4,8 @@
 //!
 //! The cases are the project's own (`integration/cases`) and, where they are at hand, those of Prometheus.
 
-mod responses;
 mod corpus;
+mod responses;
 mod systems;
 
 use std::collections::BTreeMap;

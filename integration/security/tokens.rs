@@ -140,7 +140,12 @@ async fn issuer(key: &rcgen::KeyPair) -> Result<(String, tokio::task::JoinHandle
         .route("/keys", answer(keys));
     let server = tokio::spawn(async move {
         let shutdown = tricord_runtime::Shutdown::new();
-        let served = tricord_runtime::serve_http(listener, router, shutdown, tricord_runtime::Web::default());
+        let served = tricord_http_server::serve_http(
+            listener,
+            router,
+            shutdown,
+            tricord_auth::Authenticator::default(),
+        );
         served.await.expect("the issuer serves");
     });
     Ok((issuer, server))

@@ -13,7 +13,8 @@ use crate::all_signals_fixture::{Data, settings};
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 fn folder() -> PathBuf {
-    PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it")).join("integration/storage/released")
+    PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"))
+        .join("integration/storage/released")
 }
 
 fn tar(args: &[&str], archive: &Path, dir: &Path) -> Result<()> {

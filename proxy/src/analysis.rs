@@ -21,8 +21,8 @@ mod tests;
 mod tree;
 mod waits;
 
-use tricord_engine::Error;
 use tricord_model::SpanRecord;
+use tricord_proxy_engine::Error;
 use tricord_traceql::value::Kind;
 
 use clocks::Clocks;

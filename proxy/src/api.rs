@@ -65,6 +65,11 @@ fn router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
         .merge(ui::routes())
         .with_state(proxy.clone())
         .method_not_allowed_fallback(fallback::wrong_method);
-    let routes = serving::around(routes, proxy.config().cors().layer(), proxy.metrics().panics.clone());
+    let routes = serving::around(
+        routes,
+        proxy.scheduler().clone(),
+        proxy.config().cors().layer(),
+        proxy.metrics().panics.clone(),
+    );
     routes.merge(tempo::streaming::route(proxy)).merge(jaeger::storage::routes(proxy))
 }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tricord_engine::{Error, Settings};
 use tricord_fragment::QueryLimits;
+use tricord_http_server::Cors;
 use tricord_model::{ByteSize, HumanDuration, Retention, RetentionSettings};
-use tricord_runtime::Cors;
+use tricord_proxy_engine::{Error, Settings};
 
 /// Settings of the query proxy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

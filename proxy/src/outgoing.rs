@@ -14,8 +14,8 @@ use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
-use tricord_engine::Error;
-use tricord_engine::resources::{QueryResources, drop_aside};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::resources::{QueryResources, drop_aside};
 
 /// Text that is written part by part: appends the next part, and says whether there was one.
 pub(crate) type Parts = Box<dyn FnMut(&mut Vec<u8>) -> Result<bool, Error> + Send>;
@@ -245,8 +245,8 @@ impl Stream for Outgoing {
 
 #[cfg(test)]
 mod tests {
-    use tricord_engine::Metrics;
-    use tricord_engine::admission::AdmissionLimit;
+    use tricord_proxy_engine::Metrics;
+    use tricord_proxy_engine::admission::AdmissionLimit;
     use tricord_runtime::MemoryBudget;
 
     use super::*;

@@ -16,10 +16,10 @@ use bytes::Bytes;
 use futures::Stream;
 use prost::Message;
 use tokio::sync::mpsc;
-use tricord_engine::resources::QueryResources;
-use tricord_engine::series_reader::SeriesReader;
-use tricord_engine::{Error, Tenants};
 use tricord_model::{Labels, Points, with_regex_budget};
+use tricord_proxy_engine::resources::QueryResources;
+use tricord_proxy_engine::series_reader::SeriesReader;
+use tricord_proxy_engine::{Error, Tenants};
 
 use crate::outgoing::{self, TURN_ENDS_AFTER};
 use crate::panics::guard_task;

@@ -4,9 +4,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tricord_engine::scatter::Scatter;
-use tricord_engine::{Engine, Error, Settings};
 use tricord_metadata_client::Cluster;
+use tricord_proxy_engine::scatter::Scatter;
+use tricord_proxy_engine::{Engine, Error, Settings};
 
 use crate::config::Config;
 use crate::metrics::{Metrics, QueryLabels};
@@ -24,6 +24,8 @@ pub struct Deps {
     pub metrics: tricord_runtime::Metrics,
     /// The process' memory bound, of which queries and their answers may take a part.
     pub memory: tricord_runtime::MemoryBudget,
+    /// The process' CPU scheduler, which all roles share.
+    pub scheduler: tricord_runtime::FairScheduler,
 }
 
 /// The query proxy; clones are the same proxy.
@@ -40,6 +42,7 @@ struct Inner {
     tails: Arc<Semaphore>,
     /// Reports whether the data node in this process has replayed its WAL. Unset if the process has no data node.
     replay_check: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    scheduler: tricord_runtime::FairScheduler,
 }
 
 impl Proxy {
@@ -51,6 +54,7 @@ impl Proxy {
         let engine =
             Engine::new(config.engine_settings()?, deps.cluster.clone(), &deps.metrics, &deps.memory);
         Ok(Self(Arc::new(Inner {
+            scheduler: deps.scheduler,
             engine,
             config,
             metrics: Metrics::new(&deps.metrics),
@@ -140,5 +144,9 @@ impl Proxy {
     pub(crate) fn count(&self, kind: &'static str, outcome: &'static str, started: Instant) {
         self.metrics().queries.get_or_create(&QueryLabels { kind, outcome }).inc();
         self.metrics().query_seconds.observe(started.elapsed().as_secs_f64());
+    }
+
+    pub(crate) fn scheduler(&self) -> &tricord_runtime::FairScheduler {
+        &self.0.scheduler
     }
 }

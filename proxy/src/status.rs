@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tricord_engine::Error;
 use tricord_metadata_client::Cluster;
+use tricord_proxy_engine::Error;
 use tricord_view::ClusterView;
 
 /// How long an answer is given to others too.

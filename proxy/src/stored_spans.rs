@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use prost::Message;
-use tricord_engine::Error;
 use tricord_model::SpanRecord;
+use tricord_proxy_engine::Error;
 
 /// Spans that share a resource. All messages are as they were received.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -90,9 +90,9 @@ pub(crate) fn decode<M: Message + Default>(bytes: &Bytes) -> Result<M, Error> {
 mod tests {
     use opentelemetry_proto::tonic::resource::v1::Resource;
     use opentelemetry_proto::tonic::trace::v1::Span;
-    use tricord_engine::merge::trace::spans;
     use tricord_fragment::{Partial, PartialBody};
     use tricord_model::TraceId;
+    use tricord_proxy_engine::merge::trace::spans;
 
     use super::*;
 

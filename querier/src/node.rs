@@ -9,9 +9,10 @@ use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tricord_fragment::LocalNode;
+use tricord_http_server::Health;
 use tricord_metadata_client::{Cluster, Heartbeat, Identity, NodeAddress, ReplicaReport, Report};
 use tricord_model::HumanDuration;
-use tricord_runtime::{Health, MemoryBudget, Metrics as Registry, Rates, Shutdown, blocking};
+use tricord_runtime::{FairScheduler, MemoryBudget, Metrics as Registry, Shutdown, TokenBuckets, blocking};
 use tricord_wire::{DataNode, DataNodeServer};
 
 use crate::config::Config;
@@ -44,6 +45,8 @@ pub struct Deps {
     pub metrics: Registry,
     /// The process' memory bound.
     pub memory: MemoryBudget,
+    /// The process' CPU scheduler, which all roles share.
+    pub scheduler: FairScheduler,
     /// The process' readiness: `shards` is added to it.
     pub health: Health,
     /// Where others reach this node. The role is the process' (`querier`, or `all`).
@@ -115,6 +118,7 @@ pub async fn start_behind(
         config.max_concurrent_writes,
         config.write_timeout.into(),
         deps.memory.clone(),
+        deps.scheduler.clone(),
         &deps.metrics,
         metrics.clone(),
     );
@@ -122,16 +126,18 @@ pub async fn start_behind(
         replicas.clone(),
         config.max_concurrent_queries,
         config.max_queued_queries,
+        deps.scheduler.clone(),
         &deps.metrics,
         metrics.clone(),
     );
     let service = Arc::new(Service {
+        scheduler: deps.scheduler.clone(),
         replicas: replicas.clone(),
         writer,
         executor: Arc::new(executor),
         metrics: metrics.clone(),
         draining: draining.clone(),
-        rates: (Rates::default(), std::time::Instant::now()),
+        rates: (TokenBuckets::default(), std::time::Instant::now()),
     });
     door.open(service.clone());
     let (forgetting, until) = (service.clone(), running.clone());
@@ -238,7 +244,8 @@ pub async fn run(config: Config, listener: TcpListener, deps: Deps, shutdown: Sh
     let querier = start(config, deps, shutdown.clone()).await?;
     let routes = tonic::service::Routes::new(DataNodeServer::service(querier.service()));
     let served =
-        tricord_runtime::serve_grpc(listener, routes, shutdown, tricord_runtime::Web::default()).await;
+        tricord_http_server::serve_grpc(listener, routes, shutdown, tricord_auth::Authenticator::default())
+            .await;
     querier.stop().await?;
     served.map_err(|error| Error::Io(error.to_string()))
 }

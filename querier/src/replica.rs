@@ -30,7 +30,7 @@ use parking_lot::{Mutex, RwLock};
 use tricord_metadata_client::Cluster;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
 use tricord_replication::{Action, Answers, Links, RoleName, Shard, Timing};
-use tricord_runtime::{Seldom, Shutdown, Throttle};
+use tricord_runtime::{LogLimiter, Shutdown, Throttle};
 use tricord_wire::{Error, ErrorKind};
 
 pub(crate) use handle::{Acknowledged, ReplicaHandle};
@@ -68,8 +68,8 @@ pub(crate) struct Replicas {
     /// Taken before a shard's turn by whoever puts a snapshot in place.
     fills: tokio::sync::Semaphore,
     throttle: Throttle,
-    told_unanswered: Seldom,
-    told_unsent: Seldom,
+    told_unanswered: LogLimiter,
+    told_unsent: LogLimiter,
     /// Whether the machines know that the log has failed.
     log_failed: AtomicBool,
     /// Releases that are on their way.
@@ -125,8 +125,8 @@ impl Replicas {
             backups: Arc::new(tokio::sync::Semaphore::new(MAX_SNAPSHOTS)),
             fills: tokio::sync::Semaphore::new(MAX_FILLS),
             throttle: Throttle::new(parts.snapshot_bytes_per_s),
-            told_unanswered: Seldom::every(Duration::from_secs(10)),
-            told_unsent: Seldom::every(Duration::from_secs(10)),
+            told_unanswered: LogLimiter::new(Duration::from_secs(10)),
+            told_unsent: LogLimiter::new(Duration::from_secs(10)),
             log_failed: AtomicBool::new(false),
             releasing: AtomicUsize::new(0),
             stopping: AtomicBool::new(false),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use tricord_runtime::{Rate, Rates, blocking, fair, now_ms};
+use tricord_runtime::{FairScheduler, Rate, TokenBuckets, blocking, now_ms};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
 
@@ -26,7 +26,8 @@ pub(crate) struct Service {
     pub(crate) metrics: Metrics,
     pub(crate) draining: Arc<AtomicBool>,
     /// What tenants may send, of those whose rate is counted here, and the clock for it.
-    pub(crate) rates: (Rates, Instant),
+    pub(crate) rates: (TokenBuckets, Instant),
+    pub(crate) scheduler: FairScheduler,
 }
 
 #[async_trait::async_trait]
@@ -59,7 +60,7 @@ impl DataNode for Service {
     }
 
     async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error> {
-        let _write = fair::Write::begin();
+        let _write = self.scheduler.begin_write();
         self.replicas.replicate(request).await
     }
 

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use tricord_metadata_client::{Cluster, PrimaryMessage, PrimaryRequest};
 use tricord_model::{Epoch, Seq, ShardId, Tenant};
 use tricord_replication::RoleName;
-use tricord_runtime::{Seldom, Shutdown, blocking};
+use tricord_runtime::{LogLimiter, Shutdown, blocking};
 use tricord_storage as storage;
 use tricord_storage::traces::SpanEntry;
 use tricord_wire::Error;
@@ -63,7 +63,7 @@ struct State {
     rules: Arc<Rules>,
     sources: BTreeMap<ShardId, Source>,
     outbox: Outbox,
-    told: Seldom,
+    told: LogLimiter,
 }
 
 /// Counts the spans of the shards that this node leads, until shutdown.
@@ -86,7 +86,7 @@ async fn count(service: Arc<Service>, cluster: Cluster, config: SpanMetricsConfi
         rules: Arc::new(Rules::new(&config)),
         sources: BTreeMap::new(),
         outbox: Outbox::new(&config),
-        told: Seldom::every(Duration::from_secs(600)),
+        told: LogLimiter::new(Duration::from_secs(600)),
     };
     let mut began = Instant::now();
     loop {
@@ -170,7 +170,7 @@ impl State {
     /// How much was counted by service alone since the last call.
     fn take_over_limit(&mut self) -> u64 {
         let count = std::mem::take(&mut self.outbox.over_limit);
-        if count > 0 && self.told.happened().is_some() {
+        if count > 0 && self.told.should_log().is_some() {
             tracing::warn!(
                 spans = count,
                 "a tenant's spans have more sets of labels than querier.span_metrics.max_label_sets: new ones are \

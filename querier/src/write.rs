@@ -13,7 +13,9 @@ use tokio::time::{Instant, timeout_at};
 use tricord_model::codec::Reader;
 use tricord_model::{BatchView, Deletion, Epoch, Seq, ShardId, Tenant};
 use tricord_replication::{Refusal, Shard};
-use tricord_runtime::{MemoryBudget, Metrics as Registry, Pool, Reservation, fair, now_ms};
+use tricord_runtime::{
+    FairScheduler, MemoryBudget, Metrics as Registry, Pool, Reservation, fair_scheduler, now_ms,
+};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind};
 
@@ -37,6 +39,7 @@ pub(crate) struct Writer {
     memory: MemoryBudget,
     limit: Duration,
     metrics: Metrics,
+    scheduler: FairScheduler,
 }
 
 /// An entry on its way to the disks.
@@ -80,12 +83,14 @@ impl Writer {
         max_concurrent: usize,
         write_timeout: Duration,
         memory: MemoryBudget,
+        scheduler: FairScheduler,
         registry: &Registry,
         metrics: Metrics,
     ) -> Self {
         let threads = std::thread::available_parallelism().map_or(4, |n| n.get() + 2);
         Self {
             replicas,
+            scheduler,
             pool: Pool::observed("writes", threads, registry),
             in_flight: Arc::new(Semaphore::new(max_concurrent.max(1))),
             memory,
@@ -103,9 +108,10 @@ impl Writer {
         self.metrics.write_bytes.observe(bytes as f64);
         let shards: Vec<u32> = request.shards.iter().map(|part| part.shard).collect();
         let job = self.admit(tenant, bytes)?;
-        let _write = fair::Write::begin();
+        let _write = self.scheduler.begin_write();
+        let scheduler = self.scheduler.clone();
         let validate = move || {
-            fair::writing_for(&job.tenant, || {
+            scheduler.run_write(&job.tenant, || {
                 request.shards.into_iter().map(|part| job.start(part, request.internal)).collect()
             })
         };
@@ -229,7 +235,7 @@ impl Drop for WakeLog<'_> {
 impl Request {
     /// Validates one shard's part and appends it.
     fn start(&self, part: pb::ShardWrite, is_internal: bool) -> Started {
-        fair::offer_processor();
+        fair_scheduler::maybe_yield();
         self.try_start(part, is_internal).unwrap_or_else(Started::Failed)
     }
 

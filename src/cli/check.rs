@@ -91,7 +91,7 @@ async fn verify_backups(named: &Path) -> Result<(CheckReport, String)> {
 }
 
 fn look(dir: &Path) -> Result<CheckReport> {
-    tricord_runtime::init_logging(tricord_runtime::LogFormat::Text, "off", None)?;
+    tricord_telemetry::init_logging(tricord_telemetry::LogFormat::Text, "off", None)?;
     let _lock = lock(dir)?;
     let last = Cell::new(Instant::now());
     let progress = |progress: CheckProgress| {

@@ -18,7 +18,8 @@ use anyhow::Result;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tricord_model::{ByteSize, HumanDuration, LogRetention, SizeError, read_scalar};
-use tricord_runtime::{LogFormat, redact_url};
+use tricord_runtime::redact_url;
+use tricord_telemetry::LogFormat;
 
 pub(crate) use self::deprecated::{older_names, with_unit};
 pub(crate) use self::from_types::{Setting, all, flag};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use tricord_runtime::{Access, WebConfig, WebRules};
+use tricord_auth::{Access, WebConfig, WebRules};
 
 use crate::config::file::{self, RulesFile};
 

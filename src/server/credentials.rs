@@ -7,8 +7,9 @@ use std::time::Duration;
 use reqwest::Client;
 use reqwest::redirect::{Action, Attempt, Policy};
 use serde_json::Value;
+use tricord_auth::{Authenticator, KeySource};
 use tricord_metadata_client::{Cluster, convert};
-use tricord_runtime::{KeySource, Web, redact_url};
+use tricord_runtime::redact_url;
 
 use crate::server::process::Process;
 
@@ -45,7 +46,7 @@ pub(crate) fn follow(process: &mut Process, cluster: &Cluster) {
 }
 
 /// Takes over the tokens as they are now; answers whether anybody could say.
-async fn renew(cluster: Cluster, web: Web) -> bool {
+async fn renew(cluster: Cluster, web: Authenticator) -> bool {
     let Some(map) = cluster.status(RENEW_LIMIT).await.ok().and_then(|status| status.map) else {
         return false;
     };

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
+use tricord_auth::LastUse;
 use tricord_ingester::Ingester;
 use tricord_metadata_client::{Cluster, CredentialUse, NodeAddress, Report};
-use tricord_runtime::Used;
 
 use crate::server::process::Process;
 
@@ -26,11 +26,12 @@ pub(crate) fn start(process: &mut Process, cluster: Cluster, address: NodeAddres
     let (web, front) = (process.web.clone(), process.front.clone());
     let report = move || {
         let used = web.used();
-        for Used { name, secret, last_s } in &used {
+        for LastUse { name, secret, last_s } in &used {
             let label = UsedLabel { name: name.clone(), secret: secret.clone() };
             last_used.get_or_create(&label).set(*last_s);
         }
-        let credential = |Used { name, secret, last_s }| CredentialUse { name, secret, last_used_s: last_s };
+        let credential =
+            |LastUse { name, secret, last_s }| CredentialUse { name, secret, last_used_s: last_s };
         Report {
             tenants: ingester.tenants(),
             credentials: used.into_iter().map(credential).collect(),

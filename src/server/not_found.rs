@@ -13,7 +13,7 @@ pub(crate) async fn not_found(role: Role, request: Request) -> Response {
     let path = request.uri().path();
     let asks = |start: &&str| path.starts_with(start.trim_end_matches('/'));
     let is_write = tricord_ingester::is_for_writes(path) && !["/tempo/", "/jaeger/"].iter().any(asks);
-    if tricord_runtime::is_grpc(request.headers()) || is_write && role.has_ingester() {
+    if tricord_http_server::is_grpc(request.headers()) || is_write && role.has_ingester() {
         return tricord_ingester::not_found(request).await;
     }
     let why = match role {

@@ -11,8 +11,10 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use tricord_runtime::telemetry::Collected;
-use tricord_runtime::{Health, MemoryBudget, Metrics, Shutdown, Web};
+use tricord_auth::Authenticator;
+use tricord_http_server::Health;
+use tricord_runtime::{FairScheduler, MemoryBudget, Metrics, Shutdown};
+use tricord_telemetry::TelemetryBuffers;
 
 use crate::config::Settings;
 use crate::server::role::Role;
@@ -27,12 +29,13 @@ pub(crate) struct Process {
     pub(crate) metrics: Metrics,
     pub(crate) health: Health,
     pub(crate) memory: MemoryBudget,
+    pub(crate) scheduler: FairScheduler,
     /// Who may come in at the ports of users.
-    pub(crate) web: Web,
+    pub(crate) web: Authenticator,
     /// Who may come in at the port for other processes of the cluster.
-    pub(crate) peers: Web,
+    pub(crate) peers: Authenticator,
     /// Own spans and log lines that wait to be written.
-    pub(crate) collected: Collected,
+    pub(crate) collected: TelemetryBuffers,
     /// Ends what takes from users: listeners, rules, own telemetry.
     pub(crate) front: Shutdown,
     /// Ends what stores, once nothing can reach it any more.
@@ -62,9 +65,10 @@ impl Process {
         tricord_runtime::observe_process(&metrics);
         Self {
             memory: MemoryBudget::observed(settings.memory_limit.bytes(), &metrics),
-            collected: Collected::new(OWN_ITEMS, &metrics),
-            web: Web::tidying(normalize_path::tidy).counted(&metrics),
-            peers: Web::for_peers(rpc_authorization::is_authorized),
+            collected: TelemetryBuffers::new(OWN_ITEMS, &metrics),
+            web: Authenticator::with_path_normalizer(normalize_path::tidy).counted(&metrics),
+            peers: Authenticator::for_peers(rpc_authorization::is_authorized),
+            scheduler: FairScheduler::new(),
             health: Health::new(),
             front: Shutdown::new(),
             back: Shutdown::new(),
@@ -88,14 +92,14 @@ impl Process {
         let (opened, first) = (self.routes.clone(), self.health.router(&self.metrics).fallback(starting));
         let routes = move || opened.get().unwrap_or(&first).clone();
         let (shutdown, web) = (self.front.clone(), self.web.clone());
-        self.on_front(
-            async move { Ok(tricord_runtime::serve_changing(listener, routes, shutdown, web).await?) },
-        );
+        self.on_front(async move {
+            Ok(tricord_http_server::serve_changing(listener, routes, shutdown, web).await?)
+        });
     }
 
     /// Names the routes of what this process does. Only the first call counts.
     pub(crate) fn open(&self, role: Role, router: Router) {
-        let router = tricord_runtime::telemetry::traced(router, &self.metrics);
+        let router = tricord_http_server::traced(router, &self.metrics);
         let router = router.merge(self.health.router(&self.metrics));
         let router = router.fallback(move |request| not_found::not_found(role, request));
         // With their state, handlers get their layers once and not for each request.

@@ -9,8 +9,9 @@ use prost::Message;
 use tricord_ingester::Ingester;
 use tricord_metadata_client::Cluster;
 use tricord_model::Tenant;
-use tricord_runtime::telemetry::{self, Source};
-use tricord_runtime::{Metrics, OwnTelemetrySink};
+use tricord_runtime::Metrics;
+use tricord_telemetry::SelfMonitoringSink;
+use tricord_telemetry::Source;
 
 use crate::server::process::Process;
 
@@ -20,7 +21,7 @@ struct Sink {
 }
 
 #[async_trait::async_trait]
-impl OwnTelemetrySink for Sink {
+impl SelfMonitoringSink for Sink {
     async fn write_metrics(&self, exposition: String) {
         if let Err(error) = self.ingester.import_text(&self.tenant, &exposition).await {
             // The next snapshot has the same counters: nothing is lost but a point of the line.
@@ -44,7 +45,12 @@ impl OwnTelemetrySink for Sink {
 
 /// An ingester for a process that has none to offer. Its counts are not shown: they would look like users' data.
 pub(crate) fn own_ingester(process: &Process, cluster: Cluster) -> Arc<Ingester> {
-    let deps = tricord_ingester::Deps { cluster, metrics: Metrics::new(), memory: process.memory.clone() };
+    let deps = tricord_ingester::Deps {
+        cluster,
+        metrics: Metrics::new(),
+        memory: process.memory.clone(),
+        scheduler: process.scheduler.clone(),
+    };
     Ingester::internal(process.settings.ingester.clone(), deps)
 }
 
@@ -60,7 +66,7 @@ pub(crate) fn start(process: &mut Process, role: &str, instance: String, ingeste
     let (metrics, collected) = (process.metrics.clone(), process.collected.clone());
     let front = process.front.clone();
     process.on_front(async move {
-        telemetry::run(metrics, collected, source, sink, interval, front).await;
+        tricord_telemetry::run_self_monitoring(metrics, collected, source, sink, interval, front).await;
         Ok(())
     });
 }

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
+use crate::binaries::Programs;
 use crate::fleet::{Crowd, SERIES_PER_HOST};
 use crate::ingest::{self, Acked, CONNECTIONS};
 use crate::load::{SAMPLES_PER_REQUEST, Scenario, Wire, hosts_up};
 use crate::proc;
-use crate::binaries::Programs;
 use crate::queries::{self, Query};
 use crate::report::median;
 use crate::server::{Kind, Server, metric};

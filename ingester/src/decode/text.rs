@@ -38,7 +38,7 @@ pub fn decode(bytes: &[u8], options: &Options, allowance: &mut Allowance) -> Res
     // Some editors end lines with a carriage return alone.
     let end = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
     for (at, line) in bytes.split(|byte| *byte == end).enumerate() {
-        tricord_runtime::fair::offer_processor();
+        tricord_runtime::fair_scheduler::maybe_yield();
         allowance.charge(line.len())?;
         let read = match std::str::from_utf8(line) {
             Ok(text) => reader.line(saved::trim(text), allowance)?,

@@ -27,8 +27,8 @@ pub fn is_for_writes(path: &str) -> bool {
 /// The answer for a path that no protocol here has. A gRPC client is sent to the port for that.
 pub async fn not_found(request: Request) -> Response {
     let path = request.uri().path();
-    if tricord_runtime::is_grpc(request.headers()) {
-        return tricord_runtime::grpc_unimplemented(
+    if tricord_http_server::is_grpc(request.headers()) {
+        return tricord_http_server::grpc_unimplemented(
             "this port does not take that: OTLP over gRPC goes to --otlp-grpc-listen (port 4317 by default)",
         );
     }

@@ -49,8 +49,8 @@ pub fn routes(ingester: Arc<Ingester>) -> Routes {
 }
 
 async fn export(ingester: Arc<Ingester>, signal: Signal, request: Request) -> Response {
-    if !tricord_runtime::is_grpc(request.headers()) {
-        return tricord_runtime::grpc_only();
+    if !tricord_http_server::is_grpc(request.headers()) {
+        return tricord_http_server::grpc_only();
     }
     let observed = Observed::new(&ingester, "otlp_grpc");
     let tenant = request.headers().get(tricord_model::Tenant::HEADER).and_then(|name| name.to_str().ok());

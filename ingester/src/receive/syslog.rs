@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tricord_model::Tenant;
-use tricord_runtime::{Seldom, Shutdown, now_ms};
+use tricord_runtime::{LogLimiter, Shutdown, now_ms};
 
 use self::frames::Frame;
 use super::arrived::{self, Routing};
@@ -86,13 +86,13 @@ impl SyslogListener {
     ///
     /// # Errors
     /// When either cannot be had.
-    pub async fn bind(of: SyslogAddress) -> Result<Self, tricord_runtime::Error> {
+    pub async fn bind(of: SyslogAddress) -> Result<Self, tricord_http_server::Error> {
         const FLAG: &str = "--syslog-listen";
         let SyslogAddress { tenant, address } = of;
-        let tcp = tricord_runtime::bind(&address, FLAG).await?;
+        let tcp = tricord_http_server::bind(&address, FLAG).await?;
         // Of port 0 there are two free ones otherwise.
         let udp = async { UdpSocket::bind(tcp.local_addr()?).await }.await;
-        let refused = |source| tricord_runtime::Error::Listen { flag: FLAG, address, source };
+        let refused = |source| tricord_http_server::Error::Listen { flag: FLAG, address, source };
         Ok(Self { tenant, udp: udp.map_err(refused)?, tcp })
     }
 
@@ -237,7 +237,7 @@ pub fn split_messages(stream: &[u8], part: usize) -> Vec<Vec<u8>> {
 }
 
 async fn datagrams(ingester: &Ingester, socket: &UdpSocket, queue: &Queue) {
-    let (mut buffer, dropped) = (vec![0; MAX_DATAGRAM_BYTES], Seldom::every(TELL_EVERY));
+    let (mut buffer, dropped) = (vec![0; MAX_DATAGRAM_BYTES], LogLimiter::new(TELL_EVERY));
     loop {
         let Ok((read, from)) = socket.recv_from(&mut buffer).await else {
             tokio::time::sleep(AFTER_ERROR).await;
@@ -245,7 +245,7 @@ async fn datagrams(ingester: &Ingester, socket: &UdpSocket, queue: &Queue) {
         };
         if read > 0 && !queue.try_push(&buffer[..read], from.ip()) {
             ingester.metrics.rejected("overloaded", &Rejected { records: 1, ..Rejected::default() });
-            if let Some(others) = dropped.happened() {
+            if let Some(others) = dropped.should_log() {
                 tracing::warn!(others, "syslog over UDP comes faster than it is written, and is dropped");
             }
         }
@@ -259,7 +259,7 @@ async fn write_all(
     mut waiting: UnboundedReceiver<Waiting>,
     shutdown: Shutdown,
 ) {
-    let failed = Seldom::every(TELL_EVERY);
+    let failed = LogLimiter::new(TELL_EVERY);
     while let Some(first) = waiting.recv().await {
         let arrival_ns = now_ms().saturating_mul(1_000_000);
         let (mut size, mut batch) = (first.frame.bytes.len(), vec![first]);
@@ -298,7 +298,7 @@ async fn write_with_retries(
     ingester: &Ingester,
     tenant: &Tenant,
     batch: &MessageBatch,
-    failed: &Seldom,
+    failed: &LogLimiter,
     shutdown: &Shutdown,
 ) -> Result<Outcome, Error> {
     loop {
@@ -306,7 +306,7 @@ async fn write_with_retries(
             Ok(outcome) => return Ok(outcome),
             Err(error) => error,
         };
-        if let Some(others) = failed.happened() {
+        if let Some(others) = failed.should_log() {
             tracing::warn!(%error, others, "syslog is not written");
         }
         // During shutdown, each batch gets one attempt.

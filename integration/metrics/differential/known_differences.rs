@@ -7,8 +7,8 @@ mod values;
 use tricord_promql::ast::{Aggregate, AggregateOp, BinaryOp, Call, Expr, ExprKind};
 use tricord_promql::functions::Function;
 
-use super::query_case::{Asked, Mismatch, may_be_native};
 use super::compare::Point;
+use super::query_case::{Asked, Mismatch, may_be_native};
 
 /// A change between the versions.
 pub(super) struct Known {

@@ -10,14 +10,14 @@ use tricord_promql::ast::Expr;
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_testkit::Client;
 
-use super::query_case::Asked;
 use super::compare::{Answer, difference};
 use super::data::{DataSet, SPAN_S, START_S};
 use super::grammar::Grammar;
 use super::known_differences::{Known, explanation};
 use super::mutate::mutated;
-use super::shrink::{simpler, smaller};
+use super::query_case::Asked;
 use super::servers::{Sides, When};
+use super::shrink::{simpler, smaller};
 
 /// How many questions and data sets a difference is shrunk by.
 const MOST_QUESTIONS: usize = 600;

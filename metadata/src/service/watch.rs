@@ -9,7 +9,7 @@ use futures::stream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tricord_metadata_client::convert;
-use tricord_runtime::Counted;
+use tricord_runtime::GaugeGuard;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
@@ -31,7 +31,7 @@ struct Follower {
     rules: u64,
     /// Whether the caller heard anything yet.
     greeted: bool,
-    _counted: Counted,
+    _counted: GaugeGuard,
 }
 
 impl Member {
@@ -45,7 +45,7 @@ impl Member {
             version: request.version,
             rules: 0,
             greeted: false,
-            _counted: Counted::new(&self.metrics.watches),
+            _counted: GaugeGuard::new(&self.metrics.watches),
         };
         Ok(stream::unfold(Some(follower), next).boxed())
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tricord_runtime::Counted;
+use tricord_runtime::GaugeGuard;
 
 use crate::error::Error;
 use crate::metrics::Metrics;
@@ -48,7 +48,7 @@ struct Waiter {
 
 /// A query's permit; ends when dropped.
 pub struct Permit {
-    _running: Counted,
+    _running: GaugeGuard,
     turn: RunningSlot,
 }
 
@@ -124,7 +124,7 @@ impl Inner {
 
     fn permit(self: &Arc<Self>, tenant: String) -> Permit {
         let turn = RunningSlot { of: Arc::clone(self), tenant, is_quiet: false };
-        Permit { _running: Counted::new(&self.metrics.running), turn }
+        Permit { _running: GaugeGuard::new(&self.metrics.running), turn }
     }
 }
 
@@ -163,7 +163,7 @@ impl AdmissionLimit {
         };
         // What it may have meanwhile.
         self.0.dispatch_waiters();
-        let _queued = Counted::new(&self.0.metrics.queued);
+        let _queued = GaugeGuard::new(&self.0.metrics.queued);
         let left = deadline.saturating_duration_since(Instant::now());
         match tokio::time::timeout(left, &mut waiting).await {
             Ok(Ok(permit)) => Ok(permit),

@@ -13,7 +13,7 @@ use tricord_promql::eval::{
     EvalError, EvalOptions, EvalStats, Evaluated, StepSamples, evaluate, finish_columns, has_order,
 };
 use tricord_promql::value::{Annotations, Column, Grid, QueryValue};
-use tricord_runtime::fair;
+use tricord_runtime::fair_scheduler;
 
 use crate::context::QueryContext;
 use crate::engine::Engine;
@@ -378,7 +378,7 @@ fn is_heavy(rest: &Expr, series: usize, grid: Grid) -> bool {
 fn in_order(value: QueryValue, is_ordered: bool) -> QueryValue {
     match value {
         QueryValue::Vector(mut columns) if !is_ordered => {
-            fair::sort_by(&mut columns, |a, b| a.labels.cmp(&b.labels));
+            fair_scheduler::sort_by(&mut columns, |a, b| a.labels.cmp(&b.labels));
             QueryValue::Vector(columns)
         }
         other => other,

@@ -62,11 +62,8 @@ pub async fn promql(
 /// As [`promql`].
 pub async fn logql(engine: &Engine, tenants: &[Tenant], text: &str, grid: Grid) -> Result<QueryValue, Error> {
     let nanos = |ms: i64| ms.saturating_mul(NANOS_PER_MS);
-    let steps = log_metric::Steps {
-        start_ns: nanos(grid.start_ms),
-        end_ns: nanos(grid.end_ms),
-        step_ns: nanos(grid.step_ms),
-    };
+    let steps =
+        tricord_series::StepGrid::from_range(nanos(grid.start_ms), nanos(grid.end_ms), nanos(grid.step_ms));
     let context = context(engine, tenants)?;
     let LogqlExpr::Metric(expr) = tricord_logql::parse(text)? else {
         return Err(Error::BadData("the query answers lines, not numbers".to_owned()));
@@ -106,11 +103,11 @@ pub async fn traceql(
     let Body::Series(series) = query.body else {
         return Err(Error::BadData("the query finds spans: put `| rate()` behind it".to_owned()));
     };
-    let times = trace_metric::Grid {
-        first_ns: grid.start_ms.saturating_mul(NANOS_PER_MS),
-        step_ns: grid.step_ms.max(1).saturating_mul(NANOS_PER_MS),
-        points: grid.steps(),
-    };
+    let times = tricord_series::StepGrid::with_points(
+        grid.start_ms.saturating_mul(NANOS_PER_MS),
+        grid.step_ms.max(1).saturating_mul(NANOS_PER_MS),
+        grid.steps(),
+    );
     let queries = TraceQueryExecutor::start(engine, context(engine, tenants)?).await?;
     let column = |line: trace_metric::Line| {
         let texts: Vec<String> = line.labels.iter().map(|(_, value)| text_of(value)).collect();

@@ -21,7 +21,7 @@ use tricord_fragment::{Fragment, FragmentStats, Partial};
 use tricord_metadata_client::Cluster;
 use tricord_model::{Epoch, NodeId, ShardId, Tenant, TraceId};
 use tricord_routing::{ShardMap, target_shard, trace_shard};
-use tricord_runtime::{MemoryBudget, Seldom};
+use tricord_runtime::{LogLimiter, MemoryBudget};
 use tricord_wire::ErrorKind as WireKind;
 
 use crate::error::{Error, timed_out};
@@ -140,7 +140,7 @@ pub struct Scatter {
     turn: AtomicU64,
     hedges: hedge::HedgeBudget,
     recent: hedge::LatencyTracker,
-    told_missing: Seldom,
+    told_missing: LogLimiter,
 }
 
 impl Scatter {
@@ -158,7 +158,7 @@ impl Scatter {
             turn: AtomicU64::new(0),
             hedges: hedge::HedgeBudget::default(),
             recent: hedge::LatencyTracker::default(),
-            told_missing: Seldom::every(LOG_INTERVAL),
+            told_missing: LogLimiter::new(LOG_INTERVAL),
         }
     }
 
@@ -234,7 +234,7 @@ impl Scatter {
         self.metrics.missing_shards.inc_by(absent.len() as u64);
         self.metrics.behind_shards.inc_by(behind.len() as u64);
         if !missing.is_empty()
-            && let Some(others) = self.told_missing.happened()
+            && let Some(others) = self.told_missing.should_log()
         {
             let (absent, behind) = (shard_numbers(&absent), shard_numbers(&behind));
             tracing::warn!(

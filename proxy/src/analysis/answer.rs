@@ -1,7 +1,7 @@
 //! The analysis of a trace, as it is answered.
 
 use serde::Serialize;
-use tricord_engine::Error;
+use tricord_proxy_engine::Error;
 
 use super::Reading;
 use super::errors::Failures;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
 use serde::Serialize;
-use tricord_engine::Error;
+use tricord_proxy_engine::Error;
 
 use super::Reading;
 use super::message::Message;

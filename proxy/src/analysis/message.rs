@@ -2,8 +2,8 @@
 
 use opentelemetry_proto::tonic::trace::v1::Span;
 use serde::Serialize;
-use tricord_engine::Error;
 use tricord_model::SpanRecord;
+use tricord_proxy_engine::Error;
 
 use super::spans::{shortened, text};
 use crate::stored_spans::decode;

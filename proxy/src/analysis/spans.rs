@@ -8,9 +8,9 @@ use foldhash::fast::RandomState;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
 use opentelemetry_proto::tonic::resource::v1::Resource;
-use tricord_engine::Error;
 use tricord_model::SpanRecord;
 use tricord_model::protobuf::{self, Fields};
+use tricord_proxy_engine::Error;
 use tricord_traceql::spans::{Head, SERVICE_NAME};
 use tricord_traceql::value::{Kind, Status};
 

@@ -2,8 +2,8 @@
 
 use axum::extract::{Path, State};
 use serde::Serialize;
-use tricord_engine::Error;
-use tricord_engine::resources::QueryResources;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::resources::QueryResources;
 
 use super::context::RequestContext;
 use super::reply::{ErrorReply, Reply};

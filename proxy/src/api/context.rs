@@ -4,8 +4,8 @@ use axum::body::to_bytes;
 use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderMap, Method};
 use axum::response::Response;
-use tricord_engine::{Error, Tenants};
 use tricord_model::Tenant;
+use tricord_proxy_engine::{Error, Tenants};
 use tricord_runtime::now_ms;
 
 use super::form::Form;

@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use tricord_engine::Error;
-use tricord_engine::execution_stats::ExecutionStats;
-use tricord_engine::plan::tree::Step;
-use tricord_engine::scatter::CallReport;
 use tricord_fragment::FragmentStats;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::execution_stats::ExecutionStats;
+use tricord_proxy_engine::plan::tree::Step;
+use tricord_proxy_engine::scatter::CallReport;
 
 use super::context::RequestContext;
 

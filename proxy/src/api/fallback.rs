@@ -3,7 +3,7 @@
 use axum::extract::OriginalUri;
 use axum::http::{Method, StatusCode};
 use axum::response::Response;
-use tricord_engine::Error;
+use tricord_proxy_engine::Error;
 
 use super::reply::respond;
 

@@ -22,8 +22,8 @@ use tonic::server::NamedService;
 use tonic::{Code, Status};
 use tower::Service;
 use tracing::Instrument;
-use tricord_engine::scatter::MissingShard;
-use tricord_engine::{Error, ErrorKind};
+use tricord_proxy_engine::scatter::MissingShard;
+use tricord_proxy_engine::{Error, ErrorKind};
 
 use super::context::RequestContext;
 use super::fallback::missing;
@@ -52,7 +52,7 @@ where
 }
 
 async fn grpc_only(OriginalUri(uri): OriginalUri, request: Request, next: Next) -> Response {
-    match tricord_runtime::is_grpc(request.headers()) {
+    match tricord_http_server::is_grpc(request.headers()) {
         true => next.run(request).await,
         false => missing(format!("{} takes gRPC alone", uri.path())),
     }

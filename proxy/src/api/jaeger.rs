@@ -16,7 +16,7 @@ mod v3;
 use axum::Router;
 use axum::http::Uri;
 use axum::routing::{get, post};
-use tricord_engine::Error;
+use tricord_proxy_engine::Error;
 
 use super::context::RequestContext;
 use crate::state::Proxy;

@@ -18,7 +18,7 @@ mod volume;
 use axum::Router;
 use axum::extract::OriginalUri;
 use axum::routing::{MethodRouter, get};
-use tricord_engine::Error;
+use tricord_proxy_engine::Error;
 
 use super::context::RequestContext;
 use super::fallback::otlp_hint;

@@ -1,8 +1,8 @@
 //! Parameters of a request: query string and form body, and the texts for times and durations of Prometheus' API.
 
 use percent_encoding::percent_decode;
-use tricord_engine::Error;
 use tricord_model::units_ms;
+use tricord_proxy_engine::Error;
 
 /// Name and value pairs; those of a form body come before those of the query string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use tricord_engine::Error;
-use tricord_engine::delete::delete;
 use tricord_model::Deletion;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::delete::delete;
 use tricord_runtime::now_ms;
 use tricord_traceql::ast::Body;
 

@@ -3,10 +3,10 @@
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use tricord_engine::Error;
-use tricord_engine::resources::QueryResources;
-use tricord_engine::scatter::{MissingShard, missing_text, shard_ranges};
 use tricord_promql::value::Annotations;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::resources::QueryResources;
+use tricord_proxy_engine::scatter::{MissingShard, missing_text, shard_ranges};
 
 use crate::http_status::HttpStatus;
 use crate::outgoing::{self, Parts, chain, whole};
@@ -175,8 +175,8 @@ impl IntoResponse for ErrorReply {
 
 #[cfg(test)]
 mod tests {
-    use tricord_engine::scatter::MissingReason;
     use tricord_model::ShardId;
+    use tricord_proxy_engine::scatter::MissingReason;
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use tricord_engine::resources::QueryResources;
-use tricord_engine::scatter::MissingShard;
+use tricord_proxy_engine::resources::QueryResources;
+use tricord_proxy_engine::scatter::MissingShard;
 
 use super::reply::{name_left_out, name_missing, respond};
 use crate::outgoing::{self, Parts, whole};

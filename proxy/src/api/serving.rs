@@ -20,18 +20,25 @@ use tower::util::MapResponse;
 use tower::{Layer, Service};
 use tower_http::compression::Compression;
 use tower_http::cors::CorsLayer;
+use tricord_http_server::Cors;
 use tricord_model::Tenant;
-use tricord_runtime::{Cors, fair};
+use tricord_runtime::{FairScheduler, fair_scheduler};
 
 use super::reply::respond;
 use crate::panics::{guard_body, record_panic};
 
 /// Has what requests compute count for their tenant, so that no other one waits for that; turns panics into answers, and counts
 /// them; compresses answers for those who take that; and tells browsers which pages may read them.
-pub(super) fn around(routes: Router, cors: Option<CorsLayer>, panics: Counter) -> Router {
+pub(super) fn around(
+    routes: Router,
+    scheduler: FairScheduler,
+    cors: Option<CorsLayer>,
+    panics: Counter,
+) -> Router {
     let cors = cors.map(Arc::new);
     routes.layer(layer_fn(move |route| Serving {
         route: Compression::new(MapResponse::new(route, fuse_body as FuseBodyFn)).gzip(true),
+        scheduler: scheduler.clone(),
         cors: cors.clone(),
         panics: panics.clone(),
     }))
@@ -49,6 +56,7 @@ struct Serving {
     route: Compression<MapResponse<Route, FuseBodyFn>>,
     cors: Option<Arc<CorsLayer>>,
     panics: Counter,
+    scheduler: FairScheduler,
 }
 
 impl Service<Request> for Serving {
@@ -68,7 +76,8 @@ impl Service<Request> for Serving {
         }
         let (varies, tenant) =
             (self.cors.is_some(), request.headers().get(Tenant::HEADER).and_then(|name| name.to_str().ok()));
-        let (asker, panics) = (fair::asker_of(tenant.unwrap_or(Tenant::DEFAULT)), self.panics.clone());
+        let (tenant, panics) =
+            (self.scheduler.context(tenant.unwrap_or(Tenant::DEFAULT)), self.panics.clone());
         let body_panics = panics.clone();
         let answer = self.route.call(request).map_ok(move |mut answer| {
             if varies {
@@ -79,7 +88,7 @@ impl Service<Request> for Serving {
         let answer = AssertUnwindSafe(answer)
             .catch_unwind()
             .unwrap_or_else(move |panic| Ok(respond(&record_panic(&*panic, &panics))));
-        Box::pin(fair::working_on(asker, answer))
+        Box::pin(fair_scheduler::with_tenant(tenant, answer))
     }
 }
 
@@ -102,7 +111,8 @@ mod tests {
             Body::from_stream(chunks.map(Ok::<_, Infallible>))
         };
         let panics: Counter = Counter::default();
-        let router = around(Router::new().route("/", get(handler)), None, panics.clone());
+        let router =
+            around(Router::new().route("/", get(handler)), FairScheduler::new(), None, panics.clone());
         let request = Request::builder().uri("/").header(header::ACCEPT_ENCODING, encoding);
         let response = router.oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
         assert_eq!(response.headers().contains_key(header::CONTENT_ENCODING), encoding == "gzip");

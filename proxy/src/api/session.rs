@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use tricord_engine::logql::LogQueryExecutor;
-use tricord_engine::traceql::TraceQueryExecutor;
-use tricord_engine::{Error, QueryContext};
+use tricord_proxy_engine::logql::LogQueryExecutor;
+use tricord_proxy_engine::traceql::TraceQueryExecutor;
+use tricord_proxy_engine::{Error, QueryContext};
 
 use super::context::RequestContext;
 use super::reply::Reply;

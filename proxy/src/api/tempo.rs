@@ -18,7 +18,7 @@ use axum::Router;
 use axum::http::Uri;
 use axum::routing::get;
 use serde_json::json;
-use tricord_engine::Error;
+use tricord_proxy_engine::Error;
 
 use super::context::RequestContext;
 use super::response::ApiResponse;

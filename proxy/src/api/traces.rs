@@ -1,9 +1,9 @@
 //! Trace ids, limits and names that the Tempo and Jaeger APIs share.
 
-use tricord_engine::Error;
-use tricord_engine::traceql::SERVICE_NAME;
 use tricord_fragment::trace::Field;
 use tricord_model::TraceId;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::traceql::SERVICE_NAME;
 
 /// The most traces that one search may ask for.
 pub(super) const MAX_TRACES: u64 = 10_000;

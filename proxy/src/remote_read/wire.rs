@@ -1,8 +1,8 @@
 //! The messages of remote read, and what they are in Tricord's own terms.
 
-use tricord_engine::Error;
 use tricord_fragment::LabelQuery;
 use tricord_model::{BucketSpan, FloatHistogram, Labels, MatchOp, Matcher};
+use tricord_proxy_engine::Error;
 
 /// The messages, as prost generates them from `proto/`.
 #[allow(missing_docs, unreachable_pub, dead_code, clippy::all, clippy::pedantic)]

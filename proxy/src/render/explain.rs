@@ -6,10 +6,10 @@ mod spans;
 
 use std::fmt::Write as _;
 
-use tricord_engine::plan::tree::{ExecutionSite, Step};
-use tricord_engine::promql::{PartReport, QueryResult, Timings};
-use tricord_engine::scatter::CallReport;
 use tricord_model::moment;
+use tricord_proxy_engine::plan::tree::{ExecutionSite, Step};
+use tricord_proxy_engine::promql::{PartReport, QueryResult, Timings};
+use tricord_proxy_engine::scatter::CallReport;
 use tricord_view::many;
 
 pub use parts::{ExplainedParts, explain_parts};
@@ -144,8 +144,8 @@ fn bytes(bytes: u64, what: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tricord_engine::plan::tree::Read;
     use tricord_fragment::LabelQuery;
+    use tricord_proxy_engine::plan::tree::Read;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::Write as _;
 
-use tricord_engine::Error;
+use tricord_proxy_engine::Error;
 
 /// The bytes that a string must not have as they are. Those of longer characters are all above these.
 static IS_ESCAPED: [bool; 256] = {

@@ -13,7 +13,6 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tower::ServiceExt;
-use tricord_engine::Metrics;
 use tricord_fragment::trace::TraceSummary;
 use tricord_fragment::{
     Cardinality, Fragment, FragmentBody, FragmentStats, LabelQuery, Partial, PartialBody,
@@ -28,6 +27,7 @@ use tricord_promql::eval::{
 };
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{Selection, Storage, StorageError};
+use tricord_proxy_engine::Metrics;
 use tricord_routing::{NodeInfo, NodeRole, ShardConfig, ShardMap, series_shard};
 use tricord_runtime::MemoryBudget;
 use tricord_wire::proto::datanode as pb;
@@ -370,7 +370,12 @@ impl FakeCluster {
             ..config
         };
         let (metrics, memory) = (tricord_runtime::Metrics::new(), MemoryBudget::new(memory));
-        let deps = Deps { cluster: cluster.clone(), metrics, memory: memory.clone() };
+        let deps = Deps {
+            cluster: cluster.clone(),
+            metrics,
+            memory: memory.clone(),
+            scheduler: tricord_runtime::FairScheduler::new(),
+        };
         let proxy = Proxy::new(config, deps).unwrap();
         Self {
             nodes: fakes,

@@ -8,8 +8,8 @@ use tokio::time::timeout;
 use tracing::{Instrument, Span};
 use tricord_fragment::{Fragment, LocalNode, Partial};
 use tricord_model::{Epoch, ShardId, Tenant};
-use tricord_runtime::telemetry::current_traceparent;
-use tricord_runtime::{Metrics as Registry, fair};
+use tricord_runtime::{FairScheduler, Metrics as Registry, fair_scheduler};
+use tricord_telemetry::current_traceparent;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
@@ -51,6 +51,7 @@ pub(crate) struct FragmentExecutor {
     /// New fragments are rejected while this many are waiting for a thread.
     max_queued: usize,
     metrics: Metrics,
+    scheduler: FairScheduler,
 }
 
 impl FragmentExecutor {
@@ -59,11 +60,12 @@ impl FragmentExecutor {
         replicas: Arc<Replicas>,
         max_concurrent: usize,
         max_queued: usize,
+        scheduler: FairScheduler,
         registry: &Registry,
         metrics: Metrics,
     ) -> Self {
         let threads = Threads::new(max_concurrent, registry);
-        Self { replicas, threads, fast_path: Arc::default(), max_queued, metrics }
+        Self { replicas, threads, scheduler, fast_path: Arc::default(), max_queued, metrics }
     }
 
     /// Executes the fragment of a request and records its metrics.
@@ -73,7 +75,8 @@ impl FragmentExecutor {
     ) -> Result<ResponseStream<pb::ExecuteChunk>, Error> {
         let started = Instant::now();
         let span = request_span(&request.tenant, &request.traceparent, request.shards.len());
-        let result = fair::working_for(&request.tenant, self.run(&request)).instrument(span).await;
+        let tenant = self.scheduler.context(&request.tenant);
+        let result = fair_scheduler::with_tenant(tenant, self.run(&request)).instrument(span).await;
         self.count(result.as_ref().map(|answer| answer.len() as u64), started);
         result.map(EncodedResponse::into_messages)
     }
@@ -146,7 +149,8 @@ impl FragmentExecutor {
                 .ok()?
                 .at_once(context.started + INLINE_TIME_BUDGET)
         };
-        let mut partial = self.threads.computing.run_at_once(context.tenant, work)??;
+        let tenant = self.scheduler.context(context.tenant.as_str());
+        let mut partial = self.threads.computing.run_at_once(tenant.as_ref(), work)??;
         let took = context.started.elapsed();
         self.fast_path.end(context.fingerprint?, took);
         partial.stats.micros = took.as_micros() as u64;
@@ -168,7 +172,7 @@ impl FragmentExecutor {
         let finish = move |task: &Task| {
             let mut partial = task.finish()?;
             partial.stats.micros = started.elapsed().as_micros() as u64;
-            fair::let_others_pass();
+            fair_scheduler::yield_if_throttled();
             let answer = EncodedResponse::new(partial, max_bytes, encoding)?;
             // In batches, on threads that have just woken, it takes half as long again as at once.
             if let Some((fingerprint, took)) = fingerprint.zip(task.computed()) {

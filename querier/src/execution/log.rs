@@ -11,10 +11,11 @@ use tricord_fragment::log::{
 };
 use tricord_fragment::{Fragment, FragmentStats, Partial, PartialBody};
 use tricord_logql::ast::{Expr, Grouping, LogExpr, MetricExpr};
-use tricord_logql::metric::{Folder, Part, Steps};
+use tricord_logql::metric::{Folder, Part};
 use tricord_logql::parse_checked;
 use tricord_logql::pipeline::{self, Needs, Pipeline, Text};
 use tricord_model::Labels;
+use tricord_series::StepGrid;
 use tricord_storage::Reader;
 use tricord_storage::events::{MINUTE_NS, Needle, Search};
 use tricord_storage::logs::{LogsNeedle, LogsQuery, StreamCounts};
@@ -71,7 +72,7 @@ pub(super) fn series(reader: &Reader, fragment: &Fragment, query: &LogSeriesQuer
     };
     let groups = query.groups.clone().map(|(without, labels)| Grouping { without, labels });
     let part = Part { range, groups, by_names: query.by_names };
-    let steps = Steps { start_ns: query.start_ns, end_ns: query.end_ns, step_ns: query.step_ns };
+    let steps = StepGrid::from_range(query.start_ns, query.end_ns, query.step_ns);
     let folder = Folder::new(&part, steps);
     let (after_ns, until_ns) = folder.times();
     let pipeline = Pipeline::of_range(&part.range, &folder.needs(), now_ns(fragment));

@@ -16,7 +16,7 @@ use tricord_promql::eval::{self, AggregateParam, EvalError, EvalOptions, NoSourc
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{Selection, Storage, StorageError};
 use tricord_promql::value::Grid;
-use tricord_runtime::fair;
+use tricord_runtime::fair_scheduler;
 use tricord_wire::ErrorKind;
 
 use super::Error;
@@ -123,14 +123,14 @@ impl Storage for Samples<'_> {
         })?;
         self.budget.read(&series).map_err(StorageError::Limit)?;
         if !selection.any_order && self.last.is_none() {
-            fair::sort_by(&mut series, |(a, _), (b, _)| a.cmp(b));
+            fair_scheduler::sort_by(&mut series, |(a, _), (b, _)| a.cmp(b));
         }
         Ok(series)
     }
 
     fn between(&self) {
         self.reader.look_at_clock();
-        fair::let_others_pass();
+        fair_scheduler::yield_if_throttled();
     }
 }
 

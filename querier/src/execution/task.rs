@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
 use tricord_model::{ShardId, Tenant};
-use tricord_runtime::fair;
+use tricord_runtime::fair_scheduler;
 use tricord_storage::{Reader, Store};
 use tricord_wire::Error;
 
@@ -185,12 +185,12 @@ impl Task {
         loop {
             if worked.is_some()
                 && self.next.load(Ordering::Relaxed) < self.shards.len()
-                && fair::should_step_back()
+                && fair_scheduler::should_deprioritize()
             {
                 progress = Progress::StepsBack;
                 break;
             }
-            fair::let_others_pass();
+            fair_scheduler::yield_if_throttled();
             let Some((shards, left)) = self.next_batch(worked) else { break };
             let began = Instant::now();
             if self.cancelled.load(Ordering::Relaxed) {
@@ -260,7 +260,8 @@ impl Task {
 
     fn reader(&self, shards: &[ShardId]) -> Result<Reader, Error> {
         let reader = self.store.reader(shards, &self.tenant, self.fragment.horizon_ms);
-        let reader = reader.with_pauses(fair::let_others_pass).with_cancel(Arc::clone(&self.cancelled));
+        let reader =
+            reader.with_pauses(fair_scheduler::yield_if_throttled).with_cancel(Arc::clone(&self.cancelled));
         Ok(reader.without_logs(&self.fragment.past_logs)?)
     }
 

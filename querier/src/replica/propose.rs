@@ -44,7 +44,7 @@ impl Replicas {
             }
             Err(error) => {
                 self.metrics.proposals("failed");
-                if let Some(others) = self.told_unanswered.happened() {
+                if let Some(others) = self.told_unanswered.should_log() {
                     tracing::warn!(shard = handle.id.0, %error, others, "metadata did not answer proposals");
                 }
                 ProposalOutcome::Unknown

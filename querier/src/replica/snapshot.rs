@@ -36,7 +36,7 @@ impl Replicas {
                 Some(end)
             }
             Err(error) => {
-                if let Some(others) = self.told_unsent.happened() {
+                if let Some(others) = self.told_unsent.should_log() {
                     tracing::warn!(shard, node = to.0, %error, others, "cannot send a snapshot");
                 }
                 None

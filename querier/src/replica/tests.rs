@@ -13,13 +13,14 @@ use futures::StreamExt;
 use prost::Message;
 use tempfile::TempDir;
 use tricord_fragment::{Fragment, FragmentBody, LabelQuery, Partial, PartialBody, QueryLimits};
+use tricord_http_server::Health;
 use tricord_metadata_client::{Cluster, NodeAddress};
 use tricord_model::{
     Batch, ByteSize, Epoch, HumanDuration, Labels, NodeId, Sample, SeriesBatch, ShardId, SpanRecord, Tenant,
     Value,
 };
 use tricord_routing::{NodeInfo, NodeRole, ShardConfig, ShardMap};
-use tricord_runtime::{Health, MemoryBudget, Metrics, Shutdown};
+use tricord_runtime::{MemoryBudget, Metrics, Shutdown};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::proto::metadata::ShardMap as EncodedMap;
 use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
@@ -137,6 +138,7 @@ async fn start_with(cluster: &Cluster, dir: &Path, node: u64, config: Config) ->
             health: Health::new(),
             address: address(node),
             is_single_process: false,
+            scheduler: tricord_runtime::FairScheduler::new(),
         };
         // Tasks of a node that was just killed may still hold the directory.
         match crate::start(config.clone(), deps, Shutdown::new()).await {

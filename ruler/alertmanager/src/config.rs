@@ -34,7 +34,7 @@ impl Config {
     /// Reads the sections `alerting` and `global`, the latter with `external_labels` alone, as Prometheus has them. Paths are
     /// relative to `dir`, the directory of the file. Certificates and passwords must be there. Blocks for as long as that takes.
     ///
-    /// Needs a default provider of rustls in the process, as `tricord_runtime::crypto()` is.
+    /// Needs a default provider of rustls in the process, as `tricord_auth::crypto()` is.
     ///
     /// # Errors
     /// Says what is wrong, and which setting is not supported.

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, RwLock};
 use reqwest::Url;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
-use tricord_runtime::{Seldom, Shutdown, blocking};
+use tricord_runtime::{LogLimiter, Shutdown, blocking};
 
 use crate::http::{Client, Http};
 use crate::metrics::TargetMetrics;
@@ -46,8 +46,8 @@ pub(crate) struct SendQueue {
     /// Something waits, or the queue is closed.
     changed: Notify,
     closed: Shutdown,
-    overflows: Seldom,
-    failures: Seldom,
+    overflows: LogLimiter,
+    failures: LogLimiter,
 }
 
 #[derive(Debug, Default)]
@@ -74,8 +74,8 @@ impl SendQueue {
             queue: Mutex::default(),
             changed: Notify::new(),
             closed: Shutdown::new(),
-            overflows: Seldom::every(LOG_INTERVAL),
-            failures: Seldom::every(LOG_INTERVAL),
+            overflows: LogLimiter::new(LOG_INTERVAL),
+            failures: LogLimiter::new(LOG_INTERVAL),
         }
     }
 
@@ -102,7 +102,7 @@ impl SendQueue {
         self.changed.notify_one();
         if dropped > 0 {
             self.metrics.dropped.inc_by(count(dropped));
-            if let Some(others) = self.overflows.happened() {
+            if let Some(others) = self.overflows.should_log() {
                 tracing::warn!(
                     alertmanager = %self.url, alerts = dropped, others,
                     "alerts come faster than an Alertmanager takes them: the oldest are dropped"
@@ -160,7 +160,7 @@ impl SendQueue {
             // They come again by themselves, with what is true by then.
             self.metrics.errors.inc_by(alerts);
             self.metrics.dropped.inc_by(alerts);
-            if let Some(others) = self.failures.happened() {
+            if let Some(others) = self.failures.should_log() {
                 tracing::warn!(alertmanager = %self.url, alerts, others, error, "alerts cannot be sent");
             }
         }

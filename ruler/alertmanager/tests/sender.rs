@@ -66,7 +66,7 @@ async fn next(told: &mut UnboundedReceiver<Got>) -> String {
 
 fn config(urls: &[&str]) -> Config {
     // It fails where another test has done so.
-    let _ = tricord_runtime::crypto().install_default();
+    let _ = tricord_auth::crypto().install_default();
     let mut config = Config::default();
     urls.iter().for_each(|url| config.add_url(url).unwrap());
     config

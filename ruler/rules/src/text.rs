@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use tricord_model::Labels;
 use tricord_template::{Data, Sample, Template};
 
-use crate::element::Element;
-use crate::state::{Query, Settings};
+use crate::settings::Settings;
+use crate::vector_sample::{Element, Query};
 
 /// The most bytes that the texts of all alerts of a rule may have in a round. Each is bounded by itself, and there may be many.
 const MAX_BYTES: usize = 64 << 20;

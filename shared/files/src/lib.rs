@@ -1,7 +1,7 @@
-//! Small files that are written as a whole and survive a crash. What is in them is for their owners to say.
+//! Small files: atomic, durable replacement and size-limited reads. The caller defines the contents.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 /// Replaces a file durably and at once: after a crash there is the former one or this one. Only one thread may replace a file
@@ -20,6 +20,21 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     // The name is in the directory, which is synced on its own.
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(dir)?.sync_all()
+}
+
+/// Reads a whole file of at most `max_bytes`.
+///
+/// # Errors
+/// If the file cannot be read or is too large. The message includes the path.
+pub fn read_limited(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(max_bytes + 1).read_to_end(&mut bytes))
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display())))?;
+    if bytes.len() as u64 > max_bytes {
+        return Err(io::Error::other(format!("{} has more than {max_bytes} bytes", path.display())));
+    }
+    Ok(bytes)
 }
 
 #[cfg(test)]

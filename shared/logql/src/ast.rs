@@ -1,6 +1,7 @@
 //! A LogQL query as a tree. Printing it gives text that parses back to the same tree.
 
 use tricord_model::Matcher;
+pub use tricord_series::Comparison;
 
 /// A whole query.
 #[derive(Clone, Debug, PartialEq)]
@@ -131,37 +132,6 @@ pub enum LabelFilter {
     And(Box<LabelFilter>, Box<LabelFilter>),
     /// Any of both.
     Or(Box<LabelFilter>, Box<LabelFilter>),
-}
-
-/// How numbers compare.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Comparison {
-    /// `==`
-    Equal,
-    /// `!=`
-    NotEqual,
-    /// `>`
-    Greater,
-    /// `>=`
-    GreaterOrEqual,
-    /// `<`
-    Less,
-    /// `<=`
-    LessOrEqual,
-}
-
-impl Comparison {
-    /// Whether it is true of two values.
-    pub(crate) fn holds<T: PartialOrd>(self, left: &T, right: &T) -> bool {
-        match self {
-            Self::Equal => left == right,
-            Self::NotEqual => left != right,
-            Self::Greater => left > right,
-            Self::GreaterOrEqual => left >= right,
-            Self::Less => left < right,
-            Self::LessOrEqual => left <= right,
-        }
-    }
 }
 
 /// One part of `label_format`.

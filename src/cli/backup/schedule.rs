@@ -7,8 +7,9 @@ use anyhow::{Context, Result};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use tricord_backup::{Reporter, newest_backup_time};
+use tricord_http_server::{bind, serve_http};
 use tricord_metadata_client::Cluster;
-use tricord_runtime::{Metrics, bind, serve_http};
+use tricord_runtime::Metrics;
 
 use super::create::{BackupArguments, create, print_summary, wait_for_map};
 use super::{REPORTER, open_location};

@@ -83,7 +83,7 @@ impl Settings {
         for address in self.metadata.iter().chain(Some(&self.advertise).filter(|text| !text.is_empty())) {
             check_address(address).context("settings metadata and advertise")?;
         }
-        tricord_runtime::check_log_filter(&self.log)?;
+        tricord_telemetry::check_log_filter(&self.log)?;
         if self.own_telemetry_interval.is_zero() {
             bail!(
                 "setting own_telemetry_interval: 0 would write without a pause; --own-telemetry=false turns it off"

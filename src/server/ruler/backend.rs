@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use tricord_engine::alert_evidence::{FoundTrace, newest_lines, newest_traces};
-use tricord_engine::{Error, rules};
 use tricord_ingester::{Decoded, Ingester};
 use tricord_model::{Batch, Labels, Sample, SeriesBatch, Tenant};
 use tricord_promql::value::{Grid, QueryValue};
 use tricord_proxy::Proxy;
+use tricord_proxy_engine::alert_evidence::{FoundTrace, newest_lines, newest_traces};
+use tricord_proxy_engine::{Error, rules};
 use tricord_ruler::{Failure, Queries, Store, Trace};
 use tricord_rules::{Expression, Language};
 

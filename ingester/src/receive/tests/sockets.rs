@@ -29,7 +29,7 @@ struct Server {
     http: std::net::SocketAddr,
     channel: Channel,
     shutdown: Shutdown,
-    task: tokio::task::JoinHandle<Result<(), tricord_runtime::Error>>,
+    task: tokio::task::JoinHandle<Result<(), tricord_http_server::Error>>,
 }
 
 impl Server {
@@ -39,7 +39,7 @@ impl Server {
             otlp_grpc: TcpListener::bind("127.0.0.1:0").await.unwrap(),
             otlp_http: TcpListener::bind("127.0.0.1:0").await.unwrap(),
             syslog: Vec::new(),
-            web: tricord_runtime::Web::default(),
+            web: tricord_auth::Authenticator::default(),
         };
         let http = listeners.otlp_http.local_addr().unwrap();
         let grpc = format!("http://{}", listeners.otlp_grpc.local_addr().unwrap());

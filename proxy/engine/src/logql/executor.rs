@@ -8,8 +8,9 @@ use parking_lot::Mutex;
 use tricord_fragment::log::{LogLines, LogLinesQuery, LogStreamsQuery, LogTotals, StreamDetail};
 use tricord_fragment::{FragmentBody, Partial};
 use tricord_logql::ast::MetricExpr;
-use tricord_logql::metric::{Part, Steps, Value, evaluate, parts};
+use tricord_logql::metric::{Part, Value, evaluate, parts};
 use tricord_model::{Labels, Matcher};
+use tricord_series::StepGrid;
 
 use crate::context::QueryContext;
 use crate::engine::Engine;
@@ -113,7 +114,7 @@ impl<'a> LogQueryExecutor<'a> {
     }
 
     /// Evaluates a metric query. Call [`LogQueryExecutor::settle`] with the final value.
-    pub async fn evaluate(&self, expr: MetricExpr, steps: Steps) -> Result<Value, Error> {
+    pub async fn evaluate(&self, expr: MetricExpr, steps: StepGrid) -> Result<Value, Error> {
         let parts = parts(&expr);
         self.evaluate_parts(expr, parts, steps).await
     }
@@ -123,7 +124,7 @@ impl<'a> LogQueryExecutor<'a> {
         &self,
         expr: MetricExpr,
         parts: Vec<Part>,
-        steps: Steps,
+        steps: StepGrid,
     ) -> Result<Value, Error> {
         let fragments = parts.into_iter().map(|part| FragmentBody::LogSeries(plan::series(part, steps)));
         let asking = fragments.map(|fragment| self.gather(ReplicaSelection::Even, fragment));

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use tricord_fragment::log::{LogStreamSummary, StreamDetail};
 use tricord_logql::ast::MetricExpr;
-use tricord_logql::metric::{Series, Steps, Value};
+use tricord_logql::metric::{Series, Value};
 use tricord_model::Matcher;
+use tricord_series::StepGrid;
 
 use super::executor::LogQueryExecutor;
 use crate::error::Error;
@@ -54,7 +55,11 @@ impl VolumeRequest {
     }
 
     /// Returns the largest volumes with one point per step, and the steps.
-    pub async fn by_step(self, logs: &LogQueryExecutor<'_>, step_ns: i64) -> Result<(Value, Steps), Error> {
+    pub async fn by_step(
+        self,
+        logs: &LogQueryExecutor<'_>,
+        step_ns: i64,
+    ) -> Result<(Value, StepGrid), Error> {
         let steps = plan::volume_steps(self.range, step_ns);
         let request = self.with_default_labels(logs).await?;
         let series = if request.by_name {

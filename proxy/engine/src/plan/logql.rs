@@ -6,9 +6,10 @@ use tricord_fragment::log::{LogLinesQuery, LogSeriesQuery, LogStreamsQuery, Stre
 use tricord_logql::ast::{
     Expr, Grouping, LogExpr, MetricExpr, RangeAggregation, RangeOp, VectorAggregation, VectorOp,
 };
-use tricord_logql::metric::{Part, Steps};
+use tricord_logql::metric::Part;
 use tricord_model::logs::{DETECTED_LEVEL, PATTERN};
 use tricord_model::{MatchOp, Matcher};
+use tricord_series::StepGrid;
 
 /// A time to look at, in nanoseconds: the start is part of it, the end is not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,15 +30,15 @@ pub fn lines(log: &LogExpr, range: LogRange, limit: u32, forward: bool) -> LogLi
 /// The times of evaluation of a range query. They are whole multiples of the step and reach around the range, so that a
 /// panel that moves on shows the same steps again.
 #[must_use]
-pub fn steps(range: LogRange, step_ns: i64) -> Steps {
+pub fn steps(range: LogRange, step_ns: i64) -> StepGrid {
     let start_ns = range.start_ns.div_euclid(step_ns).saturating_mul(step_ns);
     let beyond = range.end_ns.saturating_add(step_ns - 1);
-    Steps { start_ns, end_ns: beyond.div_euclid(step_ns).saturating_mul(step_ns), step_ns }
+    StepGrid::from_range(start_ns, beyond.div_euclid(step_ns).saturating_mul(step_ns), step_ns)
 }
 
 /// What data nodes fold for a part of an expression.
 #[must_use]
-pub fn series(part: Part, steps: Steps) -> LogSeriesQuery {
+pub fn series(part: Part, steps: StepGrid) -> LogSeriesQuery {
     LogSeriesQuery {
         query: part.range.to_string(),
         start_ns: steps.start_ns,
@@ -113,11 +114,11 @@ pub fn volume_by_names(matchers: Vec<Matcher>, step_ns: i64) -> Part {
 /// The steps whose windows lie side by side over a range. A window takes what is on its end and not what is on its start,
 /// while a range is the other way round: hence the nanosecond.
 #[must_use]
-pub fn volume_steps(range: LogRange, step_ns: i64) -> Steps {
+pub fn volume_steps(range: LogRange, step_ns: i64) -> StepGrid {
     let start_ns = range.start_ns.saturating_add(step_ns - 1);
     let length = range.end_ns.saturating_sub(range.start_ns).max(1);
     let count = length.saturating_add(step_ns - 1).div_euclid(step_ns);
-    Steps { start_ns, end_ns: start_ns.saturating_add((count - 1).saturating_mul(step_ns)), step_ns }
+    StepGrid::from_range(start_ns, start_ns.saturating_add((count - 1).saturating_mul(step_ns)), step_ns)
 }
 
 /// What holds for streams that have a label.

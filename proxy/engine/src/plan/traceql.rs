@@ -3,9 +3,10 @@
 
 use serde::Serialize;
 use tricord_fragment::trace::TraceqlSearch;
+use tricord_series::StepGrid;
 use tricord_traceql::ast::{Expr, Metric, MetricFunction, Series, Spans, Stage};
 use tricord_traceql::is_local;
-use tricord_traceql::metric::{Fold, Grid};
+use tricord_traceql::metric::Fold;
 use tricord_traceql::search::{local_filter, required};
 
 use super::tree::{ExecutionSite, Step, step};
@@ -61,7 +62,7 @@ pub fn traces(stages: &[Stage], query: &TraceqlSearch) -> Step<SpanRead> {
 
 /// The tree of series.
 #[must_use]
-pub fn series(series: &Series, grid: Grid) -> Step<SpanRead> {
+pub fn series(series: &Series, grid: StepGrid) -> Step<SpanRead> {
     let root = of_series(series, grid, &mut 0);
     root.unwrap_or_else(|| step(ExecutionSite::Proxy, format!("constant {series}"), None, vec![]))
 }
@@ -71,7 +72,7 @@ fn reading(read: SpanRead) -> Step<SpanRead> {
 }
 
 /// The step of series; none for a number. `next` is the place of the next metric, in the order of the text.
-fn of_series(series: &Series, grid: Grid, next: &mut usize) -> Option<Step<SpanRead>> {
+fn of_series(series: &Series, grid: StepGrid, next: &mut usize) -> Option<Step<SpanRead>> {
     let (does, inputs) = match series {
         Series::Number(_) => return None,
         Series::Of(metric) => {
@@ -92,7 +93,7 @@ fn of_series(series: &Series, grid: Grid, next: &mut usize) -> Option<Step<SpanR
     Some(step(ExecutionSite::Proxy, does, None, steps))
 }
 
-fn of_metric(id: usize, metric: &Metric, grid: Grid) -> Step<SpanRead> {
+fn of_metric(id: usize, metric: &Metric, grid: StepGrid) -> Step<SpanRead> {
     let is_local = Fold::new(metric, grid, 0).is_local();
     let mut reasons = Reasons::of(&metric.spans);
     let measured = match &metric.function {
@@ -113,8 +114,8 @@ fn of_metric(id: usize, metric: &Metric, grid: Grid) -> Step<SpanRead> {
     }
     let time = |ns: i64| u64::try_from(ns).unwrap_or(0);
     let read = SpanRead {
-        start_ns: time(grid.begin_ns()),
-        end_ns: time(grid.end_ns()),
+        start_ns: time(grid.after_ns()),
+        end_ns: time(grid.until_ns()),
         filter: required(&metric.spans).map(|filter| format!("{{ {filter} }}")),
         whole_traces: if is_local { FullTraceReads::None } else { FullTraceReads::Candidates },
         because_of: reasons.0,
@@ -212,7 +213,7 @@ mod tests {
 
     #[track_caller]
     fn check(text: &str, expected: &[&str]) {
-        let grid = Grid { first_ns: 2000, step_ns: 100, points: 10 };
+        let grid = StepGrid::with_points(2000, 100, 10);
         let tree = match parse(text).unwrap().body {
             Body::Series(found) => series(&found, grid),
             Body::Spans(stages) => {

@@ -74,6 +74,6 @@ impl Storage for RawSampleCache {
     }
 
     fn between(&self) {
-        tricord_runtime::fair::let_others_pass();
+        tricord_runtime::fair_scheduler::yield_if_throttled();
     }
 }

@@ -58,7 +58,7 @@ impl Scatter {
                 .collect(),
             fragment,
             timeout_ms: job.deadline.saturating_duration_since(started).as_millis().max(1) as u64,
-            traceparent: tricord_runtime::telemetry::current_traceparent(),
+            traceparent: tricord_telemetry::current_traceparent(),
             uncompressed: self.cluster.is_local(node),
             may_be_behind,
             in_parts: true,

@@ -10,8 +10,9 @@ use tricord_fragment::trace::{
     Operation, SearchQuery, TraceById, TraceSummary, TraceqlSearch, TraceqlSeries, TraceqlValues,
 };
 use tricord_model::{SpanRecord, TraceId};
+use tricord_series::StepGrid;
 use tricord_traceql::ast::Series;
-use tricord_traceql::metric::{Fold, Folded, Grid, Line, evaluate, finish};
+use tricord_traceql::metric::{Fold, Folded, Line, evaluate, finish};
 
 use crate::context::QueryContext;
 use crate::engine::Engine;
@@ -225,7 +226,7 @@ impl<'a> TraceQueryExecutor<'a> {
     pub async fn series(
         &self,
         series: &Series,
-        grid: Grid,
+        grid: StepGrid,
         exemplars: Option<u32>,
         is_weighed: bool,
     ) -> Result<PartialList<Line>, Error> {
@@ -235,7 +236,7 @@ impl<'a> TraceQueryExecutor<'a> {
             let hints = if is_weighed { "" } else { " with(extrapolate=false)" };
             let query = TraceqlSeries {
                 query: format!("{metric}{hints}"),
-                first_ns: grid.first_ns,
+                first_ns: grid.start_ns,
                 step_ns: grid.step_ns,
                 points: grid.points as u32,
                 exemplars,

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use tricord_engine::Error;
-use tricord_engine::traceql::Search;
 use tricord_fragment::trace::{Comparison, Condition, Field, Operand, SearchQuery, TraceqlSearch};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::traceql::Search;
 use tricord_traceql::value::read_duration;
 
 use super::filter;

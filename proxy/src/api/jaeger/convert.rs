@@ -11,9 +11,9 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
 use serde_json::{Map, Value, json};
-use tricord_engine::Error;
-use tricord_engine::traceql::SERVICE_NAME;
 use tricord_model::{SpanRecord, TraceId};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::traceql::SERVICE_NAME;
 
 use super::service_name::shown_service;
 use crate::outgoing::{Parts, chain, whole};

@@ -2,8 +2,8 @@
 
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use tricord_engine::Error;
-use tricord_engine::scatter::{MissingShard, missing_text};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::scatter::{MissingShard, missing_text};
 
 use super::convert::Trace;
 use crate::api::reply::respond_trace;

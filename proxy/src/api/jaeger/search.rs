@@ -7,10 +7,10 @@ use futures::{StreamExt, TryStreamExt};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use serde_json::{Value, json};
-use tricord_engine::Error;
-use tricord_engine::traceql::{PartialList, TraceQueryExecutor};
 use tricord_fragment::trace::SearchQuery;
 use tricord_model::{SpanRecord, TraceId};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::traceql::{PartialList, TraceQueryExecutor};
 
 use super::conditions::{self, MAX_CONCURRENT_LOADS, MAX_TRACES, Wanted, all_of, duration, limit};
 use super::convert::Trace;

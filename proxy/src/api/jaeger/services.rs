@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::extract::{Path, State};
 use serde_json::{Value, json};
-use tricord_engine::Error;
+use tricord_proxy_engine::Error;
 
 use super::envelope::{Failure, enveloped};
 use super::service_name::{asked_service, service_names};

@@ -10,11 +10,11 @@ use prost::Message;
 use prost_types::{Duration, Timestamp};
 use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
-use tricord_engine::Error;
-use tricord_engine::scatter::MissingShard;
-use tricord_engine::traceql::Search;
 use tricord_fragment::trace::TraceSummary;
 use tricord_model::{SpanRecord, TraceId};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::scatter::MissingShard;
+use tricord_proxy_engine::traceql::Search;
 
 use super::conditions::{MAX_CONCURRENT_LOADS, MAX_TRACES, Wanted, all_of, filtered, limit};
 use super::pb::capabilities_server::{Capabilities, CapabilitiesServer};

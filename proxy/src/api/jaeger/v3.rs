@@ -8,10 +8,10 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
-use tricord_engine::Error;
-use tricord_engine::traceql::{PartialList, Search};
 use tricord_fragment::trace::TraceSummary;
 use tricord_model::TraceId;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::traceql::{PartialList, Search};
 
 use super::conditions::{self, MAX_CONCURRENT_LOADS, Wanted, all_of, duration, filtered, limit};
 use super::service_name::{asked_service, root_service, service_names, shown_service};

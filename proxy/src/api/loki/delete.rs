@@ -3,11 +3,11 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use tricord_engine::Error;
-use tricord_engine::delete::delete;
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
 use tricord_model::Deletion;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::delete::delete;
 
 use super::params;
 use super::response::Failure;

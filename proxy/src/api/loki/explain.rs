@@ -4,17 +4,17 @@ use std::time::Instant;
 
 use axum::extract::State;
 use serde_json::{Value, json};
-use tricord_engine::Error;
-use tricord_engine::execution_stats::ExecutionStats;
-use tricord_engine::logql::LogQueryExecutor;
-use tricord_engine::plan::logql as plan;
-use tricord_engine::plan::logql::explain::{self as plan_of, LogRead};
-use tricord_engine::plan::tree::Step;
 use tricord_fragment::FragmentStats;
 use tricord_fragment::log::LogLinesQuery;
 use tricord_logql::ast::{Expr, LogExpr, MetricExpr};
-use tricord_logql::metric::Steps;
 use tricord_logql::{ParseError, parse};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::execution_stats::ExecutionStats;
+use tricord_proxy_engine::logql::LogQueryExecutor;
+use tricord_proxy_engine::plan::logql as plan;
+use tricord_proxy_engine::plan::logql::explain::{self as plan_of, LogRead};
+use tricord_proxy_engine::plan::tree::Step;
+use tricord_series::StepGrid;
 
 use super::params;
 use super::response::{Failure, data_response, finish_response};
@@ -30,7 +30,7 @@ const NANOS_PER_MS: i64 = 1_000_000;
 /// A query with its times.
 enum ExplainQuery {
     Lines { log: LogExpr, query: LogLinesQuery, interval_ns: i64 },
-    Numbers { expr: MetricExpr, steps: Steps },
+    Numbers { expr: MetricExpr, steps: StepGrid },
 }
 
 impl ExplainQuery {
@@ -51,7 +51,7 @@ impl ExplainQuery {
             Expr::Metric(expr) => {
                 let time_ns =
                     params::time(&context.params, "time")?.unwrap_or_else(|| params::now_ns(context));
-                Ok(Self::Numbers { expr, steps: Steps::instant(time_ns) })
+                Ok(Self::Numbers { expr, steps: StepGrid::instant(time_ns) })
             }
         }
     }
@@ -70,7 +70,7 @@ impl ExplainQuery {
         }
     }
 
-    fn steps(&self) -> Option<Steps> {
+    fn steps(&self) -> Option<StepGrid> {
         match self {
             Self::Lines { .. } => None,
             Self::Numbers { steps, .. } => Some(*steps),
@@ -104,7 +104,7 @@ pub(super) async fn explain(
         let ran = if runs { Some(measure(&logs, question).await?) } else { None };
         let text = explain_parts(&ExplainedParts {
             query: &query,
-            steps: steps.map(|steps| steps.count()),
+            steps: steps.map(|steps| steps.points as u64),
             tree: &tree,
             ran: ran.as_ref(),
         });
@@ -117,7 +117,7 @@ pub(super) async fn explain(
                 "start_ms": steps.start_ns.div_euclid(NANOS_PER_MS),
                 "end_ms": steps.end_ns.div_euclid(NANOS_PER_MS),
                 "step_ms": steps.step_ns / NANOS_PER_MS,
-                "steps": steps.count(),
+                "steps": steps.points,
             });
         }
         if let Some(ran) = &ran {

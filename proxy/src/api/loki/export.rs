@@ -13,13 +13,13 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{Stream, stream};
 use serde_json::{Value, json};
-use tricord_engine::Error;
-use tricord_engine::plan::logql::{self as plan, LogRange};
-use tricord_engine::resources::QueryResources;
-use tricord_engine::scatter::{MissingShard, missing_text};
 use tricord_fragment::log::{LogLine, LogLines, LogLinesQuery, LogPlace};
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::plan::logql::{self as plan, LogRange};
+use tricord_proxy_engine::resources::QueryResources;
+use tricord_proxy_engine::scatter::{MissingShard, missing_text};
 
 use super::{params, render};
 use crate::api::context::RequestContext;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::{Path, State};
 use serde_json::json;
-use tricord_engine::Error;
 use tricord_logql::{ParseError, parse_selector};
 use tricord_model::{Labels, Matcher, with_regex_budget};
+use tricord_proxy_engine::Error;
 
 use super::params;
 use super::response::{Failure, data_response, object_response};

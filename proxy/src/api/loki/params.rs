@@ -1,7 +1,7 @@
 //! Times, steps and limits as Loki's clients send them.
 
-use tricord_engine::Error;
-use tricord_engine::plan::logql::LogRange;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::plan::logql::LogRange;
 
 use crate::api::context::RequestContext;
 use crate::api::params::{Params, rfc3339};

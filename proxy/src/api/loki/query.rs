@@ -2,11 +2,11 @@
 
 use axum::extract::State;
 use axum::http::HeaderMap;
-use tricord_engine::Error;
-use tricord_engine::plan::logql::{self as plan, LogRange};
 use tricord_logql::ast::{Expr, LogExpr, MetricExpr};
-use tricord_logql::metric::Steps;
 use tricord_logql::parse;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::plan::logql::{self as plan, LogRange};
+use tricord_series::StepGrid;
 
 use super::params;
 use super::render::{self, EncodingFlags};
@@ -31,7 +31,7 @@ pub(super) async fn instant(
         };
         let time_ns = params::time(&context.params, "time")?.unwrap_or_else(|| params::now_ns(&context));
         let logs = proxy.logs(&context).await?;
-        let value = logs.evaluate(expr, Steps::instant(time_ns)).await?;
+        let value = logs.evaluate(expr, StepGrid::instant(time_ns)).await?;
         logs.settle(&value)?;
         Ok(data_response(logs, render::instant(value, time_ns)))
     };

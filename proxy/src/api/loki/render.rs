@@ -4,7 +4,8 @@ use std::io::Write as _;
 
 use axum::http::HeaderMap;
 use tricord_fragment::log::{LineLabels, LogLine, LogLines};
-use tricord_logql::metric::{Series, Steps, Value};
+use tricord_logql::metric::{Series, Value};
+use tricord_series::StepGrid;
 
 use super::streams::{Stream, StreamLine};
 use crate::outgoing::{Parts, chain, list, lists, whole};
@@ -160,7 +161,7 @@ pub(super) fn instant(value: Value, time_ns: i64) -> Parts {
 }
 
 /// The value of a range query. A number is a series without labels.
-pub(super) fn range(value: Value, steps: Steps) -> Parts {
+pub(super) fn range(value: Value, steps: StepGrid) -> Parts {
     let mut series = match value {
         Value::Series(series) => series,
         Value::Scalar(number) => {

@@ -2,9 +2,9 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use tricord_engine::logql::LogQueryExecutor;
-use tricord_engine::{Error, ErrorKind};
 use tricord_logql::ParseError;
+use tricord_proxy_engine::logql::LogQueryExecutor;
+use tricord_proxy_engine::{Error, ErrorKind};
 
 use crate::api::reply::respond_trace;
 use crate::api::response::ApiResponse;

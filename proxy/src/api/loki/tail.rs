@@ -13,11 +13,11 @@ use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use tokio::sync::OwnedSemaphorePermit;
-use tricord_engine::Error;
-use tricord_engine::plan::logql::{self as plan, LogRange};
 use tricord_fragment::log::LogLines;
 use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::parse;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::plan::logql::{self as plan, LogRange};
 use tricord_runtime::now_ms;
 
 use super::params;

@@ -4,9 +4,9 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use futures::future::join_all;
 use serde_json::json;
-use tricord_engine::Error;
-use tricord_engine::delete::delete;
 use tricord_model::{Deletion, NodeId};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::delete::delete;
 use tricord_wire::proto::datanode::{FlushRequest, FlushResponse};
 
 use super::params::{match_sets, time_range};

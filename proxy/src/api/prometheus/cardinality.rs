@@ -5,15 +5,15 @@ use std::collections::HashMap;
 
 use axum::extract::State;
 use serde_json::{Value, json};
-use tricord_engine::promql::{self, QueryRequest};
-use tricord_engine::resources::QueryResources;
-use tricord_engine::scatter::MissingShard;
-use tricord_engine::{Error, lookup};
 use tricord_fragment::LabelQuery;
 use tricord_model::{Labels, METRIC_NAME, Matcher};
 use tricord_promql::format::quote;
 use tricord_promql::parser::{parse, parse_selector};
 use tricord_promql::value::{Column, Grid, QueryValue};
+use tricord_proxy_engine::promql::{self, QueryRequest};
+use tricord_proxy_engine::resources::QueryResources;
+use tricord_proxy_engine::scatter::MissingShard;
+use tricord_proxy_engine::{Error, lookup};
 
 use super::query::{context_with_timeout, lookback};
 use crate::api::context::RequestContext;

@@ -6,10 +6,10 @@ use axum::extract::State;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use tricord_engine::Error;
-use tricord_engine::plan::explain::{describe, merge};
-use tricord_engine::promql::{self, QueryRequest, QueryResult};
-use tricord_engine::scatter::CallReport;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::plan::explain::{describe, merge};
+use tricord_proxy_engine::promql::{self, QueryRequest, QueryResult};
+use tricord_proxy_engine::scatter::CallReport;
 
 use super::query::{instant_request, range_request};
 use crate::api::context::RequestContext;

@@ -1,10 +1,10 @@
 //! `metadata` and `query_exemplars`.
 
 use axum::extract::State;
-use tricord_engine::{Error, lookup};
 use tricord_fragment::LabelQuery;
 use tricord_model::{Exemplar, Labels};
 use tricord_promql::parser::parse;
+use tricord_proxy_engine::{Error, lookup};
 
 use crate::api::context::RequestContext;
 use crate::api::params::{MAX_TIME_MS, MIN_TIME_MS};

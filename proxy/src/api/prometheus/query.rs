@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
-use tricord_engine::promql::{self, QueryRequest, QueryResult};
-use tricord_engine::{Error, QueryContext};
 use tricord_promql::ast::{Expr, ValueType};
 use tricord_promql::format::pretty;
 use tricord_promql::json::to_json;
 use tricord_promql::parser::parse;
 use tricord_promql::value::{Grid, QueryValue};
+use tricord_proxy_engine::promql::{self, QueryRequest, QueryResult};
+use tricord_proxy_engine::{Error, QueryContext};
 
 use super::stats;
 use crate::api::context::RequestContext;

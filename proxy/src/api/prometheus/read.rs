@@ -4,7 +4,7 @@ use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use tricord_engine::Error;
+use tricord_proxy_engine::Error;
 
 use crate::api::context::read_tenants;
 use crate::api::reply::ErrorReply;

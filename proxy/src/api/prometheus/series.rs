@@ -1,8 +1,8 @@
 //! `series`, `labels` and `label/…/values`.
 
 use axum::extract::{Path, State};
-use tricord_engine::{Error, lookup};
 use tricord_fragment::LabelQuery;
+use tricord_proxy_engine::{Error, lookup};
 
 use super::params::{match_sets, time_range};
 use crate::api::context::RequestContext;

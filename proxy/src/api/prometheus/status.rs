@@ -4,9 +4,9 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
 use serde_json::{Value, json};
-use tricord_engine::{Error, lookup};
 use tricord_model::HumanDuration;
 use tricord_promql::functions::Function;
+use tricord_proxy_engine::{Error, lookup};
 
 use crate::api::context::RequestContext;
 use crate::api::reply::{ErrorReply, Reply};

@@ -6,15 +6,15 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use tricord_engine::Error;
-use tricord_engine::plan::traceql::{self as plan, SpanRead};
-use tricord_engine::plan::tree::Step;
-use tricord_engine::scatter::MissingShard;
-use tricord_engine::traceql::TraceQueryExecutor;
 use tricord_fragment::FragmentStats;
 use tricord_fragment::trace::TraceqlSearch;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::plan::traceql::{self as plan, SpanRead};
+use tricord_proxy_engine::plan::tree::Step;
+use tricord_proxy_engine::scatter::MissingShard;
+use tricord_proxy_engine::traceql::TraceQueryExecutor;
+use tricord_series::StepGrid;
 use tricord_traceql::ast::{Body, Query, Series};
-use tricord_traceql::metric::Grid;
 
 use super::error::{Failure, wrong_query};
 use super::{metrics, search};
@@ -30,7 +30,7 @@ const NANOS_PER_MS: i64 = 1_000_000;
 enum ExplainQuery {
     Traces(TraceqlSearch),
     /// With whether spans count for those that samplers left out.
-    Series(Series, Grid, bool),
+    Series(Series, StepGrid, bool),
 }
 
 impl ExplainQuery {
@@ -52,7 +52,7 @@ impl ExplainQuery {
         }
     }
 
-    fn grid(&self) -> Option<Grid> {
+    fn grid(&self) -> Option<StepGrid> {
         match self {
             Self::Traces(_) => None,
             Self::Series(_, grid, _) => Some(*grid),
@@ -106,10 +106,9 @@ async fn explained(proxy: &Proxy, context: &RequestContext, text: &mut String) -
     });
     let mut data = json!({ "query": shown, "analyzed": runs, "tree": tree, "text": text });
     if let Some(grid) = grid {
-        let last_ns = grid.first_ns.saturating_add(grid.step_ns.saturating_mul(grid.points as i64 - 1));
         data["grid"] = json!({
-            "start_ms": grid.first_ns.div_euclid(NANOS_PER_MS),
-            "end_ms": last_ns.div_euclid(NANOS_PER_MS),
+            "start_ms": grid.start_ns.div_euclid(NANOS_PER_MS),
+            "end_ms": grid.end_ns.div_euclid(NANOS_PER_MS),
             "step_ms": grid.step_ns / NANOS_PER_MS,
             "steps": grid.points,
         });

@@ -1,7 +1,7 @@
 //! Parses the `tags` parameter of Tempo's legacy search.
 
-use tricord_engine::Error;
 use tricord_fragment::trace::{Comparison, Condition, Field, Operand};
+use tricord_proxy_engine::Error;
 
 /// The most conditions that one search may have.
 const MAX_CONDITIONS: usize = 64;

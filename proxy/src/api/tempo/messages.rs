@@ -3,7 +3,8 @@
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value as Any};
 use prost::Message;
 use tricord_fragment::trace::{MatchedSpan, TraceSummary};
-use tricord_traceql::metric::{Exemplar, Grid, Line};
+use tricord_series::StepGrid;
+use tricord_traceql::metric::{Exemplar, Line};
 use tricord_traceql::value::{Value, duration_text};
 
 /// The messages and the service, as prost and tonic generate them from `proto/`.
@@ -86,8 +87,8 @@ fn labels(labels: &[(String, Value<'static>)]) -> Vec<KeyValue> {
 }
 
 /// A series made of spans.
-pub(super) fn series(grid: &Grid, line: &Line) -> pb::Series {
-    let timestamp_ms = |place: usize| (grid.first_ns + place as i64 * grid.step_ns) / 1_000_000;
+pub(super) fn series(grid: &StepGrid, line: &Line) -> pb::Series {
+    let timestamp_ms = |place: usize| (grid.start_ns + place as i64 * grid.step_ns) / 1_000_000;
     let points = line.points.iter().enumerate().filter(|(_, value)| !value.is_nan());
     let exemplar = |exemplar: &Exemplar| pb::Exemplar {
         labels: labels(&exemplar.labels),

@@ -2,10 +2,11 @@
 
 use axum::extract::State;
 use serde_json::Value as Json;
-use tricord_engine::Error;
-use tricord_engine::traceql::{PartialList, TraceQueryExecutor};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::traceql::{PartialList, TraceQueryExecutor};
+use tricord_series::StepGrid;
 use tricord_traceql::ast::{Body, Series};
-use tricord_traceql::metric::{Grid, Line};
+use tricord_traceql::metric::Line;
 use tricord_traceql::value::{Value, duration_text, read_duration};
 
 use super::error::{Failure, wrong_query};
@@ -28,7 +29,7 @@ const MAX_EXEMPLARS: i64 = 1000;
 pub(super) struct MetricsQuery {
     series: Series,
     /// The times of its points.
-    pub(super) grid: Grid,
+    pub(super) grid: StepGrid,
     /// `None` selects the default.
     exemplars: Option<u32>,
     is_weighed: bool,
@@ -47,7 +48,7 @@ impl MetricsQuery {
         Ok(Self { exemplars: Some(0), ..Self::read(context, instant_grid(context)?)? })
     }
 
-    fn read(context: &RequestContext, grid: Grid) -> Result<Self, Error> {
+    fn read(context: &RequestContext, grid: StepGrid) -> Result<Self, Error> {
         let params = &context.params;
         let query = tricord_traceql::parse(text(context)).map_err(wrong_query)?;
         let is_weighed = query.is_weighed();
@@ -83,15 +84,15 @@ impl MetricsQuery {
 }
 
 /// The point that an instant query is about: all of its range.
-pub(super) fn instant_grid(context: &RequestContext) -> Result<Grid, Error> {
+pub(super) fn instant_grid(context: &RequestContext) -> Result<StepGrid, Error> {
     let (start_ns, end_ns) = range(context)?;
-    Ok(Grid { first_ns: end_ns, step_ns: end_ns - start_ns, points: 1 })
+    Ok(StepGrid::with_points(end_ns, end_ns - start_ns, 1))
 }
 
 /// The points of a range query.
-pub(super) fn range_grid(context: &RequestContext) -> Result<Grid, Error> {
+pub(super) fn range_grid(context: &RequestContext) -> Result<StepGrid, Error> {
     let (start_ns, end_ns) = range(context)?;
-    Ok(Grid::covering(start_ns, end_ns, step(context, end_ns - start_ns)?))
+    Ok(StepGrid::covering(start_ns, end_ns, step(context, end_ns - start_ns)?))
 }
 
 /// The query's text.
@@ -105,7 +106,7 @@ pub(super) async fn query_range(
     State(proxy): State<Proxy>,
     context: RequestContext,
 ) -> Result<ApiResponse, Failure> {
-    let render = |grid: &Grid, line: &Line| render::series(&messages::series(grid, line));
+    let render = |grid: &StepGrid, line: &Line| render::series(&messages::series(grid, line));
     let answer = async { answer(&proxy, &context, MetricsQuery::range(&context)?, &render).await };
     Ok(proxy.observe("trace", answer).await?)
 }
@@ -115,7 +116,7 @@ pub(super) async fn query(
     State(proxy): State<Proxy>,
     context: RequestContext,
 ) -> Result<ApiResponse, Failure> {
-    let render = |_: &Grid, line: &Line| render::instant(&messages::instant(line));
+    let render = |_: &StepGrid, line: &Line| render::instant(&messages::instant(line));
     let answer = async { answer(&proxy, &context, MetricsQuery::instant(&context)?, &render).await };
     Ok(proxy.observe("trace", answer).await?)
 }
@@ -124,7 +125,7 @@ async fn answer(
     proxy: &Proxy,
     context: &RequestContext,
     query: MetricsQuery,
-    render: &(dyn Fn(&Grid, &Line) -> Json + Sync),
+    render: &(dyn Fn(&StepGrid, &Line) -> Json + Sync),
 ) -> Result<ApiResponse, Error> {
     let queries = proxy.span_queries(context).await?;
     let found = query.run(&queries).await?;

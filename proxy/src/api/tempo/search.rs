@@ -1,9 +1,9 @@
 //! Searching traces: TraceQL, or the older parameters `tags`, `minDuration` and `maxDuration`.
 
 use axum::extract::State;
-use tricord_engine::Error;
-use tricord_engine::traceql::Search;
 use tricord_fragment::trace::{SearchQuery, TraceqlSearch};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::traceql::Search;
 use tricord_traceql::ast::{Body, Stage};
 use tricord_traceql::value::read_duration;
 

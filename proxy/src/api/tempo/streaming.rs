@@ -4,9 +4,9 @@
 use prost::Message;
 use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
-use tricord_engine::Error;
-use tricord_engine::scatter::{MissingShard, missing_text};
-use tricord_engine::traceql::{IncrementalSearch, Search};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::scatter::{MissingShard, missing_text};
+use tricord_proxy_engine::traceql::{IncrementalSearch, Search};
 
 use super::messages::{self, pb};
 use super::metrics::MetricsQuery;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::{Path, State};
 use serde_json::json;
-use tricord_engine::Error;
-use tricord_engine::scatter::MissingShard;
-use tricord_engine::traceql::PartialList;
 use tricord_fragment::trace::TraceqlValues;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::scatter::MissingShard;
+use tricord_proxy_engine::traceql::PartialList;
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Scope, Stage};
 use tricord_traceql::spans::service_name;
 use tricord_traceql::{parse, parse_attribute};

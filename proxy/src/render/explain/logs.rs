@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-use tricord_engine::plan::logql::explain::LogRead;
 use tricord_fragment::FragmentStats;
 use tricord_logql::pipeline::Needle;
 use tricord_model::moment;
+use tricord_proxy_engine::plan::logql::explain::LogRead;
 use tricord_view::many;
 
 use super::bytes;
@@ -61,11 +61,11 @@ fn needle_text(needle: &Needle) -> String {
 
 #[cfg(test)]
 mod tests {
-    use tricord_engine::execution_stats::ExecutionStats;
-    use tricord_engine::plan::logql::explain::StreamEstimate;
-    use tricord_engine::plan::tree::{ExecutionSite, Step};
-    use tricord_engine::scatter::CallReport;
     use tricord_model::{NodeId, ShardId};
+    use tricord_proxy_engine::execution_stats::ExecutionStats;
+    use tricord_proxy_engine::plan::logql::explain::StreamEstimate;
+    use tricord_proxy_engine::plan::tree::{ExecutionSite, Step};
+    use tricord_proxy_engine::scatter::CallReport;
 
     use super::super::{ExplainedParts, explain_parts};
     use super::*;

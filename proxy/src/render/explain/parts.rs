@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-use tricord_engine::execution_stats::ExecutionStats;
-use tricord_engine::plan::tree::Step;
-use tricord_engine::scatter::CallReport;
 use tricord_fragment::FragmentStats;
+use tricord_proxy_engine::execution_stats::ExecutionStats;
+use tricord_proxy_engine::plan::tree::Step;
+use tricord_proxy_engine::scatter::CallReport;
 use tricord_view::many;
 
 use super::{Beside, bytes, time, write_step};

@@ -1,8 +1,8 @@
 //! What is told of reading spans.
 
-use tricord_engine::plan::traceql::{FullTraceReads, SpanRead};
 use tricord_fragment::FragmentStats;
 use tricord_model::moment;
+use tricord_proxy_engine::plan::traceql::{FullTraceReads, SpanRead};
 use tricord_view::many;
 
 use super::bytes;

@@ -8,10 +8,11 @@ use tricord_fragment::log::{
 };
 use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
 use tricord_logql::ast::{Expr, Grouping, MetricExpr};
-use tricord_logql::metric::{Folder, Part, Steps};
+use tricord_logql::metric::{Folder, Part};
 use tricord_logql::parse_checked;
 use tricord_logql::pipeline::{Category, Needs, Pipeline, Record};
 use tricord_model::{Labels, Matcher};
+use tricord_series::StepGrid;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error as WireError, ErrorKind};
 
@@ -130,7 +131,7 @@ fn series<'a>(
     };
     let groups = query.groups.clone().map(|(without, labels)| Grouping { without, labels });
     let part = Part { range, groups, by_names: query.by_names };
-    let steps = Steps { start_ns: query.start_ns, end_ns: query.end_ns, step_ns: query.step_ns };
+    let steps = StepGrid::from_range(query.start_ns, query.end_ns, query.step_ns);
     let mut folder = Folder::new(&part, steps);
     let mut pipeline = Pipeline::of_range(&part.range, &folder.needs(), now_ns).map_err(invalid)?;
     let (after, until) = folder.times();

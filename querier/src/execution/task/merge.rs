@@ -3,7 +3,7 @@
 use tricord_fragment::{Fragment, FragmentBody, FragmentStats, Partial, PartialBody};
 use tricord_promql::aggregate::MergedGroups;
 use tricord_promql::eval::Notes;
-use tricord_runtime::fair;
+use tricord_runtime::fair_scheduler;
 use tricord_wire::Error;
 
 use crate::execution::invalid;
@@ -108,14 +108,14 @@ fn extend(body: &mut PartialBody, more: PartialBody) -> Result<(), Error> {
 /// The lists of all batches, sorted as one; names and label sets once each.
 fn sorted(mut body: PartialBody) -> PartialBody {
     match &mut body {
-        PartialBody::Columns(all) => fair::sort_by(all, |a, b| a.labels.cmp(&b.labels)),
-        PartialBody::Raw(all) => fair::sort_by(all, |a, b| a.0.cmp(&b.0)),
+        PartialBody::Columns(all) => fair_scheduler::sort_by(all, |a, b| a.labels.cmp(&b.labels)),
+        PartialBody::Raw(all) => fair_scheduler::sort_by(all, |a, b| a.0.cmp(&b.0)),
         PartialBody::Names(all) => {
             all.sort();
             all.dedup();
         }
         PartialBody::Series(all) => {
-            fair::sort_by(all, Ord::cmp);
+            fair_scheduler::sort_by(all, Ord::cmp);
             all.dedup();
         }
         PartialBody::LogStreams(all) => all.sort_by(|a, b| a.labels.cmp(&b.labels)),

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tricord_fragment::QueryLimits;
 use tricord_fragment::trace::{MatchedSpan, SpanSet, TraceSummary, TraceqlSearch, TraceqlSeries};
 use tricord_model::{SpanRecord, TraceId};
+use tricord_series::StepGrid;
 use tricord_storage::{self as storage, traces::LongTraces};
 use tricord_traceql::Filter;
 use tricord_traceql::asked::{of_metric, of_stages};
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Metric, Series, Stage};
-use tricord_traceql::metric::{Fold, Folded, Grid, labels, trace_hash};
+use tricord_traceql::metric::{Fold, Folded, labels, trace_hash};
 use tricord_traceql::rows::Rows;
 use tricord_traceql::search::{Pipeline, Set};
 use tricord_traceql::shown::Shown;
@@ -149,10 +150,10 @@ pub(super) fn series(
     let Body::Series(Series::Of(metric)) = parsed.body else {
         return Err(invalid("the query is no single metric"));
     };
-    let grid = Grid { first_ns: query.first_ns, step_ns: query.step_ns, points: query.points as usize };
+    let grid = StepGrid::with_points(query.first_ns, query.step_ns, query.points as usize);
     let mut fold = Fold::new(&metric, grid, query.exemplars as usize).weighed(is_weighed);
     let time = |ns: i64| u64::try_from(ns).unwrap_or(0);
-    let range = (time(grid.begin_ns().saturating_add(1)), time(grid.end_ns()));
+    let range = (time(grid.after_ns().saturating_add(1)), time(grid.until_ns()));
     // Where traces count as a whole, what makes them count may lie outside.
     let reach = if fold.is_local() { 0 } else { TRACE_REACH_NS };
     let around = (range.0.saturating_sub(reach), range.1.saturating_add(reach));

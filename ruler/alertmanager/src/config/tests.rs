@@ -8,7 +8,7 @@ use super::*;
 
 fn parse(text: &str) -> Result<Config, ConfigError> {
     // It fails where another test has done so.
-    let _ = tricord_runtime::crypto().install_default();
+    let _ = tricord_auth::crypto().install_default();
     Config::parse(text, Path::new("/nowhere"))
 }
 
@@ -137,7 +137,7 @@ fn addresses_may_have_a_prefix_and_a_password() {
 #[test]
 fn passwords_and_certificates_must_be_there() {
     let dir = tempfile::tempdir().unwrap();
-    let _ = tricord_runtime::crypto().install_default();
+    let _ = tricord_auth::crypto().install_default();
     let text = "alerting: {alertmanagers: [{basic_auth: {username: ann, password_file: pass}}]}";
     let error = Config::parse(text, dir.path()).unwrap_err().to_string();
     assert!(error.contains("alertmanagers[0]: cannot read ") && error.contains("/pass: "), "{error}");

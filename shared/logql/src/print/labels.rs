@@ -6,7 +6,7 @@ use tricord_model::Matcher;
 
 use super::quoted;
 use super::text::{bytes, go_duration};
-use crate::ast::{Comparison, LabelFilter, LabelFormat, LabelPick, LabelValue};
+use crate::ast::{LabelFilter, LabelFormat, LabelPick, LabelValue};
 
 pub(super) fn matcher(f: &mut Formatter<'_>, matcher: &Matcher) -> fmt::Result {
     write!(f, "{}{}{}", matcher.name, matcher.op.as_str(), quoted(&matcher.value))
@@ -38,21 +38,6 @@ impl Display for LabelFilter {
             }
             Self::And(left, right) => write!(f, "( {left} , {right} )"),
             Self::Or(left, right) => write!(f, "( {left} or {right} )"),
-        }
-    }
-}
-
-impl Comparison {
-    /// The operator's text.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Equal => "==",
-            Self::NotEqual => "!=",
-            Self::Greater => ">",
-            Self::GreaterOrEqual => ">=",
-            Self::Less => "<",
-            Self::LessOrEqual => "<=",
         }
     }
 }

@@ -12,7 +12,8 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 use tricord_logql::ast::Expr;
-use tricord_logql::metric::{self, Steps};
+use tricord_logql::metric;
+use tricord_series::StepGrid;
 
 use answer::{Failure, answer, evaluate};
 use compare::{comparable, equal};
@@ -89,7 +90,7 @@ fn shards_give_the_same_bits_as_one_store() {
             if is_instant { Params::of_instant(&case["params"]) } else { Params::of_range(&case["params"]) };
         let Ok(params) = params else { return };
         let Ok(Expr::Metric(expr)) = tricord_logql::parse(&params.query) else { return };
-        let steps = if is_instant { Steps::instant(params.start_ns) } else { params.steps() };
+        let steps = if is_instant { StepGrid::instant(params.start_ns) } else { params.steps() };
         let bits = |shards: usize| match evaluate(streams, &expr, steps, shards) {
             Ok(metric::Value::Scalar(number)) => Ok(vec![(Vec::new(), vec![(0, number.to_bits())])]),
             Ok(metric::Value::Series(series)) => Ok(series

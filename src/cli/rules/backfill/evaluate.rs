@@ -158,10 +158,7 @@ impl Backfiller<'_> {
             if let Some(why) = outcome.error() {
                 self.failed(at, *round_ms, why);
             }
-            let t_ms = outcome.time_ms();
-            samples.extend(outcome.samples().iter().map(|element| {
-                (element.labels.clone(), Sample { t_ms, start_ms: 0, value: element.value.clone() })
-            }));
+            samples.extend(outcome.timestamped_samples());
             self.state.finish(outcome, Ok(()));
             if samples.len() >= MAX_SAMPLES {
                 self.remote.write(&std::mem::take(&mut samples)).await?;

@@ -82,7 +82,7 @@ async fn backfill(line: &[&str]) -> Result<ExitCode> {
 
 #[tokio::test]
 async fn a_round_that_fails_takes_no_other_with_it_and_series_end_where_they_do() {
-    let _ = tricord_runtime::crypto().install_default();
+    let _ = tricord_auth::crypto().install_default();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a.yaml");
     std::fs::write(&file, RULES).unwrap();

@@ -113,10 +113,9 @@ impl Run<'_> {
                 let engine = &mut self.engine;
                 let result = engine.evaluate(expr, state.query_time_ms(round_ms));
                 let outcome = state.evaluate(at, round_ms, result, &|query| engine.query(query, round_ms));
-                let t_ms = outcome.time_ms();
-                let stored = outcome.samples().iter().try_for_each(|element| {
-                    engine.append(&element.labels, Sample { t_ms, start_ms: 0, value: element.value.clone() })
-                });
+                let stored = outcome
+                    .timestamped_samples()
+                    .try_for_each(|(labels, sample)| engine.append(&labels, sample));
                 state.finish(outcome, stored);
                 if let Some((_, known)) = state.rules().nth(at)
                     && let Health::Failing(why) = known.health()

@@ -5,9 +5,10 @@ use serde::Serialize;
 use tricord_fragment::log::{LogLinesQuery, LogTotals};
 use tricord_logql::ParseError;
 use tricord_logql::ast::{LogExpr, MetricExpr, RangeOp, VectorAggregation};
-use tricord_logql::metric::{Folder, Part, Steps, parts};
+use tricord_logql::metric::{Folder, Part, parts};
 use tricord_logql::pipeline::{Needle, Needs, Pipeline, Text, needles};
 use tricord_model::Matcher;
+use tricord_series::StepGrid;
 
 use super::LogRange;
 use crate::plan::tree::{ExecutionSite, Step, step};
@@ -88,7 +89,7 @@ pub fn lines(log: &LogExpr, query: &LogLinesQuery, now_ns: i64) -> Result<Step<L
 ///
 /// # Errors
 /// As [`lines`].
-pub fn numbers(expr: &MetricExpr, steps: Steps, now_ns: i64) -> Result<Step<LogRead>, ParseError> {
+pub fn numbers(expr: &MetricExpr, steps: StepGrid, now_ns: i64) -> Result<Step<LogRead>, ParseError> {
     let mut parts = parts(expr).into_iter().enumerate();
     let mut part = || parts.next().map(|(id, part)| of_part(id, &part, steps, now_ns)).transpose();
     let root = of_expr(expr, &mut part)?;
@@ -129,7 +130,7 @@ fn operator(vector: &VectorAggregation) -> String {
     format!("{}{param}{groups}", vector.op.as_str())
 }
 
-fn of_part(id: usize, part: &Part, steps: Steps, now_ns: i64) -> Result<Step<LogRead>, ParseError> {
+fn of_part(id: usize, part: &Part, steps: StepGrid, now_ns: i64) -> Result<Step<LogRead>, ParseError> {
     let folder = Folder::new(part, steps);
     let pipeline = Pipeline::of_range(&part.range, &folder.needs(), now_ns)?;
     let (after_ns, until_ns) = folder.times();
@@ -166,7 +167,7 @@ mod tests {
 
     #[track_caller]
     fn check(query: &str, expected: &[&str]) {
-        let steps = Steps { start_ns: 1000, end_ns: 2000, step_ns: 100 };
+        let steps = StepGrid::from_range(1000, 2000, 100);
         let tree = match parse(query).unwrap() {
             Expr::Metric(expr) => numbers(&expr, steps, 0),
             Expr::Log(log) => {

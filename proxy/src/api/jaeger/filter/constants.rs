@@ -1,6 +1,6 @@
 //! Fields that filters name, and constants beside them.
 
-use tricord_engine::Error;
+use tricord_proxy_engine::Error;
 use tricord_traceql::ast::Intrinsic;
 use tricord_traceql::value::{Kind, Status, Value, read_duration};
 

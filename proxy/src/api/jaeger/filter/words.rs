@@ -2,8 +2,8 @@
 //!
 //! Words are runs of letters, marks and digits; whatever stands between them only parts them. Case does not count.
 
-use tricord_engine::Error;
 use tricord_model::compile_anchored;
+use tricord_proxy_engine::Error;
 
 use super::error::wrong;
 

@@ -5,11 +5,11 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use serde_json::{Value, json};
-use tricord_engine::Error;
 use tricord_fragment::log::{LogLine, LogLines};
 use tricord_logql::ast::{LogExpr, Parser, Stage};
 use tricord_logql::pipeline::{Category, Needs, Pipeline, Record, push_name};
 use tricord_model::Labels;
+use tricord_proxy_engine::Error;
 
 use super::kind::{KINDS, Kind};
 

@@ -119,14 +119,14 @@ impl Shard {
     #[track_caller]
     fn ask(&self, query: &str, step_s: u64) -> (u64, u64) {
         let reader = self.store().reader(&[SHARD], &Tenant::default(), i64::MIN);
-        let grid = tricord_traceql::metric::Grid::covering(
+        let grid = tricord_series::StepGrid::covering(
             (T0 + 100) as i64 * 1_000_000_000,
             (T0 + 3 * WINDOW_S - 77) as i64 * 1_000_000_000,
             step_s as i64 * 1_000_000_000,
         );
         let asked = TraceqlSeries {
             query: query.to_owned(),
-            first_ns: grid.first_ns,
+            first_ns: grid.start_ns,
             step_ns: grid.step_ns,
             points: grid.points as u32,
             exemplars: 0,

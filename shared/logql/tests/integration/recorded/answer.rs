@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 use tricord_logql::ast::{Expr, LogExpr, MetricExpr};
-use tricord_logql::metric::{self, EvalError, Folded, Folder, Part, Steps};
+use tricord_logql::metric::{self, EvalError, Folded, Folder, Part};
 use tricord_logql::parse;
 use tricord_logql::pipeline::{Category, LineLabels, Needs, Pipeline};
 use tricord_model::codec::{Reader, Writer};
+use tricord_series::StepGrid;
 
 use super::data::{BASE_NS, Stream};
 use super::params::Params;
@@ -39,7 +40,7 @@ fn instant(streams: &[Stream], case: &Value) -> Result<Value, Refused> {
     let Expr::Metric(expr) = parse(&params.query).map_err(refused)? else {
         return Err(refused("lines are no answer to an instant"));
     };
-    let steps = Steps::instant(params.start_ns);
+    let steps = StepGrid::instant(params.start_ns);
     let value = evaluate(streams, &expr, steps, 1).map_err(|Failure(refused)| refused)?;
     Ok(match value {
         metric::Value::Scalar(number) => {
@@ -102,7 +103,7 @@ fn point((time_ns, value): (i64, f64)) -> Value {
 pub(crate) fn evaluate(
     streams: &[Stream],
     expr: &MetricExpr,
-    steps: Steps,
+    steps: StepGrid,
     shards: usize,
 ) -> Result<metric::Value, Failure> {
     let mut parts = Vec::new();
@@ -124,7 +125,11 @@ pub(crate) fn evaluate(
     Ok(metric::evaluate(expr, steps, parts)?)
 }
 
-fn fold<'s>(streams: impl Iterator<Item = &'s Stream>, part: &Part, steps: Steps) -> Result<Folded, Failure> {
+fn fold<'s>(
+    streams: impl Iterator<Item = &'s Stream>,
+    part: &Part,
+    steps: StepGrid,
+) -> Result<Folded, Failure> {
     let mut folder = Folder::new(part, steps);
     let (after, until) = folder.times();
     let mut pipeline = Pipeline::of_range(&part.range, &folder.needs(), steps.end_ns)

@@ -1,7 +1,7 @@
 //! The parameters of a question, read as the HTTP API reads them.
 
 use serde_json::Value;
-use tricord_logql::metric::Steps;
+use tricord_series::StepGrid;
 
 use super::data::BASE_NS;
 
@@ -118,12 +118,12 @@ impl Params {
     }
 
     /// Whole steps since 1970, from the last one before the start to the first one behind the end.
-    pub(crate) fn steps(&self) -> Steps {
+    pub(crate) fn steps(&self) -> StepGrid {
         let up = |time: i64| -(-time).div_euclid(self.step_ns) * self.step_ns;
-        Steps {
-            start_ns: self.start_ns.div_euclid(self.step_ns) * self.step_ns,
-            end_ns: up(self.end_ns),
-            step_ns: self.step_ns,
-        }
+        StepGrid::from_range(
+            self.start_ns.div_euclid(self.step_ns) * self.step_ns,
+            up(self.end_ns),
+            self.step_ns,
+        )
     }
 }
