@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use crate::budget::Builder;
 use crate::compare::{equal, order};
-use crate::datum::{Datum, Whole};
 use crate::functions::{Args, Env, Function, Kind};
+use crate::value::{Datum, Whole};
 use crate::{escape, print, printf};
 
 const RAW: &[Kind] = &[Kind::Raw];
@@ -104,7 +104,7 @@ fn index(args: &Args) -> Result<Datum, String> {
     }
     for index in &args.0[1..] {
         let named = || match index {
-            Datum::Text(name) => Ok(crate::datum::characters(name)),
+            Datum::Text(name) => Ok(crate::value::characters(name)),
             Datum::Missing | Datum::Nil => Err("value is nil; should be of type string".to_owned()),
             other => Err(format!("value has type {}; should be string", other.type_name())),
         };

@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 
-use crate::datum::{Datum, characters};
 use crate::escape::quote;
 use crate::functions::{Function, Kind};
 use crate::humanize::number;
-use crate::moment::{Moment, to_whole};
+use crate::time::{Moment, to_whole};
+use crate::value::{Datum, characters};
 
 pub(crate) static TABLE: &[Function] = &[
     Function::new("now", &[], |env, _| Ok(Datum::Float(env.data.now_ms as f64 / 1000.0))),

@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::datum::Datum;
 use crate::print;
+use crate::value::Datum;
 
 /// The types that have values to compare; whole numbers of all types are alike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ fn same(first: &Datum, other: &Datum) -> Result<bool, String> {
             other,
         ) => {
             let shown = print::shown(other)?;
-            let shown = crate::datum::characters(&shown);
+            let shown = crate::value::characters(&shown);
             return Err(format!("non-comparable type {shown}: {}", other.type_name()));
         }
         _ if first.type_name().starts_with('*') && other.type_name().starts_with('*') => false,

@@ -1,6 +1,6 @@
 //! Ways to write a text safely within another one: Go's quotes, HTML, JavaScript, URLs.
 
-use crate::datum::characters;
+use crate::value::characters;
 
 const HEX: &[u8; 16] = b"0123456789ABCDEF";
 

@@ -1,11 +1,11 @@
 //! Evaluates pipelines: commands, their words, calls of functions.
 
+use crate::ast::{Command, Pipe, Term, Word};
 use crate::budget::STEP;
-use crate::datum::{Datum, characters};
 use crate::functions::{Args, Function, Kind, span};
 use crate::literal::Constant;
 use crate::run::{Done, Place, Run};
-use crate::tree::{Command, Pipe, Term, Word};
+use crate::value::{Datum, characters};
 
 /// What stands behind the first word of a command, and the value that comes through the pipe.
 #[derive(Default)]

@@ -1,8 +1,8 @@
 //! Fields, entries of maps and methods: `.a.b`, with arguments behind the last.
 
-use crate::datum::{Datum, LabelMap};
 use crate::eval::Given;
 use crate::run::{Done, Place, Run};
+use crate::value::{Datum, LabelMap};
 use crate::{histogram, methods};
 
 impl<'t> Run<'t> {

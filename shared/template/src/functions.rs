@@ -6,8 +6,8 @@ use std::rc::Rc;
 use regex_automata::meta::Regex;
 
 use crate::budget::{Budget, MAX_TEXT_BYTES};
-use crate::datum::{Datum, Row, Text, Whole};
-use crate::moment::Moment;
+use crate::time::Moment;
+use crate::value::{Datum, Row, Text, Whole};
 use crate::{Data, builtin, calendar, host, humanize, pattern, samples, text};
 
 /// The type of an argument.

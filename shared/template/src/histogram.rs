@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use tricord_model::FloatHistogram;
 use tricord_promql::histogram::{Bucket, all_buckets};
 
-use crate::datum::{Datum, Whole};
 use crate::float;
+use crate::value::{Datum, Whole};
 
 /// `{count:2, sum:3, (1,2]:2}`
 pub(crate) fn describe(histogram: &FloatHistogram) -> String {

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use crate::datum::characters;
 use crate::functions::{Function, Kind};
+use crate::value::characters;
 
 pub(crate) static TABLE: &[Function] = &[
     Function::new("stripPort", &[Kind::Text], |env, args| {

@@ -1,11 +1,11 @@
 //! Numbers for people: `humanize` and its kin.
 
-use crate::datum::{Datum, Whole};
 use crate::escape::quote;
 use crate::float::format;
 use crate::functions::{Function, Kind};
 use crate::literal::{Wrong, float};
-use crate::moment::Moment;
+use crate::time::Moment;
+use crate::value::{Datum, Whole};
 
 const LARGE: [&str; 8] = ["k", "M", "G", "T", "P", "E", "Z", "Y"];
 const LARGE_OF_1024: [&str; 8] = ["ki", "Mi", "Gi", "Ti", "Pi", "Ei", "Zi", "Yi"];
@@ -39,7 +39,7 @@ pub(crate) fn number(value: &Datum) -> Result<f64, String> {
         Datum::Float(value) => Ok(*value),
         Datum::Whole(value, Whole::Int | Whole::Int64) => Ok(*value as f64),
         Datum::Whole(ns, Whole::Span) => Ok(crate::span::seconds(*ns)),
-        Datum::Text(text) => float(&crate::datum::characters(text)).map_err(|wrong| {
+        Datum::Text(text) => float(&crate::value::characters(text)).map_err(|wrong| {
             let reason = if wrong == Wrong::Range { "value out of range" } else { "invalid syntax" };
             format!("strconv.ParseFloat: parsing {}: {reason}", quote(text, '"', false))
         }),
@@ -85,7 +85,7 @@ fn duration(value: f64) -> String {
         return smaller(value) + "s";
     }
     let sign = if value < 0.0 { "-" } else { "" };
-    let whole = crate::moment::to_whole(value.abs());
+    let whole = crate::time::to_whole(value.abs());
     let (days, hours, minutes, seconds) = (whole / 86_400, whole / 3600 % 24, whole / 60 % 60, whole % 60);
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{sign}{}s", short(value.abs())),

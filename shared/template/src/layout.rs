@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use jiff::civil::DateTime;
 
-use crate::moment::Moment;
+use crate::time::Moment;
 
 /// A part of a date. `true` in those with a flag: always two (or three) digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,11 +7,11 @@
 //! What an expansion may cost is bounded: a result of 1 MiB, 262,144 commands and rounds of loops, 1,024 queries, 64 MiB
 //! of texts in all. Blocks and parentheses nest 50 deep in a text, and 150 deep while templates call each other.
 
+mod ast;
 mod budget;
 mod builtin;
 mod calendar;
 mod compare;
-mod datum;
 mod escape;
 mod eval;
 mod fields;
@@ -24,7 +24,6 @@ mod layout;
 mod lex;
 mod literal;
 mod methods;
-mod moment;
 mod parse;
 mod pattern;
 mod print;
@@ -34,7 +33,8 @@ mod samples;
 mod scalar;
 mod span;
 mod text;
-mod tree;
+mod time;
+mod value;
 
 #[cfg(test)]
 mod tests;
@@ -89,9 +89,9 @@ struct Source {
     name: Box<str>,
     text: Box<str>,
     /// The template itself under its own name, and those that it defines.
-    templates: BTreeMap<Box<str>, tree::List>,
+    templates: BTreeMap<Box<str>, ast::List>,
     /// The regular expressions that are constants, compiled once.
-    patterns: BTreeMap<datum::Text, Regex>,
+    patterns: BTreeMap<value::Text, Regex>,
 }
 
 impl Template {

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use crate::datum::Text;
 use crate::escape::quote;
+use crate::value::Text;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Constant {

@@ -2,9 +2,9 @@
 
 use tricord_promql::histogram::test_expression;
 
-use crate::datum::{Datum, Whole};
 use crate::functions::{Function, Kind, span as to_span};
-use crate::moment::Moment;
+use crate::time::Moment;
+use crate::value::{Datum, Whole};
 use crate::{layout, print, span};
 
 /// The method of a value, if it has one of this name.
@@ -38,7 +38,7 @@ const STRING: Function = Function::new("String", &[], |env, args| env.text(print
 
 static TIME: &[Function] = &[
     Function::new("Format", &[Kind::Text], |env, args| {
-        env.text(layout::format(args.time(0), &crate::datum::characters(args.text(1))))
+        env.text(layout::format(args.time(0), &crate::value::characters(args.text(1))))
     }),
     STRING,
     Function::new("Unix", &[], |_, args| since_epoch(args.time(0), 1_000_000_000)),

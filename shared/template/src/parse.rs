@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use regex_automata::meta::Regex;
 
-use crate::datum::Text;
+use crate::ast::{Branch, Call, Command, List, Node, Pipe, Term, Word};
 use crate::escape::quote;
 use crate::functions;
 use crate::lex::{Kind, Token, lex};
 use crate::literal::{self, Constant};
-use crate::tree::{Branch, Call, Command, List, Node, Pipe, Term, Word};
+use crate::value::Text;
 use crate::{Source, TemplateError, pattern};
 
 /// How deep parentheses and blocks may lie in each other.

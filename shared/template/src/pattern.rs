@@ -7,9 +7,9 @@ use regex_automata::util::captures::Captures;
 use tricord_model::compile_search;
 
 use crate::budget::{Builder, COMPILE};
-use crate::datum::{Datum, characters};
 use crate::escape::{may_be_raw, quote};
 use crate::functions::{Args, Env, Function, Kind};
+use crate::value::{Datum, characters};
 
 /// Expressions up to this size take no time worth counting.
 const SMALL: usize = 128 << 10;

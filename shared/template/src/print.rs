@@ -1,8 +1,8 @@
 //! Writes values of all types as Go's `fmt` does.
 
 use crate::budget::Builder;
-use crate::datum::{Datum, Row, Whole};
 use crate::scalar::{Flags, floating, integer, pad, text};
+use crate::value::{Datum, Row, Whole};
 use crate::{histogram, layout, span};
 
 /// A value as `%v` shows it.

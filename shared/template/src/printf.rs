@@ -1,10 +1,10 @@
 //! `printf`: reads a format, and says in the text itself what is wrong with it.
 
 use crate::budget::Builder;
-use crate::datum::{Datum, characters};
 use crate::functions::Args;
 use crate::print;
 use crate::scalar::Flags;
+use crate::value::{Datum, characters};
 
 /// Go takes no width and no precision above this.
 const MAX_WIDTH: usize = 1_000_000;

@@ -3,10 +3,10 @@
 use std::fmt::Display;
 use std::rc::Rc;
 
+use crate::ast::{Branch, Call, List, Node};
 use crate::budget::{Budget, Builder, STEP};
-use crate::datum::{Datum, Root, characters};
 use crate::functions::Env;
-use crate::tree::{Branch, Call, List, Node};
+use crate::value::{Datum, Root, characters};
 use crate::{Data, Source, TemplateError, print};
 
 /// How deep blocks, parentheses and calls of templates may be while they run.

@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use crate::Sample;
 use crate::budget::QUERY;
-use crate::datum::{Arguments, Datum, Row, characters};
 use crate::functions::{Args, Env, Function, Kind};
+use crate::value::{Arguments, Datum, Row, characters};
 
 /// How deep `args` may lie in each other.
 const MAX_DEPTH: usize = 50;

@@ -1,7 +1,7 @@
 //! Writes texts and numbers as Go's `fmt` does: one value, one verb, its flags.
 
 use crate::budget::Builder;
-use crate::datum::characters;
+use crate::value::characters;
 use crate::{escape, float};
 
 /// What stands between `%` and the verb.

@@ -1,8 +1,8 @@
 //! Functions for texts: letters, links, escapes.
 
-use crate::datum::{Datum, characters};
 use crate::escape;
 use crate::functions::{Function, Kind};
+use crate::value::{Datum, characters};
 
 pub(crate) static TABLE: &[Function] = &[
     Function::new("title", &[Kind::Text], |env, args| env.text(title(&characters(args.text(0))))),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tricord_model::{FloatHistogram, Value};
 
-use crate::moment::Moment;
+use crate::time::Moment;
 
 /// A text may hold any bytes: `slice` cuts through characters.
 pub(crate) type Text = Arc<[u8]>;

@@ -2,10 +2,10 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use crate::datum::Text;
 use crate::escape::quote;
 use crate::functions::Function;
 use crate::literal::Constant;
+use crate::value::Text;
 
 /// Nodes that are expanded one after another.
 pub(crate) type List = Vec<Node>;
