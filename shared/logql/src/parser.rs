@@ -17,7 +17,6 @@ use tricord_model::{MatchOp, Matcher, with_regex_budget};
 
 use crate::ast::Expr;
 use lexer::{Kind, Token};
-pub(crate) use literal::escape;
 
 /// The longest query that is read, in bytes.
 pub(crate) const MAX_QUERY_BYTES: usize = 128 << 10;

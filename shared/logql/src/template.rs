@@ -1,43 +1,34 @@
-//! The templates of `line_format` and `label_format`: Go's `text/template` with Loki's functions.
+//! The templates of `line_format` and `label_format`: Loki's dialect of the engine in `tricord-template`.
 //!
-//! A template is read once and rendered for each line. What one line may cost is bounded: a template cannot make a text
-//! longer than 4 MiB, evaluate more than 262,144 commands and rounds of loops, or handle more than 64 MiB in all.
-//! Blocks and parentheses nest 50 deep in its text, and 150 deep while templates call each other.
+//! A template is parsed once and rendered for each line. The engine's limits apply per line, and the result may have
+//! 4 MiB.
 
-mod budget;
-mod builtin;
 mod dates;
-mod escape;
-mod eval;
-mod float;
-mod functions;
+mod decode;
 mod json;
-mod layout;
-mod lex;
-mod literal;
-mod moment;
 mod number;
-mod parse;
 mod pattern;
-mod print;
-mod printf;
-mod read_date;
-mod render;
 mod strings;
-mod tree;
 mod units;
-mod value;
 
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-/// What is wrong with a template, or why it failed with a line; in Go's words.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct TemplateError(pub String);
+use regex_automata::meta::Regex;
+use tricord_model::{compile_search, with_regex_budget};
+pub use tricord_template::TemplateError;
+use tricord_template::budget::Limits;
+use tricord_template::dialect::{self, Dialect, ErrorStyle};
+use tricord_template::value::Value;
+use tricord_template::{Program, execute};
+
+type Env<'a> = dialect::Env<'a, Loki>;
+type Function = dialect::Function<Loki>;
+
+static FUNCTIONS: [&[Function]; 5] =
+    [strings::TABLE, pattern::TABLE, number::TABLE, units::TABLE, dates::TABLE];
 
 /// What a template may ask for while it is rendered.
 pub trait Scope {
@@ -55,16 +46,7 @@ pub trait Scope {
 
 /// A template that was read.
 #[derive(Clone, Debug)]
-pub struct Template(Arc<Source>);
-
-/// The tree, and what errors tell about its text.
-#[derive(Debug)]
-struct Source {
-    name: Box<str>,
-    text: Box<str>,
-    /// The template itself under its own name, and those that it defines.
-    templates: HashMap<Box<str>, tree::List, foldhash::fast::FixedState>,
-}
+pub struct Template(Arc<Program<Loki>>);
 
 impl Template {
     /// Reads a template.
@@ -80,8 +62,7 @@ impl Template {
     /// # Errors
     /// As [`Template::parse`].
     pub fn parse_named(name: &str, text: &str) -> Result<Self, TemplateError> {
-        let templates = parse::parse(name, text)?;
-        Ok(Self(Arc::new(Source { name: name.into(), text: text.into(), templates })))
+        Ok(Self(Arc::new(tricord_template::parse(name, text)?)))
     }
 
     /// Appends what the template makes of a line.
@@ -89,6 +70,54 @@ impl Template {
     /// # Errors
     /// [`TemplateError`] where a function fails; what was appended until then is to be thrown away.
     pub fn render(&self, scope: &dyn Scope, out: &mut String) -> Result<(), TemplateError> {
-        render::Run::new(&self.0, scope, out).run()
+        execute::<Loki>(&self.0, scope, &Value::Labels, out)
+    }
+}
+
+/// The dialect of LogQL templates.
+#[derive(Debug)]
+struct Loki;
+
+impl Dialect for Loki {
+    type Context<'a> = &'a (dyn Scope + 'a);
+
+    const LIMITS: &'static Limits = &Limits {
+        max_text_bytes: 4 << 20,
+        regex_compile_cost: 1 << 20,
+        slice_element_cost: size_of::<Value<'static>>(),
+        text_limit_message: "text is longer than",
+        work_limit_message: "template takes too much work for one line",
+    };
+    const ERROR_STYLE: ErrorStyle = ErrorStyle::Loki;
+    const SHARES_TEXT: bool = false;
+    const NESTS_ELSE_IF: bool = true;
+    const ELSE_BREAKS_OUTER_LOOP: bool = true;
+    const NAN_IS_GREATER: bool = false;
+    const JS_ESCAPES_DELETE: bool = true;
+
+    fn function(name: &str) -> Option<&'static Function> {
+        Function::find(&FUNCTIONS, name)
+    }
+
+    fn method(receiver: &Value<'_>, name: &str) -> Option<&'static Function> {
+        match receiver {
+            Value::Time(_) => Function::find(&[Function::TIME_METHODS, dates::METHODS], name),
+            _ => None,
+        }
+    }
+
+    fn compile_regex(pattern: &str) -> Result<Regex, String> {
+        // A pattern that is computed from a line has its own budget, because it is dropped after the call.
+        let regex = with_regex_budget(|| compile_search(pattern));
+        regex.and_then(|regex| regex).map_err(|error| error.to_string())
+    }
+
+    #[inline]
+    fn label<'a>(env: &Env<'a>, name: &str) -> &'a str {
+        env.context.label(name).unwrap_or_default()
+    }
+
+    fn visit_labels(env: &Env<'_>, visit: &mut dyn FnMut(&str, &str)) {
+        env.context.labels(visit);
     }
 }

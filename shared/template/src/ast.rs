@@ -1,89 +1,107 @@
-//! A template that was read, as a tree; and its parts as Go writes them in errors.
+//! The syntax tree of a template. `Display` prints nodes as they appear in Go's error messages.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
+use crate::dialect::{Dialect, Function, Kind};
 use crate::escape::quote;
-use crate::functions::Function;
 use crate::literal::Constant;
-use crate::value::Text;
+use crate::pattern::Pattern;
+use crate::text::characters;
 
-/// Nodes that are expanded one after another.
-pub(crate) type List = Vec<Node>;
+/// A parsed template, with the templates that it defines.
+#[derive(Debug)]
+pub struct Program<D: Dialect> {
+    pub(crate) name: Box<str>,
+    /// The source, for the line and column of errors.
+    pub(crate) text: Box<str>,
+    /// All templates by name. The main template is stored under `name`.
+    pub(crate) templates: BTreeMap<Box<str>, List<D>>,
+}
 
-#[derive(Clone, Debug)]
-pub(crate) enum Node {
+/// A sequence of nodes.
+pub(crate) type List<D> = Vec<Node<D>>;
+
+#[derive(Debug)]
+pub(crate) enum Node<D: Dialect> {
     Text(Box<str>),
     /// `{{ pipe }}`, which prints unless it sets variables.
-    Action(Pipe),
-    If(Branch),
-    With(Branch),
-    Range(Branch),
-    Call(Call),
+    Action(Pipe<D>),
+    If(Branch<D>),
+    With(Branch<D>),
+    Range(Branch<D>),
+    Call(Call<D>),
     Break,
     Continue,
 }
 
 /// `{{ template "name" pipe }}`
-#[derive(Clone, Debug)]
-pub(crate) struct Call {
+#[derive(Debug)]
+pub(crate) struct Call<D: Dialect> {
     pub(crate) at: usize,
     pub(crate) name: Box<str>,
-    pub(crate) with: Option<Pipe>,
+    pub(crate) with: Option<Pipe<D>>,
 }
 
-/// A pipe and what follows if it is true, for the word itself and each `else if`; then what follows if none is.
-#[derive(Clone, Debug)]
-pub(crate) struct Branch {
-    pub(crate) arms: Vec<(Pipe, List)>,
-    pub(crate) otherwise: List,
+/// `if`, `with` or `range`: a pipeline and body for the keyword and for each `else if`, then the `else` body.
+#[derive(Debug)]
+pub(crate) struct Branch<D: Dialect> {
+    pub(crate) arms: Vec<(Pipe<D>, List<D>)>,
+    pub(crate) otherwise: List<D>,
 }
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Pipe {
+#[derive(Debug)]
+pub(crate) struct Pipe<D: Dialect> {
     pub(crate) at: usize,
     /// The variables that take the value, with their `$`.
     pub(crate) variables: Vec<Box<str>>,
-    /// They exist already: `=`, not `:=`.
+    /// Whether the variables are assigned with `=` instead of declared with `:=`.
     pub(crate) assigns: bool,
-    pub(crate) commands: Vec<Command>,
+    pub(crate) commands: Vec<Command<D>>,
 }
 
-#[derive(Clone, Debug)]
-pub(crate) struct Command {
+#[derive(Debug)]
+pub(crate) struct Command<D: Dialect> {
     pub(crate) at: usize,
-    /// One at least.
-    pub(crate) words: Vec<Word>,
+    /// Never empty.
+    pub(crate) words: Vec<Word<D>>,
 }
 
-#[derive(Clone, Debug)]
-pub(crate) struct Word {
+#[derive(Debug)]
+pub(crate) struct Word<D: Dialect> {
     pub(crate) at: usize,
-    pub(crate) term: Term,
+    pub(crate) term: Term<D>,
 }
 
-#[derive(Clone, Debug)]
-pub(crate) enum Term {
+#[derive(Debug)]
+pub(crate) enum Term<D: Dialect> {
     Dot,
     Nil,
-    /// A constant, and how it is written.
+    /// A constant and its source text.
     Constant(Constant, Box<str>),
     /// `.a.b`
     Field(Vec<Box<str>>),
     /// `$x.a.b`
     Variable(Box<str>, Vec<Box<str>>),
-    Function(&'static Function),
-    Pipe(Box<Pipe>),
+    Function(&'static Function<D>),
+    Pipe(Box<Pipe<D>>),
     /// `(…).a.b`
-    Chain(Box<Word>, Vec<Box<str>>),
+    Chain(Box<Word<D>>, Vec<Box<str>>),
 }
 
-impl Word {
-    /// The text, where the word is a constant text.
-    pub(crate) fn constant_text(&self) -> Option<&Text> {
-        match &self.term {
-            Term::Constant(Constant::Text(text), _) => Some(text),
-            _ => None,
+impl<D: Dialect> Command<D> {
+    /// Creates a command, and compiles its first argument if that is a constant regular expression.
+    pub(crate) fn new(at: usize, mut words: Vec<Word<D>>) -> Self {
+        if let [Word { term: Term::Function(function), .. }, pattern, ..] = &mut words[..]
+            && function.kind(0) == Kind::Regex
+            && let Term::Constant(constant, _) = &mut pattern.term
+            && let Constant::Text(source) = &*constant
+            // As in Go, an invalid expression fails at execution.
+            && let Ok(regex) = D::compile_regex(&characters(source))
+        {
+            *constant = Constant::Regex(Pattern { source: source.clone(), regex });
         }
+        Self { at, words }
     }
 }
 
@@ -101,7 +119,7 @@ fn joined<T: Display>(parts: &[T], between: &str, out: &mut Formatter<'_>) -> fm
     Ok(())
 }
 
-impl Display for Word {
+impl<D: Dialect> Display for Word<D> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         match &self.term {
             Term::Dot => out.write_str("."),
@@ -122,13 +140,13 @@ impl Display for Word {
     }
 }
 
-impl Display for Command {
+impl<D: Dialect> Display for Command<D> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         joined(&self.words, " ", out)
     }
 }
 
-impl Display for Pipe {
+impl<D: Dialect> Display for Pipe<D> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         if !self.variables.is_empty() {
             joined(&self.variables, ", ", out)?;
@@ -138,7 +156,7 @@ impl Display for Pipe {
     }
 }
 
-impl Display for Call {
+impl<D: Dialect> Display for Call<D> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         write!(out, "{{{{template {}", quote(self.name.as_bytes(), '"', false))?;
         if let Some(pipe) = &self.with {

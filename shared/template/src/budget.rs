@@ -1,61 +1,96 @@
-//! What an expansion may cost. Rules come from users, and a loop or a wide `printf` in a few letters could ask for any
-//! amount of time and memory.
+//! Limits on the time and memory of one execution. Without them, a short template with a loop or a wide `printf` could
+//! use any amount of either.
 
 use std::cell::Cell;
 
-/// The longest text that an expansion may make.
-pub(crate) const MAX_TEXT_BYTES: usize = 1 << 20;
-/// All work of one expansion, in bytes that functions read and write; it bounds the memory as well.
-const WORK: usize = 64 << 20;
-/// Each evaluated command and each round of a loop counts as so many bytes: at most 262,144 of them.
-pub(crate) const STEP: usize = 256;
-/// A query counts as so many bytes: at most 1,024 of them.
-pub(crate) const QUERY: usize = 64 << 10;
-/// What it costs to compile a regular expression that is not in the template as a constant.
-pub(crate) const COMPILE: usize = 256 << 10;
+/// The work allowed for one execution, in bytes that functions read and write. It also bounds memory.
+const MAX_WORK_BYTES: usize = 64 << 20;
+/// The cost in bytes of a command, template call or loop iteration, which allows 262,144 of them.
+pub const STEP_COST: usize = 256;
 
-/// What is left.
+/// The limits and costs that depend on the dialect.
 #[derive(Debug)]
-pub(crate) struct Budget(Cell<usize>);
+pub struct Limits {
+    /// The maximum length of the output and of any string that a function returns.
+    pub max_text_bytes: usize,
+    /// The cost in bytes of compiling a regular expression that is not a constant.
+    pub regex_compile_cost: usize,
+    /// The cost in bytes of each list element that `slice` copies.
+    pub slice_element_cost: usize,
+    /// The error message for exceeding `max_text_bytes`. The limit is appended to it.
+    pub text_limit_message: &'static str,
+    /// The error message for an exhausted [`Budget`].
+    pub work_limit_message: &'static str,
+}
+
+impl Limits {
+    /// Fails if `length` exceeds `max_text_bytes`.
+    #[inline]
+    pub(crate) fn check_length(&self, length: usize) -> Result<(), String> {
+        if length > self.max_text_bytes { Err(self.length_error()) } else { Ok(()) }
+    }
+
+    #[cold]
+    pub(crate) fn length_error(&self) -> String {
+        format!("{} {} bytes", self.text_limit_message, self.max_text_bytes)
+    }
+}
+
+/// The work that remains for one execution.
+#[derive(Debug)]
+pub struct Budget {
+    remaining_bytes: Cell<usize>,
+    limits: &'static Limits,
+}
 
 impl Budget {
-    pub(crate) fn new() -> Self {
-        Self(Cell::new(WORK))
+    #[inline]
+    pub(crate) fn new(limits: &'static Limits) -> Self {
+        Self { remaining_bytes: Cell::new(MAX_WORK_BYTES), limits }
     }
 
-    pub(crate) fn spend(&self, cost: usize) -> Result<(), String> {
-        match self.0.get().checked_sub(cost) {
-            Some(left) => {
-                self.0.set(left);
-                Ok(())
-            }
-            None => Err("the template takes too much work".into()),
-        }
-    }
-}
-
-/// A text in the making, which cannot grow beyond [`MAX_TEXT_BYTES`].
-#[derive(Debug, Default)]
-pub(crate) struct Builder(pub(crate) Vec<u8>);
-
-impl Builder {
-    pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), String> {
-        if self.0.len() + bytes.len() > MAX_TEXT_BYTES {
-            return Err(too_long());
-        }
-        self.0.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    pub(crate) fn fill(&mut self, character: u8, count: usize) -> Result<(), String> {
-        if self.0.len().saturating_add(count) > MAX_TEXT_BYTES {
-            return Err(too_long());
-        }
-        self.0.resize(self.0.len() + count, character);
+    /// Deducts `cost` bytes, or fails if fewer remain.
+    #[inline]
+    pub fn spend(&self, cost: usize) -> Result<(), String> {
+        let remaining = self.remaining_bytes.get().checked_sub(cost);
+        self.remaining_bytes.set(remaining.ok_or(self.limits.work_limit_message)?);
         Ok(())
     }
 }
 
-fn too_long() -> String {
-    format!("the text is longer than {MAX_TEXT_BYTES} bytes")
+/// A byte buffer that cannot grow beyond [`Limits::max_text_bytes`].
+#[derive(Debug)]
+pub struct TextBuilder {
+    bytes: Vec<u8>,
+    pub(crate) limits: &'static Limits,
+}
+
+impl TextBuilder {
+    #[inline]
+    pub(crate) fn new(limits: &'static Limits) -> Self {
+        Self { bytes: Vec::new(), limits }
+    }
+
+    /// Appends `bytes`, or fails if they do not fit.
+    #[inline]
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), String> {
+        self.limits.check_length(self.bytes.len() + bytes.len())?;
+        self.bytes.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Appends `count` copies of `byte`, or fails if they do not fit.
+    #[inline]
+    pub fn fill(&mut self, byte: u8, count: usize) -> Result<(), String> {
+        let length = self.bytes.len().saturating_add(count);
+        self.limits.check_length(length)?;
+        self.bytes.resize(length, byte);
+        Ok(())
+    }
+
+    /// Returns the contents.
+    #[inline]
+    pub fn into_bytes(self) -> Vec<u8> {
+        self.bytes
+    }
 }

@@ -1,162 +1,184 @@
-//! The functions that Go's templates have by themselves.
+//! The functions that are predefined in Go's templates.
 
-use std::cell::RefCell;
-use std::rc::Rc;
+mod compare;
+mod time;
 
-use crate::budget::Builder;
-use crate::compare::{equal, order};
-use crate::functions::{Args, Env, Function, Kind};
-use crate::value::{Datum, Whole};
+use std::cmp::Ordering;
+
+use self::compare::{equal, order};
+use crate::dialect::{Args, Body, Dialect, Env, Function, FunctionResult, Kind};
+use crate::value::{IntKind, Value};
 use crate::{escape, print, printf};
 
-const RAW: &[Kind] = &[Kind::Raw];
+const ONE: &[Kind] = &[Kind::Raw];
 const TWO: &[Kind] = &[Kind::Raw, Kind::Raw];
 
-pub(crate) static TABLE: &[Function] = &[
-    // These three are evaluated where their arguments are.
-    Function::open("and", RAW, Kind::Raw, |_, args| Ok(args.get(0).clone())),
-    Function::open("or", RAW, Kind::Raw, |_, args| Ok(args.get(0).clone())),
-    Function::open("call", RAW, Kind::Raw, |_, args| Ok(args.get(0).clone())),
-    Function::new("not", RAW, |_, args| Ok(Datum::Bool(!args.get(0).is_true()))),
-    Function::new("len", RAW, |_, args| length(args.get(0)).map(Datum::size)),
-    Function::open("index", RAW, Kind::Raw, |_, args| index(args)),
-    Function::open("slice", RAW, Kind::Raw, slice),
-    Function::open("print", &[], Kind::Any, |env, args| env.text(print::joined(&args.0, print::value)?)),
-    Function::open("println", &[], Kind::Any, |env, args| {
-        let mut out = Builder::default();
-        for (index, value) in args.0.iter().enumerate() {
-            if index > 0 {
-                out.push(b" ")?;
+impl<D: Dialect> Function<D> {
+    /// The functions that every dialect has.
+    pub const BUILTINS: &'static [Self] = &[
+        Self::intrinsic("and", Body::ShortCircuit(false)),
+        Self::intrinsic("or", Body::ShortCircuit(true)),
+        Self::intrinsic("call", Body::Indirect),
+        Self::new("not", ONE, |_, args| Ok(Value::Bool(!args.get(0).is_true()))),
+        Self::new("len", ONE, |_, args| Ok(Value::size(length::<D>(args.get(0))?))),
+        Self::variadic("index", ONE, Kind::Raw, index::<D>),
+        Self::variadic("slice", ONE, Kind::Raw, slice::<D>),
+        Self::variadic("print", &[], Kind::Any, |env, args| {
+            env.text(print::joined(env.builder(), &args.0, print::value)?)
+        }),
+        Self::variadic("println", &[], Kind::Any, |env, args| {
+            let mut out = env.builder();
+            for (position, value) in args.0.iter().enumerate() {
+                if position > 0 {
+                    out.push(b" ")?;
+                }
+                print::value(&mut out, value)?;
             }
-            print::value(&mut out, value)?;
-        }
-        out.push(b"\n")?;
-        env.text(out.0)
-    }),
-    Function::open("printf", &[Kind::Text], Kind::Any, |env, args| env.text(printf::printf(args)?)),
-    Function::open("html", &[], Kind::Any, |env, args| env.text(escape::html(&written(args)?))),
-    Function::open("js", &[], Kind::Any, |env, args| env.text(escape::js(&written(args)?))),
-    Function::open("urlquery", &[], Kind::Any, |env, args| env.text(escape::url(&written(args)?))),
-    Function::open("eq", RAW, Kind::Raw, |_, args| equal(args.get(0), &args.0[1..]).map(Datum::Bool)),
-    Function::new("ne", TWO, |_, args| Ok(Datum::Bool(!equal(args.get(0), &args.0[1..])?))),
-    Function::new("lt", TWO, |_, args| {
-        Ok(Datum::Bool(order(args.get(0), args.get(1))?.is_some_and(|o| o.is_lt())))
-    }),
-    Function::new("le", TWO, |_, args| {
-        Ok(Datum::Bool(order(args.get(0), args.get(1))?.is_some_and(|o| o.is_le())))
-    }),
-    // Where there is no order, as with NaN, Go takes the opposite of the two above.
-    Function::new("gt", TWO, |_, args| {
-        Ok(Datum::Bool(order(args.get(0), args.get(1))?.is_none_or(|o| o.is_gt())))
-    }),
-    Function::new("ge", TWO, |_, args| {
-        Ok(Datum::Bool(order(args.get(0), args.get(1))?.is_none_or(|o| o.is_ge())))
-    }),
-];
-
-/// The arguments as actions write them.
-fn written(args: &Args) -> Result<Vec<u8>, String> {
-    let text = |value: &Datum| {
-        if value.is_nothing() { Datum::text("<no value>") } else { value.clone() }
-    };
-    print::joined(&args.0.iter().map(text).collect::<Vec<_>>(), print::written)
+            out.push(b"\n")?;
+            env.text(out.into_bytes())
+        }),
+        Self::variadic("printf", &[Kind::Text], Kind::Any, |env, args| {
+            env.text(printf::printf(env.builder(), args.text(0), &args.0[1..])?)
+        }),
+        Self::variadic("html", &[], Kind::Any, |env, args| env.text(escape::html(&unescaped(env, args)?))),
+        Self::variadic("js", &[], Kind::Any, |env, args| {
+            env.text(escape::js(&unescaped(env, args)?, D::JS_ESCAPES_DELETE))
+        }),
+        Self::variadic("urlquery", &[], Kind::Any, |env, args| env.text(escape::url(&unescaped(env, args)?))),
+        Self::variadic("eq", ONE, Kind::Raw, |_, args| {
+            Ok(Value::Bool(equal::<D>(args.get(0), &args.0[1..])?))
+        }),
+        Self::new("ne", TWO, |_, args| Ok(Value::Bool(!equal::<D>(args.get(0), &args.0[1..])?))),
+        Self::new("lt", TWO, |_, args| ordered(&args, Ordering::is_lt, false)),
+        Self::new("le", TWO, |_, args| ordered(&args, Ordering::is_le, false)),
+        Self::new("gt", TWO, |_, args| ordered(&args, Ordering::is_gt, D::NAN_IS_GREATER)),
+        Self::new("ge", TWO, |_, args| ordered(&args, Ordering::is_ge, D::NAN_IS_GREATER)),
+    ];
 }
 
-fn length(value: &Datum) -> Result<usize, String> {
-    Ok(match value {
-        Datum::Text(text) | Datum::Html(text) => text.len(),
-        Datum::Labels(map) => map.len(),
-        Datum::Arguments(arguments) => arguments.values.len(),
-        Datum::Samples(samples) => samples.borrow().len(),
-        Datum::Floats(floats) => floats.len(),
-        Datum::Missing => return Err("reflect: call of reflect.Value.Type on zero Value".into()),
-        Datum::Nil => return Err("len of nil pointer".into()),
-        other => return Err(format!("len of type {}", pointed_type(other))),
-    })
+/// Looks up a function among the built-ins and in the dialect's table.
+pub(crate) fn find_function<D: Dialect>(name: &str) -> Option<&'static Function<D>> {
+    Function::<D>::find(&[Function::<D>::BUILTINS], name).or_else(|| D::function(name))
 }
 
-/// The type that is left when pointers are followed.
-fn pointed_type(value: &Datum) -> &'static str {
+/// Tests the order of two arguments. Returns `if_nan` if either is NaN.
+fn ordered(args: &Args<'_>, test: fn(Ordering) -> bool, if_nan: bool) -> FunctionResult<'static> {
+    Ok(Value::Bool(order(args.get(0), args.get(1))?.map_or(if_nan, test)))
+}
+
+/// Returns the input of an escaping function: its arguments, printed as an action would print them.
+fn unescaped<D: Dialect>(env: &Env<'_, D>, mut args: Args<'_>) -> Result<Vec<u8>, String> {
+    for value in args.0.iter_mut().filter(|value| value.is_nil()) {
+        *value = Value::text("<no value>");
+    }
+    print::joined(env.builder(), &args.0, print::written)
+}
+
+fn length<D: Dialect>(value: &Value<'_>) -> Result<usize, String> {
+    match value {
+        Value::Text(text) | Value::Html(text) => Ok(text.len()),
+        Value::List(list) => Ok(list.items.borrow().len()),
+        Value::Map(map) => Ok(map.entries.len()),
+        Value::Nil if !D::ERROR_STYLE.is_loki() => Err("len of nil pointer".into()),
+        Value::Missing | Value::Nil => Err("reflect: call of reflect.Value.Type on zero Value".into()),
+        other => Err(format!("len of type {}", pointee_type(other))),
+    }
+}
+
+/// Returns the name of the value's type after dereferencing pointers.
+fn pointee_type(value: &Value<'_>) -> &'static str {
     value.type_name().trim_start_matches('*')
 }
 
-/// A place in a list or a text, or its end.
-fn place(index: &Datum, length: usize) -> Result<usize, String> {
+/// Converts `index` to a position in `0..=length`.
+fn bound(index: &Value<'_>, length: usize) -> Result<usize, String> {
     let index = match index {
-        Datum::Whole(index, _) => *index,
-        Datum::Missing | Datum::Nil => return Err("cannot index slice/array with nil".into()),
+        Value::Int(index, _) => *index,
+        Value::Missing | Value::Nil => return Err("cannot index slice/array with nil".into()),
         other => return Err(format!("cannot index slice/array with type {}", other.type_name())),
     };
-    let place = usize::try_from(index).ok().filter(|&place| place <= length);
-    place.ok_or_else(|| format!("index out of range: {index}"))
+    let position = usize::try_from(index).ok().filter(|&position| position <= length);
+    position.ok_or_else(|| format!("index out of range: {index}"))
 }
 
-/// What is at a place. Go notices late that there is nothing at the end.
-fn at<T: Clone>(items: &[T], index: &Datum, what: &str) -> Result<T, String> {
-    let item = items.get(place(index, items.len())?).cloned();
-    item.ok_or_else(|| format!("reflect: {what} index out of range"))
+/// Converts `index` to a position in `0..length`. `container` names the indexed type in the error.
+fn element_position<D: Dialect>(index: &Value<'_>, length: usize, container: &str) -> Result<usize, String> {
+    match bound(index, length)? {
+        position if position < length => Ok(position),
+        _ if D::ERROR_STYLE.is_loki() => Err(format!("index out of range: {length}")),
+        _ => Err(format!("reflect: {container} index out of range")),
+    }
 }
 
-fn index(args: &Args) -> Result<Datum, String> {
-    let mut item = args.get(0).clone();
-    if item.is_nothing() {
+fn map_key<'v>(index: &'v Value<'_>) -> Result<&'v [u8], String> {
+    match index {
+        Value::Text(key) => Ok(&key[..]),
+        Value::Missing | Value::Nil => Err("value is nil; should be of type string".into()),
+        other => Err(format!("value has type {}; should be string", other.type_name())),
+    }
+}
+
+fn index<'a, D: Dialect>(env: &Env<'a, D>, mut args: Args<'a>) -> FunctionResult<'a> {
+    let mut item = args.take(0);
+    if item.is_nil() {
         return Err("index of untyped nil".into());
     }
     for index in &args.0[1..] {
-        let named = || match index {
-            Datum::Text(name) => Ok(crate::value::characters(name)),
-            Datum::Missing | Datum::Nil => Err("value is nil; should be of type string".to_owned()),
-            other => Err(format!("value has type {}; should be string", other.type_name())),
-        };
         item = match &item {
-            Datum::Text(text) | Datum::Html(text) => {
-                Datum::Whole(at(text, index, "string")?.into(), Whole::Byte)
+            Value::Text(text) | Value::Html(text) => {
+                let position = element_position::<D>(index, text.len(), "string")?;
+                Value::Int(i64::from(text[position]), IntKind::Byte)
             }
-            Datum::Floats(floats) => Datum::Float(at(floats, index, "slice")?),
-            Datum::Samples(samples) => Datum::Row(at(&samples.borrow(), index, "slice")?),
-            Datum::Labels(map) => Datum::text(map.get(&*named()?).map_or("", String::as_str)),
-            Datum::Arguments(arguments) => arguments.values.get(&*named()?).cloned().unwrap_or(Datum::Nil),
-            Datum::Missing | Datum::Nil => return Err("index of nil pointer".into()),
-            other => return Err(format!("can't index item of type {}", pointed_type(other))),
+            Value::List(list) => {
+                let items = list.items.borrow();
+                items[element_position::<D>(index, items.len(), "slice")?].clone()
+            }
+            Value::Map(map) => map.get(map_key(index)?),
+            Value::Labels => {
+                Value::text(D::label(env, std::str::from_utf8(map_key(index)?).unwrap_or_default()))
+            }
+            Value::Missing | Value::Nil => return Err("index of nil pointer".into()),
+            other => return Err(format!("can't index item of type {}", pointee_type(other))),
         };
     }
     Ok(item)
 }
 
-fn slice(env: &Env<'_>, args: &Args) -> Result<Datum, String> {
-    let (item, indexes) = (args.get(0), &args.0[1..]);
-    if item.is_nothing() {
+fn slice<'a, D: Dialect>(env: &Env<'a, D>, mut args: Args<'a>) -> FunctionResult<'a> {
+    let item = args.take(0);
+    let indexes = &args.0[1..];
+    if item.is_nil() {
         return Err("slice of untyped nil".into());
     }
     if indexes.len() > 3 {
         return Err(format!("too many slice indexes: {}", indexes.len()));
     }
-    let length = match item {
-        Datum::Text(_) | Datum::Html(_) if indexes.len() == 3 => {
+    let (length, element_cost) = match &item {
+        Value::Text(_) | Value::Html(_) if indexes.len() == 3 => {
             return Err("cannot 3-index slice a string".into());
         }
-        Datum::Text(_) | Datum::Html(_) | Datum::Samples(_) | Datum::Floats(_) => length(item)?,
-        other => return Err(format!("can't slice item of type {}", pointed_type(other))),
+        Value::Text(text) | Value::Html(text) => (text.len(), usize::from(D::SHARES_TEXT)),
+        Value::List(list) => (list.items.borrow().len(), D::LIMITS.slice_element_cost),
+        other => return Err(format!("can't slice item of type {}", pointee_type(other))),
     };
-    let mut range = [0, length, length];
-    for (bound, index) in range.iter_mut().zip(indexes) {
-        *bound = place(index, length)?;
+    let mut bounds = [0, length, length];
+    for (slot, index) in bounds.iter_mut().zip(indexes) {
+        *slot = bound(index, length)?;
     }
-    let [begin, end, limit] = range;
+    let [begin, end, limit] = bounds;
     for (first, second) in [(begin, end), (end, limit)] {
         if first > second {
             return Err(format!("invalid slice index: {first} > {second}"));
         }
     }
-    env.budget.spend(end - begin)?;
+    env.budget.spend((end - begin) * element_cost)?;
     Ok(match item {
-        Datum::Text(text) => Datum::text(&text[begin..end]),
-        Datum::Html(text) => Datum::Html(text[begin..end].into()),
-        Datum::Floats(floats) => Datum::Floats(floats[begin..end].into()),
-        Datum::Samples(samples) => {
-            let part = samples.borrow()[begin..end].to_vec();
-            Datum::Samples(Rc::new(RefCell::new(part)))
+        Value::Text(text) => Value::Text(text.slice(begin..end)),
+        Value::Html(text) => Value::Html(text.slice(begin..end)),
+        Value::List(list) => {
+            let items = list.items.borrow()[begin..end].to_vec();
+            Value::list(list.type_name, items)
         }
-        other => other.clone(),
+        other => other,
     })
 }

@@ -1,8 +1,12 @@
-//! Ways to write a text safely within another one: Go's quotes, HTML, JavaScript, URLs.
+//! Escaping for Go string literals, HTML, JavaScript and URL queries.
 
-use crate::value::characters;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-const HEX: &[u8; 16] = b"0123456789ABCDEF";
+use crate::text::characters;
+
+/// The bytes that are percent-encoded in a query parameter. A space becomes `+` instead.
+const QUERY_ESCAPES: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
 
 /// Whether Go shows a character as it is.
 pub(crate) fn is_printable(character: char) -> bool {
@@ -19,8 +23,8 @@ pub(crate) fn may_be_raw(text: &str) -> bool {
     !text.contains(|c: char| c == '`' || c != '\t' && (c < ' ' || c == '\u{7f}' || c == '\u{feff}'))
 }
 
-/// A text in quotes with Go's escapes; `ascii` escapes all other characters too.
-pub(crate) fn quote(text: &[u8], quote: char, ascii: bool) -> String {
+/// Encloses `text` in `quote`, with Go's escapes. If `ascii` is set, non-ASCII characters are escaped too.
+pub fn quote(text: &[u8], quote: char, ascii: bool) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push(quote);
     for chunk in text.utf8_chunks() {
@@ -81,7 +85,7 @@ pub(crate) fn html(text: &[u8]) -> Vec<u8> {
     out
 }
 
-pub(crate) fn js(text: &[u8]) -> Vec<u8> {
+pub(crate) fn js(text: &[u8], escapes_delete: bool) -> Vec<u8> {
     let mut out = String::with_capacity(text.len() + 16);
     for character in characters(text).chars() {
         match character {
@@ -90,8 +94,7 @@ pub(crate) fn js(text: &[u8]) -> Vec<u8> {
                 out.push(character);
             }
             '<' | '>' | '&' | '=' => out.push_str(&format!("\\u{:04X}", u32::from(character))),
-            // Of ASCII, only what stands before the space is escaped.
-            ' '..='\u{7f}' => out.push(character),
+            '\u{7f}' if !escapes_delete => out.push(character),
             _ if is_printable(character) => out.push(character),
             _ => out.push_str(&format!("\\u{:04X}", u32::from(character))),
         }
@@ -99,15 +102,11 @@ pub(crate) fn js(text: &[u8]) -> Vec<u8> {
     out.into_bytes()
 }
 
-/// As the value of a parameter in a URL.
-pub(crate) fn url(text: &[u8]) -> Vec<u8> {
+/// Escapes a query parameter, as Go's `url.QueryEscape` does.
+pub fn url(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len() + 16);
-    for &byte in text {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => out.push(byte),
-            b' ' => out.push(b'+'),
-            _ => out.extend([b'%', HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]),
-        }
+    for chunk in percent_encode(text, QUERY_ESCAPES) {
+        out.extend(chunk.bytes().map(|byte| if byte == b' ' { b'+' } else { byte }));
     }
     out
 }

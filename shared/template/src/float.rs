@@ -1,10 +1,10 @@
-//! Floats as Go writes them.
+//! Float formatting, as in Go's `strconv.FormatFloat`.
 
 /// Digits beyond this are zeros for any float.
 const MAX_DIGITS: usize = 1100;
 
-/// A float in one of Go's forms (`e E f g G x X b`); without a precision it has the fewest digits that tell it apart.
-pub(crate) fn format(value: f64, form: char, precision: Option<usize>) -> String {
+/// Formats a float in one of Go's formats (`e E f g G x X b`). Without a precision, uses the fewest digits that round-trip.
+pub fn format(value: f64, form: char, precision: Option<usize>) -> String {
     if value.is_nan() {
         return "NaN".into();
     }

@@ -1,5 +1,6 @@
-//! Cuts a template into tokens: text outside of actions, and the words inside.
+//! The lexer: splits a template into literal text and the tokens inside actions.
 
+use crate::dialect::ErrorStyle;
 use crate::escape::{is_printable, quote};
 
 /// What a token is.
@@ -57,8 +58,8 @@ const KEYWORDS: [&str; 11] =
     ["block", "break", "continue", "define", "else", "end", "if", "nil", "range", "template", "with"];
 
 /// Cuts a template; what cannot be cut ends in a [`Kind::Broken`] token, whose reason is the second part.
-pub(crate) fn lex(text: &str) -> (Vec<Token<'_>>, String) {
-    let mut lexer = Lexer { text, at: 0, parens: 0, tokens: Vec::new() };
+pub(crate) fn lex(text: &str, style: ErrorStyle) -> (Vec<Token<'_>>, String) {
+    let mut lexer = Lexer { text, style, at: 0, parens: 0, tokens: Vec::new() };
     let broken = lexer.outside().err();
     let kind = if broken.is_some() { Kind::Broken } else { Kind::End };
     lexer.tokens.push(Token { kind, at: lexer.at.min(text.len()), text: "" });
@@ -67,6 +68,7 @@ pub(crate) fn lex(text: &str) -> (Vec<Token<'_>>, String) {
 
 struct Lexer<'t> {
     text: &'t str,
+    style: ErrorStyle,
     at: usize,
     parens: usize,
     tokens: Vec<Token<'t>>,
@@ -164,8 +166,11 @@ impl<'t> Lexer<'t> {
                     self.parens += 1;
                 }
                 ')' => {
+                    // Go 1.19 emits an unmatched parenthesis, so the parser reports it first.
+                    if self.parens > 0 || self.style.is_loki() {
+                        self.push(Kind::CloseParen, 1);
+                    }
                     self.parens = self.parens.checked_sub(1).ok_or("unexpected right paren")?;
-                    self.push(Kind::CloseParen, 1);
                 }
                 _ if is_word(first) => self.word(Kind::Identifier)?,
                 // The parser says where it does not belong.

@@ -1,31 +1,39 @@
-//! Constants as Go writes them: numbers, characters, texts. Also used for texts that are taken for numbers.
+//! Go's number, character and string literals. Functions that convert strings to numbers use the same syntax.
 
 use std::borrow::Cow;
 
+use crate::dialect::ErrorStyle;
 use crate::escape::quote;
-use crate::value::Text;
+use crate::pattern::Pattern;
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) enum Constant {
     Bool(bool),
     Int(i64),
-    /// A whole number that Go reads, but has no type for here.
+    /// An integer that fits `uint64` but not `int`. Evaluating it fails.
     Overflow,
     Float(f64),
-    Text(Text),
+    Text(Box<[u8]>),
+    Regex(Pattern),
 }
 
-/// Why a text is no number.
+/// The reason why a string is not a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wrong {
+pub enum NumberError {
+    /// The string is malformed.
     Syntax,
+    /// The number is too large.
     Range,
 }
 
 /// A number in a template. An integer has no point and no exponent.
-pub(crate) fn number(text: &str) -> Result<Constant, String> {
-    if let Some(value) = integer(text) {
-        return Ok(i64::try_from(value).map_or(Constant::Overflow, Constant::Int));
+pub(crate) fn number(text: &str, style: ErrorStyle) -> Result<Constant, String> {
+    let wide = integer(text);
+    if let Some(value) = wide.and_then(|value| i64::try_from(value).ok()) {
+        return Ok(Constant::Int(value));
+    }
+    if wide.is_some() && !style.is_loki() {
+        return Ok(Constant::Overflow);
     }
     let written = quote(text.as_bytes(), '"', false);
     if text.ends_with('i') {
@@ -49,8 +57,8 @@ fn without_underscores(text: &str) -> Option<Cow<'_, str>> {
     (!misplaced && !beside_sign).then(|| text.replace('_', "").into())
 }
 
-/// An integer with a prefix that names its base, if any; `010` is 8. It fits 64 bits with or without a sign.
-fn integer(text: &str) -> Option<i128> {
+/// Parses an integer that fits `i64` or `u64`. A prefix selects the base: `010` is 8.
+pub fn integer(text: &str) -> Option<i128> {
     let text = without_underscores(text)?;
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
@@ -72,22 +80,22 @@ fn integer(text: &str) -> Option<i128> {
     (value >= i128::from(i64::MIN)).then_some(value)
 }
 
-/// A float, also `0x1p-2`, `inf` and `nan`.
-pub(crate) fn float(text: &str) -> Result<f64, Wrong> {
-    let text = without_underscores(text).ok_or(Wrong::Syntax)?;
+/// Parses a float, including `0x1p-2`, `inf` and `nan`.
+pub fn float(text: &str) -> Result<f64, NumberError> {
+    let text = without_underscores(text).ok_or(NumberError::Syntax)?;
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(&text);
     let is_number = unsigned.starts_with(|first: char| first.is_ascii_digit() || first == '.');
     let value = match unsigned.strip_prefix("0x").or_else(|| unsigned.strip_prefix("0X")) {
         Some(digits) => {
-            let value = hex_float(digits).ok_or(Wrong::Syntax)?;
+            let value = hex_float(digits).ok_or(NumberError::Syntax)?;
             if text.starts_with('-') { -value } else { value }
         }
-        None => text.parse().map_err(|_| Wrong::Syntax)?,
+        None => text.parse().map_err(|_| NumberError::Syntax)?,
     };
     if value.is_nan() && unsigned.len() < text.len() {
-        return Err(Wrong::Syntax);
+        return Err(NumberError::Syntax);
     }
-    if is_number && !value.is_finite() { Err(Wrong::Range) } else { Ok(value) }
+    if is_number && !value.is_finite() { Err(NumberError::Range) } else { Ok(value) }
 }
 
 fn hex_float(digits: &str) -> Option<f64> {
@@ -189,9 +197,11 @@ mod tests {
         assert_eq!(float("0x1p4"), Ok(16.0));
         assert_eq!(float("1_000.5"), Ok(1000.5));
         assert_eq!(float("-Inf"), Ok(f64::NEG_INFINITY));
-        for (wrong, reason) in [("1e400", Wrong::Range), ("+nan", Wrong::Syntax), ("0x10", Wrong::Syntax)] {
+        for (wrong, reason) in
+            [("1e400", NumberError::Range), ("+nan", NumberError::Syntax), ("0x10", NumberError::Syntax)]
+        {
             assert_eq!(float(wrong), Err(reason), "{wrong}");
         }
-        assert!([" 1", "", "1__0", "1e"].iter().all(|wrong| float(wrong) == Err(Wrong::Syntax)));
+        assert!([" 1", "", "1__0", "1e"].iter().all(|wrong| float(wrong) == Err(NumberError::Syntax)));
     }
 }

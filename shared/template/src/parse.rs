@@ -1,27 +1,28 @@
-//! Reads the tokens of a template into its tree, and refuses what Go refuses.
+//! The parser: builds the syntax tree, and rejects the templates that Go rejects.
 //!
-//! Go reads tokens only when it needs them, and its errors name the line of the last one that it read. So does
-//! [`Parser::furthest`], which makes it matter where the parser looks ahead.
+//! Go lexes on demand, and its errors name the line of the last token that it read. [`Parser::furthest`] tracks that
+//! token, so changing where the parser looks ahead changes error messages.
 
 use std::collections::BTreeMap;
 
-use regex_automata::meta::Regex;
-
-use crate::ast::{Branch, Call, Command, List, Node, Pipe, Term, Word};
+use crate::ast::{Branch, Call, Command, List, Node, Pipe, Program, Term, Word};
+use crate::builtin::find_function;
+use crate::dialect::Dialect;
+use crate::error::TemplateError;
 use crate::escape::quote;
-use crate::functions;
 use crate::lex::{Kind, Token, lex};
 use crate::literal::{self, Constant};
-use crate::value::Text;
-use crate::{Source, TemplateError, pattern};
 
 /// How deep parentheses and blocks may lie in each other.
 const MAX_NESTING: usize = 50;
 
-/// Reads a text, with the templates that it defines.
-pub(crate) fn parse(name: &str, text: &str) -> Result<Source, TemplateError> {
-    let (tokens, broken) = lex(text);
-    let mut parser = Parser {
+/// Parses a template. Errors refer to it by `name`.
+///
+/// # Errors
+/// [`TemplateError`] if the syntax is invalid or a function does not exist.
+pub fn parse<D: Dialect>(name: &str, text: &str) -> Result<Program<D>, TemplateError> {
+    let (tokens, broken) = lex(text, D::ERROR_STYLE);
+    let mut parser: Parser<'_, D> = Parser {
         name,
         text,
         tokens: &tokens,
@@ -33,35 +34,33 @@ pub(crate) fn parse(name: &str, text: &str) -> Result<Source, TemplateError> {
         loops: 0,
         nesting: 0,
         templates: BTreeMap::new(),
-        patterns: BTreeMap::new(),
     };
     let (main, _) = parser.list(true)?;
     parser.define(name, main)?;
-    let Parser { templates, patterns, .. } = parser;
-    Ok(Source { name: name.into(), text: text.into(), templates, patterns })
+    Ok(Program { name: name.into(), text: text.into(), templates: parser.templates })
 }
 
 /// What ended a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Ending {
+enum ListTerminator {
     Text,
     End,
     Else,
 }
 
-impl Ending {
+impl ListTerminator {
     fn word(self) -> &'static str {
         if self == Self::Else { "{{else}}" } else { "{{end}}" }
     }
 }
 
 /// What stands between `{{` and `}}`.
-enum Action {
-    Node(Node),
-    Ending(Ending),
+enum Action<D: Dialect> {
+    Node(Node<D>),
+    Terminator(ListTerminator),
 }
 
-struct Parser<'t> {
+struct Parser<'t, D: Dialect> {
     name: &'t str,
     text: &'t str,
     tokens: &'t [Token<'t>],
@@ -76,19 +75,19 @@ struct Parser<'t> {
     variables: Vec<Box<str>>,
     loops: usize,
     nesting: usize,
-    templates: BTreeMap<Box<str>, List>,
-    patterns: BTreeMap<Text, Regex>,
+    templates: BTreeMap<Box<str>, List<D>>,
 }
 
-type Parsed<T> = Result<T, TemplateError>;
+type ParseResult<T> = Result<T, TemplateError>;
 
-impl<'t> Parser<'t> {
+impl<'t, D: Dialect> Parser<'t, D> {
     fn line(&self, at: usize) -> usize {
         1 + self.text.as_bytes()[..at].iter().filter(|&&byte| byte == b'\n').count()
     }
 
     fn error(&self, message: &str) -> TemplateError {
-        let line = self.line(self.tokens[self.furthest].at);
+        let index = if D::ERROR_STYLE.is_loki() { self.next.saturating_sub(1) } else { self.furthest };
+        let line = self.line(self.tokens[index].at);
         TemplateError(format!("template: {}:{line}: {message}", self.name))
     }
 
@@ -143,28 +142,33 @@ impl<'t> Parser<'t> {
     fn broken_off(&self, token: Token<'_>) -> TemplateError {
         let begin = self.action.map(|at| self.line(at)).filter(|&line| line != self.line(token.at));
         let reason = &self.broken;
-        let Some(line) = begin else { return self.error(reason) };
+        let Some(line) = begin.filter(|_| !D::ERROR_STYLE.is_loki()) else { return self.error(reason) };
         let place = if reason.ends_with(" action") { "started at" } else { "in action started at" };
         self.error(&format!("{reason} {place} {}:{line}", self.name))
     }
 
-    fn expect(&mut self, kind: Kind, context: &str) -> Parsed<Token<'t>> {
+    fn expect(&mut self, kind: Kind, context: &str) -> ParseResult<Token<'t>> {
         let token = self.take_word();
         if token.kind == kind { Ok(token) } else { Err(self.unexpected(token, context)) }
     }
 
-    fn deeper(&mut self) -> Parsed<()> {
+    /// Enters a block or parenthesis. `construct` names it in the error.
+    fn nest(&mut self, construct: &str) -> ParseResult<()> {
         self.nesting += 1;
-        if self.nesting > MAX_NESTING {
-            return Err(self.error(&format!("blocks or parentheses are nested more than {MAX_NESTING} deep")));
+        if self.nesting <= MAX_NESTING {
+            Ok(())
+        } else if D::ERROR_STYLE.is_loki() {
+            Err(self.error(&format!("{construct} are nested too deeply")))
+        } else {
+            Err(self.error(&format!("blocks or parentheses are nested more than {MAX_NESTING} deep")))
         }
-        Ok(())
     }
 
     /// A template without text may be defined again.
-    fn define(&mut self, name: &str, list: List) -> Parsed<()> {
-        let is_empty =
-            |list: &List| list.iter().all(|node| matches!(node, Node::Text(text) if text.trim().is_empty()));
+    fn define(&mut self, name: &str, list: List<D>) -> ParseResult<()> {
+        let is_empty = |list: &List<D>| {
+            list.iter().all(|node| matches!(node, Node::Text(text) if text.trim().is_empty()))
+        };
         match self.templates.get(name) {
             Some(known) if !is_empty(known) && !is_empty(&list) => {
                 let name = quote(name.as_bytes(), '"', false);
@@ -179,9 +183,9 @@ impl<'t> Parser<'t> {
     }
 
     /// Nodes up to the end of the text, `end` or `else`; only the outermost list may define templates.
-    fn list(&mut self, outermost: bool) -> Parsed<(List, Ending)> {
-        self.deeper()?;
-        let mut list = List::new();
+    fn list(&mut self, outermost: bool) -> ParseResult<(List<D>, ListTerminator)> {
+        self.nest("blocks")?;
+        let mut list = Vec::new();
         let ending = loop {
             let token = self.take_word();
             match token.kind {
@@ -193,13 +197,13 @@ impl<'t> Parser<'t> {
                     self.action = None;
                     match action {
                         Action::Node(node) => list.push(node),
-                        Action::Ending(ending) if outermost => {
+                        Action::Terminator(ending) if outermost => {
                             return Err(self.error(&format!("unexpected {}", ending.word())));
                         }
-                        Action::Ending(ending) => break ending,
+                        Action::Terminator(ending) => break ending,
                     }
                 }
-                Kind::End if outermost => break Ending::Text,
+                Kind::End if outermost => break ListTerminator::Text,
                 Kind::End => return Err(self.error("unexpected EOF")),
                 _ => return Err(self.unexpected(token, "input")),
             }
@@ -208,7 +212,7 @@ impl<'t> Parser<'t> {
         Ok((list, ending))
     }
 
-    fn template_name(&mut self, context: &str) -> Parsed<Box<str>> {
+    fn template_name(&mut self, context: &str) -> ParseResult<Box<str>> {
         let token = self.take_word();
         match token.kind {
             Kind::Quoted | Kind::Raw => {
@@ -220,12 +224,12 @@ impl<'t> Parser<'t> {
     }
 
     /// A template of its own, which sees no variables but `$`.
-    fn body(&mut self, context: &str) -> Parsed<List> {
+    fn body(&mut self, context: &str) -> ParseResult<List<D>> {
         let variables = std::mem::replace(&mut self.variables, vec!["$".into()]);
         let loops = std::mem::take(&mut self.loops);
         let action = self.action.take();
         let (list, ending) = self.list(false)?;
-        if ending != Ending::End {
+        if ending != ListTerminator::End {
             return Err(self.error(&format!("unexpected {} in {context}", ending.word())));
         }
         self.variables = variables;
@@ -234,14 +238,14 @@ impl<'t> Parser<'t> {
         Ok(list)
     }
 
-    fn definition(&mut self) -> Parsed<()> {
+    fn definition(&mut self) -> ParseResult<()> {
         let name = self.template_name("define clause")?;
         self.expect(Kind::Close, "define clause")?;
         let list = self.body("define clause")?;
         self.define(&name, list)
     }
 
-    fn action(&mut self) -> Parsed<Action> {
+    fn action(&mut self) -> ParseResult<Action<D>> {
         let token = self.peek_word();
         let word = if token.kind == Kind::Keyword { token.text } else { "" };
         if matches!(word, "" | "nil" | "define") {
@@ -254,7 +258,7 @@ impl<'t> Parser<'t> {
             "range" => Node::Range(self.branch(word)?),
             "end" => {
                 self.expect(Kind::Close, "end")?;
-                return Ok(Action::Ending(Ending::End));
+                return Ok(Action::Terminator(ListTerminator::End));
             }
             "else" => {
                 // The word that may follow is left to who knows what the `else` belongs to.
@@ -262,7 +266,7 @@ impl<'t> Parser<'t> {
                 if next.kind != Kind::Keyword || !matches!(next.text, "if" | "with") {
                     self.expect(Kind::Close, "else")?;
                 }
-                return Ok(Action::Ending(Ending::Else));
+                return Ok(Action::Terminator(ListTerminator::Else));
             }
             "break" | "continue" => {
                 let written = format!("{{{{{word}}}}}");
@@ -295,37 +299,45 @@ impl<'t> Parser<'t> {
     }
 
     /// `if`, `with` or `range`, from behind the word to its `end`.
-    fn branch(&mut self, word: &str) -> Parsed<Branch> {
-        let seen = self.variables.len();
+    fn branch(&mut self, word: &str) -> ParseResult<Branch<D>> {
+        let (seen, nesting) = (self.variables.len(), self.nesting);
         let is_loop = word == "range";
-        let mut branch = Branch { arms: Vec::new(), otherwise: List::new() };
+        let mut branch = Branch { arms: Vec::new(), otherwise: Vec::new() };
         loop {
             let pipe = self.pipe(word, Kind::Close)?;
             self.loops += usize::from(is_loop);
             let (list, ending) = self.list(false)?;
             self.loops -= usize::from(is_loop);
             branch.arms.push((pipe, list));
-            if ending == Ending::End {
+            if ending == ListTerminator::End {
                 break;
             }
             let next = self.peek();
             if !is_loop && next.kind == Kind::Keyword && next.text == word {
                 self.take();
+                if D::NESTS_ELSE_IF {
+                    self.nest("blocks")?;
+                }
                 continue;
             }
+            if D::ERROR_STYLE.is_loki() && next.kind == Kind::Keyword && next.text == "with" {
+                return Err(self.unexpected(next, "else"));
+            }
             let (otherwise, ending) = self.list(false)?;
-            if ending != Ending::End {
+            if ending != ListTerminator::End {
                 return Err(self.error(&format!("expected end; found {}", ending.word())));
             }
             branch.otherwise = otherwise;
             break;
         }
         self.variables.truncate(seen);
+        self.nesting = nesting;
         Ok(branch)
     }
 
-    fn pipe(&mut self, context: &str, end: Kind) -> Parsed<Pipe> {
-        let mut pipe = Pipe { at: self.peek_word().at, ..Pipe::default() };
+    fn pipe(&mut self, context: &str, end: Kind) -> ParseResult<Pipe<D>> {
+        let mut pipe: Pipe<D> =
+            Pipe { at: self.peek_word().at, variables: Vec::new(), assigns: false, commands: Vec::new() };
         self.declarations(&mut pipe, context)?;
         loop {
             let token = self.peek_word();
@@ -361,7 +373,7 @@ impl<'t> Parser<'t> {
     }
 
     /// `$x :=`, `$x =`, and for `range` also `$i, $x :=`.
-    fn declarations(&mut self, pipe: &mut Pipe, context: &str) -> Parsed<()> {
+    fn declarations(&mut self, pipe: &mut Pipe<D>, context: &str) -> ParseResult<()> {
         while self.peek_word().kind == Kind::Variable {
             let begin = self.next;
             let variable = self.take();
@@ -388,9 +400,9 @@ impl<'t> Parser<'t> {
         Ok(())
     }
 
-    fn command(&mut self) -> Parsed<Command> {
+    fn command(&mut self) -> ParseResult<Command<D>> {
         let at = self.peek_word().at;
-        let mut words = Vec::new();
+        let mut words: Vec<Word<D>> = Vec::new();
         loop {
             self.peek_word();
             words.extend(self.operand()?);
@@ -408,19 +420,11 @@ impl<'t> Parser<'t> {
         if words.is_empty() {
             return Err(self.error("empty command"));
         }
-        if let [Word { term: Term::Function(function), .. }, pattern, ..] = &words[..]
-            && functions::takes_pattern(function)
-            && let Some(text) = pattern.constant_text()
-            // A wrong one fails when it is used, as in Go.
-            && let Ok(regex) = pattern::compile(text)
-        {
-            self.patterns.insert(text.clone(), regex);
-        }
-        Ok(Command { at, words })
+        Ok(Command::new(at, words))
     }
 
     /// A term and the fields behind it.
-    fn operand(&mut self) -> Parsed<Option<Word>> {
+    fn operand(&mut self) -> ParseResult<Option<Word<D>>> {
         let Some(mut word) = self.term()? else { return Ok(None) };
         if self.peek().kind != Kind::Field {
             return Ok(Some(word));
@@ -444,15 +448,17 @@ impl<'t> Parser<'t> {
         Ok(Some(word))
     }
 
-    fn term(&mut self) -> Parsed<Option<Word>> {
+    fn term(&mut self) -> ParseResult<Option<Word<D>>> {
         let token = self.peek();
-        let constant = |value| Term::Constant(value, token.text.into());
+        let constant = |value| Term::<D>::Constant(value, token.text.into());
         let term = match token.kind {
             Kind::Dot => Term::Dot,
             Kind::Keyword if token.text == "nil" => Term::Nil,
             Kind::Bool => constant(Constant::Bool(token.text == "true")),
             Kind::Field => Term::Field(vec![token.text[1..].into()]),
-            Kind::Number => constant(literal::number(token.text).map_err(|reason| self.error(&reason))?),
+            Kind::Number => {
+                constant(literal::number(token.text, D::ERROR_STYLE).map_err(|reason| self.error(&reason))?)
+            }
             Kind::Char => constant(literal::character(token.text).map_err(|reason| self.error(&reason))?),
             Kind::Quoted | Kind::Raw => {
                 let text = literal::text(token.text).map_err(|reason| self.error(&reason))?;
@@ -465,7 +471,7 @@ impl<'t> Parser<'t> {
                 let name = quote(token.text.as_bytes(), '"', false);
                 return Err(self.error(&format!("undefined variable {name}")));
             }
-            Kind::Identifier => match functions::find(token.text) {
+            Kind::Identifier => match find_function::<D>(token.text) {
                 Some(function) => Term::Function(function),
                 None => {
                     let name = quote(token.text.as_bytes(), '"', false);
@@ -474,7 +480,7 @@ impl<'t> Parser<'t> {
             },
             Kind::OpenParen => {
                 self.take();
-                self.deeper()?;
+                self.nest("parentheses")?;
                 let pipe = self.pipe("parenthesized pipeline", Kind::CloseParen)?;
                 self.nesting -= 1;
                 return Ok(Some(Word { at: token.at, term: Term::Pipe(Box::new(pipe)) }));

@@ -1,68 +1,48 @@
-//! Functions with regular expressions.
-
-use std::borrow::Cow;
+//! Regular expression constants, and replacement as in Go's `regexp` package.
 
 use regex_automata::meta::Regex;
 use regex_automata::util::captures::Captures;
-use tricord_model::compile_search;
 
-use crate::budget::{Builder, COMPILE};
-use crate::escape::{may_be_raw, quote};
-use crate::functions::{Args, Env, Function, Kind};
-use crate::value::{Datum, characters};
+use crate::budget::TextBuilder;
+use crate::text::characters;
 
-/// Expressions up to this size take no time worth counting.
-const SMALL: usize = 128 << 10;
-
-pub(crate) static TABLE: &[Function] = &[
-    Function::new("match", &[Kind::Text, Kind::Text], |env, args| {
-        let regex = regex(env, args.text(0), args.text(1).len())?;
-        Ok(Datum::Bool(regex.is_match(args.text(1))))
-    }),
-    Function::new("reReplaceAll", &[Kind::Text, Kind::Text, Kind::Text], replace),
-];
-
-/// Compiles an expression as Go's `regexp` does by default: `.` ends at a newline.
-pub(crate) fn compile(pattern: &[u8]) -> Result<Regex, String> {
-    compile_search(&characters(pattern)).map_err(|error| error.to_string())
+/// A string constant that was compiled when the template was parsed.
+#[derive(Debug)]
+pub struct Pattern {
+    pub(crate) source: Box<[u8]>,
+    pub(crate) regex: Regex,
 }
 
-/// The expression, compiled. The price is for a text of this length: with large expressions long ones take much time.
-fn regex<'e>(env: &'e Env<'_>, pattern: &[u8], length: usize) -> Result<Cow<'e, Regex>, String> {
-    let regex = match env.patterns.get(pattern) {
-        Some(regex) => Cow::Borrowed(regex),
-        None => {
-            env.budget.spend(COMPILE)?;
-            Cow::Owned(compile(pattern)?)
-        }
-    };
-    let size = regex.memory_usage().saturating_sub(SMALL);
-    env.budget.spend(length.saturating_mul(1 + size / 256))?;
-    Ok(regex)
-}
-
-fn replace(env: &Env<'_>, args: &Args) -> Result<Datum, String> {
-    let (pattern, text) = (args.text(0), args.text(2));
-    let regex = regex(env, pattern, text.len()).map_err(|reason| {
-        let written = characters(pattern);
-        let written = if may_be_raw(&written) { format!("`{written}`") } else { quote(pattern, '"', false) };
-        format!("regexp: Compile({written}): {reason}")
-    })?;
-    let replacement = characters(args.text(1));
-    let mut out = Builder::default();
+/// Returns `text` with every match replaced, built in `out`. If `expands` is set, `replacement` may refer to groups.
+pub fn replace_all(
+    mut out: TextBuilder,
+    regex: &Regex,
+    text: &[u8],
+    replacement: &[u8],
+    expands: bool,
+) -> Result<Vec<u8>, String> {
     let mut copied = 0;
-    for captures in regex.captures_iter(text) {
-        let Some(found) = captures.get_match() else { continue };
-        out.push(&text[copied..found.start()])?;
-        expand(&mut out, &replacement, text, &captures)?;
-        copied = found.end();
+    if expands && replacement.contains(&b'$') {
+        let replacement = characters(replacement);
+        for captures in regex.captures_iter(text) {
+            let Some(found) = captures.get_match() else { continue };
+            out.push(&text[copied..found.start()])?;
+            expand(&mut out, &replacement, text, &captures)?;
+            copied = found.end();
+        }
+    } else {
+        for found in regex.find_iter(text) {
+            out.push(&text[copied..found.start()])?;
+            out.push(replacement)?;
+            copied = found.end();
+        }
     }
     out.push(&text[copied..])?;
-    env.text(out.0)
+    Ok(out.into_bytes())
 }
 
-/// Puts groups in the place of `$1`, `${1}`, `$name`. A name is as long as it can be: `$1x` is the group `1x`.
-fn expand(out: &mut Builder, replacement: &str, text: &[u8], captures: &Captures) -> Result<(), String> {
+/// Substitutes groups for `$1`, `${1}` and `$name`. Names match greedily: `$1x` is the group named `1x`.
+fn expand(out: &mut TextBuilder, replacement: &str, text: &[u8], captures: &Captures) -> Result<(), String> {
     let mut rest = replacement;
     while let Some(at) = rest.find('$') {
         out.push(&rest.as_bytes()[..at])?;

@@ -1,31 +1,24 @@
-//! `printf`: reads a format, and says in the text itself what is wrong with it.
+//! The format string interpreter of `printf`. As in Go, format errors appear in the output.
 
-use crate::budget::Builder;
-use crate::functions::Args;
+use crate::budget::TextBuilder;
 use crate::print;
 use crate::scalar::Flags;
-use crate::value::{Datum, characters};
+use crate::text::characters;
+use crate::value::Value;
 
 /// Go takes no width and no precision above this.
 const MAX_WIDTH: usize = 1_000_000;
 
-pub(crate) fn printf(args: &Args) -> Result<Vec<u8>, String> {
-    let format = characters(args.text(0));
-    let mut printer = Printer {
-        out: Builder::default(),
-        args: &args.0[1..],
-        next: 0,
-        rest: &format,
-        is_reordered: false,
-        is_good_index: true,
-    };
+pub(crate) fn printf(out: TextBuilder, format: &[u8], args: &[Value<'_>]) -> Result<Vec<u8>, String> {
+    let format = characters(format);
+    let mut printer = Printer { out, args, next: 0, rest: &format, is_reordered: false, is_good_index: true };
     printer.run()?;
-    Ok(printer.out.0)
+    Ok(printer.out.into_bytes())
 }
 
 struct Printer<'p> {
-    out: Builder,
-    args: &'p [Datum],
+    out: TextBuilder,
+    args: &'p [Value<'p>],
     next: usize,
     rest: &'p str,
     /// `%[2]d` was used: what is left over is not complained about.
@@ -56,7 +49,7 @@ impl Printer<'_> {
             if index > 0 {
                 self.out.push(b", ")?;
             }
-            if !value.is_nothing() {
+            if !value.is_nil() {
                 self.out.push(value.type_name().as_bytes())?;
                 self.out.push(b"=")?;
             }
@@ -150,10 +143,7 @@ impl Printer<'_> {
     }
 
     fn number_argument(&mut self) -> Option<i64> {
-        let number = match self.args.get(self.next)? {
-            Datum::Whole(number, _) => Some(*number),
-            _ => None,
-        };
+        let number = self.args.get(self.next)?.as_int();
         self.next += 1;
         number.filter(|number| number.unsigned_abs() <= MAX_WIDTH as u64)
     }

@@ -1,7 +1,7 @@
-//! Writes texts and numbers as Go's `fmt` does: one value, one verb, its flags.
+//! Formats one string or number for a `printf` verb and its flags.
 
-use crate::budget::Builder;
-use crate::value::characters;
+use crate::budget::TextBuilder;
+use crate::text::characters;
 use crate::{escape, float};
 
 /// What stands between `%` and the verb.
@@ -21,7 +21,7 @@ pub(crate) struct Flags {
 }
 
 /// Fills up to the width with spaces, or with zeros on the left.
-pub(crate) fn pad(out: &mut Builder, text: &[u8], flags: Flags) -> Result<(), String> {
+pub(crate) fn pad(out: &mut TextBuilder, text: &[u8], flags: Flags) -> Result<(), String> {
     let missing = flags.width.map_or(0, |width| width.saturating_sub(characters(text).chars().count()));
     if flags.minus {
         out.push(text)?;
@@ -31,7 +31,7 @@ pub(crate) fn pad(out: &mut Builder, text: &[u8], flags: Flags) -> Result<(), St
     out.push(text)
 }
 
-pub(crate) fn text(out: &mut Builder, bytes: &[u8], verb: char, flags: Flags) -> Result<(), String> {
+pub(crate) fn text(out: &mut TextBuilder, bytes: &[u8], verb: char, flags: Flags) -> Result<(), String> {
     if matches!(verb, 'x' | 'X') {
         return hex_text(out, bytes, verb, flags);
     }
@@ -59,9 +59,9 @@ pub(crate) fn text(out: &mut Builder, bytes: &[u8], verb: char, flags: Flags) ->
     pad(out, quoted.as_bytes(), flags)
 }
 
-fn hex_text(out: &mut Builder, bytes: &[u8], verb: char, flags: Flags) -> Result<(), String> {
+fn hex_text(out: &mut TextBuilder, bytes: &[u8], verb: char, flags: Flags) -> Result<(), String> {
     let cut = &bytes[..flags.precision.map_or(bytes.len(), |precision| precision.min(bytes.len()))];
-    let mut digits = Builder::default();
+    let mut digits = TextBuilder::new(out.limits);
     let prefix = if verb == 'x' { "0x" } else { "0X" };
     for (index, byte) in cut.iter().enumerate() {
         if flags.space && index > 0 {
@@ -73,10 +73,10 @@ fn hex_text(out: &mut Builder, bytes: &[u8], verb: char, flags: Flags) -> Result
         let pair = if verb == 'x' { format!("{byte:02x}") } else { format!("{byte:02X}") };
         digits.push(pair.as_bytes())?;
     }
-    pad(out, &digits.0, flags)
+    pad(out, &digits.into_bytes(), flags)
 }
 
-pub(crate) fn integer(out: &mut Builder, number: i64, verb: char, flags: Flags) -> Result<(), String> {
+pub(crate) fn integer(out: &mut TextBuilder, number: i64, verb: char, flags: Flags) -> Result<(), String> {
     let size = number.unsigned_abs();
     let digits = match verb {
         'b' => format!("{size:b}"),
@@ -95,7 +95,7 @@ pub(crate) fn integer(out: &mut Builder, number: i64, verb: char, flags: Flags) 
         None if flags.zero && !flags.minus => flags.width.unwrap_or_default().saturating_sub(has_sign.into()),
         None => 0,
     };
-    let mut text = Builder::default();
+    let mut text = TextBuilder::new(out.limits);
     let sign = match number {
         ..0 => "-",
         _ if flags.plus => "+",
@@ -116,10 +116,10 @@ pub(crate) fn integer(out: &mut Builder, number: i64, verb: char, flags: Flags) 
     text.push(prefix.as_bytes())?;
     text.fill(b'0', zeros)?;
     text.push(digits.as_bytes())?;
-    pad(out, &text.0, Flags { zero: false, ..flags })
+    pad(out, &text.into_bytes(), Flags { zero: false, ..flags })
 }
 
-fn character(out: &mut Builder, number: i64, verb: char, flags: Flags) -> Result<(), String> {
+fn character(out: &mut TextBuilder, number: i64, verb: char, flags: Flags) -> Result<(), String> {
     let known = u32::try_from(number).ok().and_then(char::from_u32);
     let character = known.unwrap_or(char::REPLACEMENT_CHARACTER);
     let mut buffer = [0; 4];
@@ -138,7 +138,7 @@ fn character(out: &mut Builder, number: i64, verb: char, flags: Flags) -> Result
     }
 }
 
-pub(crate) fn floating(out: &mut Builder, number: f64, verb: char, flags: Flags) -> Result<(), String> {
+pub(crate) fn floating(out: &mut TextBuilder, number: f64, verb: char, flags: Flags) -> Result<(), String> {
     let (form, usual) = match verb {
         'v' => ('g', None),
         'F' => ('f', Some(6)),

@@ -1,98 +1,67 @@
-//! Functions for texts: letters, links, escapes.
+//! Go strings, which may hold any bytes: `slice` and `trunc` can split a character.
 
-use crate::escape;
-use crate::functions::{Function, Kind};
-use crate::value::{Datum, characters};
+use std::borrow::Cow;
+use std::ops::{Deref, Range};
+use std::rc::Rc;
 
-pub(crate) static TABLE: &[Function] = &[
-    Function::new("title", &[Kind::Text], |env, args| env.text(title(&characters(args.text(0))))),
-    Function::new("toUpper", &[Kind::Text], |env, args| {
-        env.text(
-            characters(args.text(0))
-                .chars()
-                .map(|letter| one(letter.to_uppercase(), letter))
-                .collect::<String>(),
-        )
-    }),
-    Function::new("toLower", &[Kind::Text], |env, args| {
-        let lower = |letter: char| if letter == 'İ' { 'i' } else { one(letter.to_lowercase(), letter) };
-        env.text(characters(args.text(0)).chars().map(lower).collect::<String>())
-    }),
-    Function::new("safeHtml", &[Kind::Text], |env, args| {
-        env.budget.spend(args.text(0).len())?;
-        Ok(Datum::Html(args.text(0).into()))
-    }),
-    Function::new("urlQueryEscape", &[Kind::Text], |env, args| env.text(escape::url(args.text(0)))),
-    Function::new("graphLink", &[Kind::Text], |env, args| env.text(link(args.text(0), 0))),
-    Function::new("tableLink", &[Kind::Text], |env, args| env.text(link(args.text(0), 1))),
-    Function::new("externalURL", &[], |env, _| env.text(env.data.external_url)),
-    Function::new("pathPrefix", &[], |env, _| env.text(path(env.data.external_url))),
-];
-
-/// Go changes letter for letter: one that would become several stays.
-fn one(mut letters: impl Iterator<Item = char>, letter: char) -> char {
-    match (letters.next(), letters.next()) {
-        (Some(only), None) => only,
-        _ => letter,
-    }
+/// The bytes of a string.
+#[derive(Clone, Debug)]
+pub enum Text<'a> {
+    /// Part of the template or of its input.
+    Borrowed(&'a [u8]),
+    /// A buffer of its own. Cloning it is charged to the budget.
+    Owned(Vec<u8>),
+    /// A reference-counted buffer, which is free to clone.
+    Shared(Rc<[u8]>),
 }
 
-/// Makes the first letter of each word large and leaves the others alone.
-fn title(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut in_word = false;
-    let mut after_mark = false;
-    for letter in text.chars() {
-        // One of them may stand within a word, two may not.
-        let is_mark = matches!(letter, '.' | ':' | '\'' | '’' | '‘' | '·' | '․' | '‧');
-        in_word &= !(is_mark && after_mark);
-        after_mark = is_mark;
-        if letter.is_lowercase() || letter.is_uppercase() {
-            if in_word {
-                out.push(letter);
-            } else {
-                let mut large = letter.to_uppercase();
-                out.extend(large.next());
-                out.extend(large.flat_map(char::to_lowercase));
+impl Text<'_> {
+    /// Returns the bytes in `range`. Only shared text allocates.
+    #[inline]
+    pub fn slice(self, range: Range<usize>) -> Self {
+        match self {
+            Self::Borrowed(bytes) => Self::Borrowed(&bytes[range]),
+            Self::Owned(mut bytes) => {
+                bytes.truncate(range.end);
+                bytes.drain(..range.start);
+                Self::Owned(bytes)
             }
-            in_word = true;
-            continue;
+            Self::Shared(bytes) => Self::Shared(Rc::from(&bytes[range])),
         }
-        out.push(letter);
-        in_word &= is_mark || may_stand_in_word(letter);
-    }
-    out
-}
-
-/// What is no letter with two forms, but does not end a word either.
-fn may_stand_in_word(letter: char) -> bool {
-    match letter {
-        // Signs above letters, and places where a word may be cut.
-        '_' | '\u{ad}' | '\u{300}'..='\u{36f}' | '\u{200d}' => true,
-        // Han and Kana are written without spaces.
-        '\u{2e80}'..='\u{9fff}' => false,
-        _ => letter.is_alphanumeric(),
     }
 }
 
-fn link(expression: &[u8], tab: u8) -> Vec<u8> {
-    let mut out = b"/graph?g0.expr=".to_vec();
-    out.extend(escape::url(expression));
-    out.extend(format!("&g0.tab={tab}").into_bytes());
-    out
+impl Deref for Text<'_> {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Borrowed(bytes) => bytes,
+            Self::Owned(bytes) => bytes,
+            Self::Shared(bytes) => bytes,
+        }
+    }
 }
 
-/// The path of a URL, without its escapes.
-fn path(url: &str) -> Vec<u8> {
-    let after = url.split_once("://").map_or(url, |(_, after)| after.find('/').map_or("", |at| &after[at..]));
-    let path = after.split(['?', '#']).next().unwrap_or_default().as_bytes();
-    let mut out = Vec::with_capacity(path.len());
-    let mut rest = path;
-    while let Some((&byte, after)) = rest.split_first() {
-        let digits = after.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
-        let escaped = digits.filter(|_| byte == b'%').and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        out.push(escaped.unwrap_or(byte));
-        rest = if escaped.is_some() { &after[2..] } else { after };
+impl From<Vec<u8>> for Text<'_> {
+    #[inline]
+    fn from(bytes: Vec<u8>) -> Self {
+        Self::Owned(bytes)
     }
-    out
+}
+
+/// Decodes UTF-8. As in Go, each invalid byte becomes one U+FFFD.
+pub fn characters(bytes: &[u8]) -> Cow<'_, str> {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => Cow::Borrowed(text),
+        Err(_) => {
+            let mut text = String::with_capacity(bytes.len() + 8);
+            for chunk in bytes.utf8_chunks() {
+                text.push_str(chunk.valid());
+                text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+            }
+            Cow::Owned(text)
+        }
+    }
 }

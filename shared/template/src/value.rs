@@ -1,193 +1,272 @@
-//! The values of a template, with the types that Go gives them: what a value may be used for depends on its type.
+//! Template values. They keep their Go types, which determine the functions and comparisons that accept them.
 
-use std::borrow::Cow;
+use std::any::Any;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::rc::Rc;
-use std::sync::Arc;
 
-use tricord_model::{FloatHistogram, Value};
+use crate::pattern::Pattern;
+use crate::text::Text;
+use crate::time::GoTime;
 
-use crate::time::Moment;
-
-/// A text may hold any bytes: `slice` cuts through characters.
-pub(crate) type Text = Arc<[u8]>;
-pub(crate) type LabelMap = BTreeMap<String, String>;
-
+/// A value that may borrow from the template or its input.
 #[derive(Clone, Debug)]
-pub(crate) enum Datum {
-    /// Nothing at all: prints `<no value>`.
+pub enum Value<'a> {
+    /// No value. Prints as `<no value>`.
     Missing,
-    /// An `interface {}` that holds nothing.
+    /// A nil `interface {}`.
     Nil,
+    /// A `bool`.
     Bool(bool),
-    Whole(i64, Whole),
+    /// An integer of any type.
+    Int(i64, IntKind),
+    /// A `float64`.
     Float(f64),
-    Text(Text),
-    /// What `safeHtml` returns; for Go that is another type than text.
-    Html(Text),
-    Time(Moment),
-    /// `toTime` and `toDuration` return pointers, which are equal only to themselves.
-    TimePointer(Rc<Moment>),
-    SpanPointer(Rc<i64>),
-    Labels(Rc<LabelMap>),
-    /// What `args` returns.
-    Arguments(Rc<Arguments>),
-    /// `sortByLabel` sorts in place, which all variables with the same list see.
-    Samples(Rc<RefCell<Vec<Rc<Row>>>>),
-    Row(Rc<Row>),
-    Histogram(Arc<FloatHistogram>),
-    /// The populations of a histogram's buckets.
-    Floats(Rc<[f64]>),
-    Root(Rc<Root>),
+    /// A `string`.
+    Text(Text<'a>),
+    /// A `template.HTML`, which string parameters do not accept.
+    Html(Text<'a>),
+    /// A `time.Time`.
+    Time(GoTime),
+    /// A `*time.Time`. Pointers are compared by identity.
+    TimePointer(Rc<GoTime>),
+    /// A `*time.Duration`.
+    DurationPointer(Rc<i64>),
+    /// A slice.
+    List(Rc<List>),
+    /// A map with string keys.
+    Map(Rc<Map>),
+    /// A `map[string]string` that is read on demand through [`Dialect::label`](crate::dialect::Dialect::label). It is
+    /// copied into a [`Value::Map`] only when it is printed or passed to a function other than `index`.
+    Labels,
+    /// A string constant that the parser compiled. Only passed to regular expression parameters.
+    Regex(&'a Pattern),
+    /// A struct, or a pointer to a struct, that the dialect defines.
+    Object(Rc<dyn Object>),
 }
 
-/// The types of whole numbers.
+/// Go's integer types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Whole {
+pub enum IntKind {
+    /// `int`
     Int,
+    /// `int64`
     Int64,
+    /// `int32`
     Int32,
+    /// `uint8`
     Byte,
-    /// A length of time in nanoseconds.
-    Span,
+    /// `time.Duration`, in nanoseconds.
+    Duration,
+    /// `time.Month`
     Month,
+    /// `time.Weekday`
     Weekday,
 }
 
-/// Named arguments. They may hold others, and so on.
+/// A slice. Sorting it in place affects every variable that refers to it.
 #[derive(Debug)]
-pub(crate) struct Arguments {
-    pub(crate) values: BTreeMap<String, Datum>,
-    /// How deep they are nested.
+pub struct List {
+    pub(crate) type_name: &'static str,
+    pub(crate) items: RefCell<Vec<Value<'static>>>,
+}
+
+/// The entries of a map, sorted by key.
+pub type MapEntries = BTreeMap<Box<[u8]>, Value<'static>>;
+
+/// A `map[string]string` or a `map[string]interface {}`.
+#[derive(Debug)]
+pub struct Map {
+    pub(crate) entries: MapEntries,
+    pub(crate) is_string_map: bool,
+    /// The nesting depth, if the function that builds the map tracks it. Otherwise 0.
     pub(crate) depth: usize,
 }
 
-/// A sample that a query found.
-#[derive(Debug)]
-pub(crate) struct Row {
-    pub(crate) labels: Rc<LabelMap>,
-    pub(crate) value: Datum,
-}
-
-/// What `.` is at first.
-#[derive(Debug)]
-pub(crate) struct Root {
-    pub(crate) labels: Rc<LabelMap>,
-    pub(crate) external_labels: Rc<LabelMap>,
-    pub(crate) external_url: Text,
-    pub(crate) value: Datum,
-}
-
-impl Whole {
-    fn type_name(self) -> &'static str {
-        match self {
-            Self::Int => "int",
-            Self::Int64 => "int64",
-            Self::Int32 => "int32",
-            Self::Byte => "uint8",
-            Self::Span => "time.Duration",
-            Self::Month => "time.Month",
-            Self::Weekday => "time.Weekday",
+impl Map {
+    /// Returns the value for `key`, or the zero value of the element type if the key is missing.
+    #[inline]
+    pub(crate) fn get(&self, key: &[u8]) -> Value<'static> {
+        match self.entries.get(key) {
+            Some(value) => value.clone(),
+            None if self.is_string_map => Value::text(""),
+            None => Value::Nil,
         }
     }
 }
 
-impl From<Value> for Datum {
-    fn from(value: Value) -> Self {
-        match value {
-            Value::Float(value) => Self::Float(value),
-            Value::Histogram(histogram) => Self::Histogram(histogram),
-        }
+/// A Go struct that a dialect exposes to templates.
+pub trait Object: Any + Debug {
+    /// Returns Go's name for the type. A leading `*` marks a pointer.
+    fn type_name(&self) -> &'static str;
+
+    /// Returns the value of a field, and whether the field is declared as `interface {}`.
+    fn field(&self, name: &str) -> Option<(Value<'static>, bool)>;
+
+    /// Returns the names of the fields to print. Empty if the type implements [`Object::to_text`].
+    fn printed_fields(&self) -> &'static [&'static str] {
+        &[]
+    }
+
+    /// Returns the result of the type's `String` method, if it has one.
+    fn to_text(&self) -> Option<String> {
+        None
     }
 }
 
-impl Datum {
-    pub(crate) fn text(text: impl AsRef<[u8]>) -> Self {
-        Self::Text(text.as_ref().into())
+impl<'a> Value<'a> {
+    /// Returns a string that borrows `text`.
+    #[inline]
+    pub fn text(text: &'a str) -> Self {
+        Self::Text(Text::Borrowed(text.as_bytes()))
     }
 
-    pub(crate) fn int(value: i64) -> Self {
-        Self::Whole(value, Whole::Int)
+    /// Returns a string with a reference-counted copy of `bytes`.
+    pub(crate) fn shared(bytes: &[u8]) -> Self {
+        Self::Text(Text::Shared(bytes.into()))
     }
 
-    /// A length or a place.
-    pub(crate) fn size(value: usize) -> Self {
+    /// Returns an `int`.
+    #[inline]
+    pub fn int(value: i64) -> Self {
+        Self::Int(value, IntKind::Int)
+    }
+
+    /// Returns an `int64`.
+    #[inline]
+    pub fn int64(value: i64) -> Self {
+        Self::Int(value, IntKind::Int64)
+    }
+
+    /// Returns a length or an index as an `int`.
+    #[inline]
+    pub fn size(value: usize) -> Self {
         Self::int(i64::try_from(value).unwrap_or(i64::MAX))
     }
 
-    /// Go's name for its type.
+    pub(crate) fn duration(ns: i64) -> Self {
+        Self::Int(ns, IntKind::Duration)
+    }
+
+    /// Returns a slice of the Go type `type_name`.
+    pub fn list(type_name: &'static str, items: Vec<Value<'static>>) -> Self {
+        Self::List(Rc::new(List { type_name, items: RefCell::new(items) }))
+    }
+
+    /// Returns a `map[string]interface {}`.
+    pub fn map(entries: MapEntries) -> Self {
+        Self::Map(Rc::new(Map { entries, is_string_map: false, depth: 0 }))
+    }
+
+    /// Returns a `map[string]string`. All values of `entries` must be strings.
+    pub(crate) fn string_map(entries: MapEntries) -> Self {
+        Self::Map(Rc::new(Map { entries, is_string_map: true, depth: 0 }))
+    }
+
+    /// Returns an equal value that borrows nothing.
+    pub(crate) fn to_static(&self) -> Value<'static> {
+        let share = |text: &Text<'_>| -> Text<'static> {
+            match text {
+                Text::Shared(bytes) => Text::Shared(Rc::clone(bytes)),
+                other => Text::Shared(Rc::from(&other[..])),
+            }
+        };
+        match self {
+            Self::Missing => Value::Missing,
+            Self::Nil => Value::Nil,
+            Self::Bool(value) => Value::Bool(*value),
+            Self::Int(value, kind) => Value::Int(*value, *kind),
+            Self::Float(value) => Value::Float(*value),
+            Self::Text(text) => Value::Text(share(text)),
+            Self::Html(text) => Value::Html(share(text)),
+            Self::Time(time) => Value::Time(time.clone()),
+            Self::TimePointer(time) => Value::TimePointer(Rc::clone(time)),
+            Self::DurationPointer(ns) => Value::DurationPointer(Rc::clone(ns)),
+            Self::List(list) => Value::List(Rc::clone(list)),
+            Self::Map(map) => Value::Map(Rc::clone(map)),
+            Self::Labels => Value::Labels,
+            Self::Regex(pattern) => Value::shared(&pattern.source),
+            Self::Object(object) => Value::Object(Rc::clone(object)),
+        }
+    }
+
+    /// Returns Go's name for the value's type.
     pub(crate) fn type_name(&self) -> &'static str {
         match self {
             Self::Missing => "<nil>",
             Self::Nil => "interface {}",
             Self::Bool(_) => "bool",
-            Self::Whole(_, whole) => whole.type_name(),
+            Self::Int(_, IntKind::Int) => "int",
+            Self::Int(_, IntKind::Int64) => "int64",
+            Self::Int(_, IntKind::Int32) => "int32",
+            Self::Int(_, IntKind::Byte) => "uint8",
+            Self::Int(_, IntKind::Duration) => "time.Duration",
+            Self::Int(_, IntKind::Month) => "time.Month",
+            Self::Int(_, IntKind::Weekday) => "time.Weekday",
             Self::Float(_) => "float64",
-            Self::Text(_) => "string",
+            Self::Text(_) | Self::Regex(_) => "string",
             Self::Html(_) => "template.HTML",
             Self::Time(_) => "time.Time",
             Self::TimePointer(_) => "*time.Time",
-            Self::SpanPointer(_) => "*time.Duration",
-            Self::Labels(_) => "map[string]string",
-            Self::Arguments(_) => "map[string]interface {}",
-            Self::Samples(_) => "template.queryResult",
-            Self::Row(_) => "*template.sample",
-            Self::Histogram(_) => "*histogram.FloatHistogram",
-            Self::Floats(_) => "[]float64",
-            Self::Root(_) => {
-                "struct { Labels map[string]string; ExternalLabels map[string]string; ExternalURL string; \
-                 Value interface {} }"
-            }
+            Self::DurationPointer(_) => "*time.Duration",
+            Self::List(list) => list.type_name,
+            Self::Map(map) if !map.is_string_map => "map[string]interface {}",
+            Self::Map(_) | Self::Labels => "map[string]string",
+            Self::Object(object) => object.type_name(),
         }
     }
 
-    pub(crate) fn is_nothing(&self) -> bool {
+    #[inline]
+    pub(crate) fn is_nil(&self) -> bool {
         matches!(self, Self::Missing | Self::Nil)
     }
 
-    /// What `if` makes of it.
-    pub(crate) fn is_true(&self) -> bool {
+    pub(crate) fn is_pointer(&self) -> bool {
+        self.type_name().starts_with('*')
+    }
+
+    /// Returns whether `if` treats the value as true.
+    #[inline]
+    pub fn is_true(&self) -> bool {
         match self {
             Self::Missing | Self::Nil => false,
             Self::Bool(value) => *value,
-            Self::Whole(value, _) => *value != 0,
+            Self::Int(value, _) => *value != 0,
             Self::Float(value) => *value != 0.0,
             Self::Text(text) | Self::Html(text) => !text.is_empty(),
-            Self::Labels(map) => !map.is_empty(),
-            Self::Arguments(arguments) => !arguments.values.is_empty(),
-            Self::Samples(samples) => !samples.borrow().is_empty(),
-            Self::Floats(floats) => !floats.is_empty(),
+            Self::List(list) => !list.items.borrow().is_empty(),
+            Self::Map(map) => !map.entries.is_empty(),
             Self::Time(_)
             | Self::TimePointer(_)
-            | Self::SpanPointer(_)
-            | Self::Row(_)
-            | Self::Histogram(_)
-            | Self::Root(_) => true,
+            | Self::DurationPointer(_)
+            | Self::Labels
+            | Self::Regex(_)
+            | Self::Object(_) => true,
         }
     }
 
-    /// What a pointer to a time or to a length of time points to.
-    pub(crate) fn pointed(&self) -> Option<Self> {
+    /// Returns the value of an integer of any type.
+    #[inline]
+    pub fn as_int(&self) -> Option<i64> {
+        if let Self::Int(value, _) = self { Some(*value) } else { None }
+    }
+
+    /// Returns the bytes of a string, or no bytes for any other type.
+    #[inline]
+    pub(crate) fn bytes(&self) -> &[u8] {
         match self {
-            Self::TimePointer(time) => Some(Self::Time(**time)),
-            Self::SpanPointer(span) => Some(Self::Whole(**span, Whole::Span)),
-            _ => None,
+            Self::Text(text) => &text[..],
+            Self::Regex(pattern) => &pattern.source[..],
+            _ => &[],
         }
     }
-}
 
-/// Reads bytes as text; each byte that belongs to no character becomes U+FFFD, as in Go.
-pub(crate) fn characters(bytes: &[u8]) -> Cow<'_, str> {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Cow::Borrowed(text),
-        Err(_) => {
-            let mut text = String::with_capacity(bytes.len() + 8);
-            for chunk in bytes.utf8_chunks() {
-                text.push_str(chunk.valid());
-                text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
-            }
-            Cow::Owned(text)
-        }
+    /// Returns the object if it has the type `T`.
+    pub(crate) fn as_object<T: Object>(&self) -> Option<&T> {
+        let Self::Object(object) = self else { return None };
+        let object: &dyn Object = &**object;
+        let object: &dyn Any = object;
+        object.downcast_ref::<T>()
     }
 }

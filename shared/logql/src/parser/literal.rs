@@ -255,7 +255,7 @@ pub(super) fn quoted(text: &str, quote: char) -> Result<(String, usize), String>
 }
 
 /// Appends what an escape stands for, and tells how many characters it has behind the backslash.
-pub(crate) fn escape(text: &str, quote: char, out: &mut Vec<u8>) -> Result<usize, String> {
+fn escape(text: &str, quote: char, out: &mut Vec<u8>) -> Result<usize, String> {
     let invalid = || "invalid char escape".to_owned();
     let first = text.chars().next().ok_or_else(invalid)?;
     let (skipped, digits, base) = match first {

@@ -2,20 +2,21 @@
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use tricord_template::dialect::Kind;
+use tricord_template::escape;
+use tricord_template::text::characters;
+use tricord_template::time::{self, GoTime};
+use tricord_template::value::{IntKind, Value};
 
-use super::functions::{Env, Function, Kind};
-use super::moment::Moment;
-use super::value::{Value, characters};
-use super::{escape, layout, read_date};
+use super::{Env, Function};
 
 const TIME: &[Kind] = &[Kind::Time];
 
 pub(super) static TABLE: &[Function] = &[
-    Function::new("__timestamp__", &[], |env, _| Ok(Value::Time(Moment::from_ns(env.scope.time_ns())))),
-    Function::new("now", &[], |env, _| Ok(Value::Time(Moment::from_ns(env.scope.now_ns())))),
+    Function::new("__timestamp__", &[], |env, _| Ok(Value::Time(GoTime::from_ns(env.context.time_ns())))),
+    Function::new("now", &[], |env, _| Ok(Value::Time(GoTime::from_ns(env.context.now_ns())))),
     Function::new("date", &[Kind::Text, Kind::Any], |env, args| {
-        let moment = moment(env, &args.0[1]);
-        env.text(layout::format(&moment, &characters(args.text(0))))
+        env.text(to_time(env, args.get(1)).format(&characters(args.text(0))))
     }),
     Function::new("toDate", &[Kind::Text, Kind::Text], |_, args| {
         Ok(read(&characters(args.text(0)), &characters(args.text(1)), &TimeZone::UTC))
@@ -25,7 +26,7 @@ pub(super) static TABLE: &[Function] = &[
             "" | "UTC" | "Local" => Ok(TimeZone::UTC),
             name => TimeZone::get(name),
         };
-        let Ok(zone) = zone else { return Ok(Value::Time(Moment::zero())) };
+        let Ok(zone) = zone else { return Ok(Value::Time(GoTime::zero())) };
         Ok(read(&characters(args.text(0)), &characters(args.text(2)), &zone))
     }),
     Function::new("unixEpoch", TIME, |env, args| epoch(env, &args.0[0], 1_000_000_000)),
@@ -34,25 +35,31 @@ pub(super) static TABLE: &[Function] = &[
     Function::new("unixToTime", &[Kind::Text], |_, args| unix_to_time(&characters(args.text(0)))),
 ];
 
+/// The methods of times in addition to the engine's. Months and weekdays are plain strings.
+pub(super) static METHODS: &[Function] = &[
+    Function::new("Month", &[], |_, args| Ok(Value::text(args.time(0).month_name()))),
+    Function::new("Weekday", &[], |_, args| Ok(Value::text(args.time(0).weekday_name()))),
+];
+
 /// Numbers are seconds since 1970, and what is no time at all means now.
-fn moment(env: &Env<'_>, value: &Value<'_>) -> Moment {
+fn to_time(env: &Env<'_>, value: &Value<'_>) -> GoTime {
     match value {
-        Value::Time(moment) => Moment::utc(moment.at),
-        Value::Int(seconds) | Value::Int64(seconds) => {
-            Moment::utc(Timestamp::from_second(*seconds).unwrap_or_default())
+        Value::Time(time) => GoTime::utc(time.at),
+        Value::Int(seconds, IntKind::Int | IntKind::Int64) => {
+            GoTime::utc(Timestamp::from_second(*seconds).unwrap_or_default())
         }
-        _ => Moment::from_ns(env.scope.now_ns()),
+        _ => GoTime::from_ns(env.context.now_ns()),
     }
 }
 
 /// A date that cannot be read is the first moment of the year 1.
 fn read(layout: &str, text: &str, zone: &TimeZone) -> Value<'static> {
-    Value::Time(read_date::read(layout, text, zone).unwrap_or_else(Moment::zero))
+    Value::Time(time::parse(layout, text, zone).unwrap_or_else(GoTime::zero))
 }
 
 fn epoch(env: &Env<'_>, value: &Value<'_>, unit_ns: i128) -> Result<Value<'static>, String> {
-    let Value::Time(moment) = value else { return Ok(Value::Nil) };
-    env.text(moment.at.as_nanosecond().div_euclid(unit_ns).to_string())
+    let Value::Time(time) = value else { return Ok(Value::Nil) };
+    env.text(time.at.as_nanosecond().div_euclid(unit_ns).to_string())
 }
 
 /// The number of digits tells days, seconds, milli-, micro- and nanoseconds apart.
@@ -72,5 +79,5 @@ fn unix_to_time(text: &str) -> Result<Value<'static>, String> {
     };
     let at = Timestamp::from_nanosecond(i128::from(number) * unit_ns)
         .map_err(|error| failed(error.to_string()))?;
-    Ok(Value::Time(Moment::utc(at)))
+    Ok(Value::Time(GoTime::utc(at)))
 }

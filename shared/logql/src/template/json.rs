@@ -1,10 +1,8 @@
 //! `fromJson`: objects become maps, numbers floats; what is no JSON becomes nothing.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use super::budget::{Budget, STEP};
-use super::value::{Map, Value, characters};
+use tricord_template::budget::{Budget, STEP_COST};
+use tricord_template::text::characters;
+use tricord_template::value::{MapEntries, Value};
 
 /// Deeper documents count as none: reading, printing and dropping them would need as much stack.
 const MAX_DEPTH: usize = 100;
@@ -45,7 +43,7 @@ impl Reader<'_> {
     }
 
     fn value(&mut self, depth: usize) -> Option<Value<'static>> {
-        if let Err(message) = self.budget.spend(STEP) {
+        if let Err(message) = self.budget.spend(STEP_COST) {
             self.exhausted = Some(message);
             return None;
         }
@@ -78,11 +76,11 @@ impl Reader<'_> {
                 self.eat(",").then_some(())?;
             }
         }
-        Some(Value::List(items.into()))
+        Some(Value::list("[]interface {}", items))
     }
 
     fn object(&mut self, depth: usize) -> Option<Value<'static>> {
-        let mut entries = BTreeMap::new();
+        let mut entries = MapEntries::new();
         self.at += 1;
         self.space();
         if !self.eat("}") {
@@ -99,7 +97,7 @@ impl Reader<'_> {
                 self.eat(",").then_some(())?;
             }
         }
-        Some(Value::Map(Arc::new(Map { of_texts: false, entries })))
+        Some(Value::map(entries))
     }
 
     fn number(&mut self) -> Option<Value<'static>> {

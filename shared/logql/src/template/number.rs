@@ -1,36 +1,45 @@
 //! Functions for numbers. They take texts too, and what is no number counts as 0.
 
-use super::functions::{Args, Env, Function, Kind};
-use super::literal;
-use super::value::{Value, characters};
+use tricord_template::dialect::{Args, Kind};
+use tricord_template::literal;
+use tricord_template::text::characters;
+use tricord_template::value::Value;
+
+use super::{Env, Function};
 
 const ONE: &[Kind] = &[Kind::Any];
 const TWO: &[Kind] = &[Kind::Any, Kind::Any];
 
 pub(super) static TABLE: &[Function] = &[
-    Function::new("int", ONE, |_, args| Ok(Value::Int(whole(&args.0[0])))),
+    Function::new("int", ONE, |_, args| Ok(Value::int(whole(&args.0[0])))),
     Function::new("float64", ONE, |_, args| Ok(Value::Float(float(&args.0[0])))),
-    Function::open("add", &[], |_, args| {
-        Ok(Value::Int64(args.0.iter().map(whole).fold(0, i64::wrapping_add)))
+    Function::variadic("add", &[], Kind::Any, |_, args| {
+        Ok(Value::int64(args.0.iter().map(whole).fold(0, i64::wrapping_add)))
     }),
-    Function::open("mul", ONE, |_, args| {
-        Ok(Value::Int64(args.0.iter().map(whole).fold(1, i64::wrapping_mul)))
+    Function::variadic("mul", ONE, Kind::Any, |_, args| {
+        Ok(Value::int64(args.0.iter().map(whole).fold(1, i64::wrapping_mul)))
     }),
-    Function::new("sub", TWO, |_, args| Ok(Value::Int64(whole(&args.0[0]).wrapping_sub(whole(&args.0[1]))))),
+    Function::new("sub", TWO, |_, args| Ok(Value::int64(whole(&args.0[0]).wrapping_sub(whole(&args.0[1]))))),
     Function::new("div", TWO, |_, args| divided(&args, i64::wrapping_div)),
     Function::new("mod", TWO, |_, args| divided(&args, i64::wrapping_rem)),
-    Function::open("max", ONE, |_, args| {
-        Ok(Value::Int64(args.0.iter().map(whole).max().unwrap_or_default()))
+    Function::variadic("max", ONE, Kind::Any, |_, args| {
+        Ok(Value::int64(args.0.iter().map(whole).max().unwrap_or_default()))
     }),
-    Function::open("min", ONE, |_, args| {
-        Ok(Value::Int64(args.0.iter().map(whole).min().unwrap_or_default()))
+    Function::variadic("min", ONE, Kind::Any, |_, args| {
+        Ok(Value::int64(args.0.iter().map(whole).min().unwrap_or_default()))
     }),
-    Function::open("maxf", ONE, |_, args| Ok(extreme(&args, f64::max))),
-    Function::open("minf", ONE, |_, args| Ok(extreme(&args, f64::min))),
-    Function::open("addf", &[], |_, args| decimal(&args, Some(0.0), Decimal::add, |a, b| a + b)),
-    Function::open("subf", ONE, |_, args| decimal(&args, None, Decimal::subtract, |a, b| a - b)),
-    Function::open("mulf", ONE, |_, args| decimal(&args, None, Decimal::multiply, |a, b| a * b)),
-    Function::open("divf", ONE, |_, args| {
+    Function::variadic("maxf", ONE, Kind::Any, |_, args| Ok(extreme(&args, f64::max))),
+    Function::variadic("minf", ONE, Kind::Any, |_, args| Ok(extreme(&args, f64::min))),
+    Function::variadic("addf", &[], Kind::Any, |_, args| {
+        decimal(&args, Some(0.0), Decimal::add, |a, b| a + b)
+    }),
+    Function::variadic("subf", ONE, Kind::Any, |_, args| {
+        decimal(&args, None, Decimal::subtract, |a, b| a - b)
+    }),
+    Function::variadic("mulf", ONE, Kind::Any, |_, args| {
+        decimal(&args, None, Decimal::multiply, |a, b| a * b)
+    }),
+    Function::variadic("divf", ONE, Kind::Any, |_, args| {
         if args.0.iter().skip(1).any(|value| float(value) == 0.0) {
             return Err("decimal division by 0".into());
         }
@@ -38,7 +47,7 @@ pub(super) static TABLE: &[Function] = &[
     }),
     Function::new("ceil", ONE, |_, args| Ok(Value::Float(float(&args.0[0]).ceil()))),
     Function::new("floor", ONE, |_, args| Ok(Value::Float(float(&args.0[0]).floor()))),
-    Function { name: "round", kinds: &[Kind::Any, Kind::Int], more: Some(Kind::Float), call: round },
+    Function::variadic("round", &[Kind::Any, Kind::Int], Kind::Float, round),
 ];
 
 /// Converts a value to an integer, truncating a decimal fraction toward zero.
@@ -56,9 +65,9 @@ fn whole(value: &Value<'_>) -> i64 {
                 }
                 _ => &text,
             };
-            literal::integer(digits).unwrap_or_default()
+            literal::integer(digits).and_then(|value| i64::try_from(value).ok()).unwrap_or_default()
         }
-        other => other.whole().unwrap_or_default(),
+        other => other.as_int().unwrap_or_default(),
     }
 }
 
@@ -66,15 +75,19 @@ fn float(value: &Value<'_>) -> f64 {
     match value {
         Value::Bool(value) => f64::from(u8::from(*value)),
         Value::Float(value) => *value,
-        Value::Text(text) => literal::float(&characters(text)).unwrap_or_default(),
-        other => other.whole().unwrap_or_default() as f64,
+        Value::Text(text) => match &text[..] {
+            // `literal::float` rejects a signed NaN.
+            [b'+' | b'-', rest @ ..] if rest.eq_ignore_ascii_case(b"nan") => f64::NAN,
+            text => literal::float(&characters(text)).unwrap_or_default(),
+        },
+        other => other.as_int().unwrap_or_default() as f64,
     }
 }
 
 fn divided(args: &Args<'_>, by: fn(i64, i64) -> i64) -> Result<Value<'static>, String> {
     match whole(&args.0[1]) {
         0 => Err("runtime error: integer divide by zero".into()),
-        divisor => Ok(Value::Int64(by(whole(&args.0[0]), divisor))),
+        divisor => Ok(Value::int64(by(whole(&args.0[0]), divisor))),
     }
 }
 
@@ -104,7 +117,7 @@ fn decimal(
     let mut result: Option<(f64, Option<Decimal>)> = start.map(|start| (start, Decimal::new(start)));
     for number in args.0.iter().map(float) {
         if !number.is_finite() {
-            let shown = super::float::format(number, 'g', None);
+            let shown = tricord_template::float::format(number, 'g', None);
             return Err(format!("Cannot create a Decimal from {shown}"));
         }
         let decimal = Decimal::new(number);

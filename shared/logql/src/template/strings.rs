@@ -1,19 +1,21 @@
-//! Functions for texts.
+//! Loki's string functions.
 
-use super::budget::Builder;
-use super::functions::{Args, Env, Function, Kind};
-use super::value::{Text, Value, characters, part};
-use super::{escape, json};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use tricord_template::dialect::{Args, FunctionResult, Kind};
+use tricord_template::escape;
+use tricord_template::text::{Text, characters};
+use tricord_template::value::Value;
+
+use super::{Env, Function, decode, json};
 
 const ONE: &[Kind] = &[Kind::Text];
 const TWO: &[Kind] = &[Kind::Text; 2];
 const THREE: &[Kind] = &[Kind::Text; 3];
 const COUNTED: &[Kind] = &[Kind::Int, Kind::Text];
 
-type Answer<'a> = Result<Value<'a>, String>;
-
 pub(super) static TABLE: &[Function] = &[
-    Function::new("__line__", &[], |env, _| Ok(Value::text(env.scope.line()))),
+    Function::new("__line__", &[], |env, _| Ok(Value::text(env.context.line()))),
     Function::new("ToLower", ONE, |env, args| env.text(lower(args.text(0)))),
     Function::new("lower", ONE, |env, args| env.text(lower(args.text(0)))),
     Function::new("ToUpper", ONE, |env, args| env.text(upper(args.text(0)))),
@@ -42,26 +44,26 @@ pub(super) static TABLE: &[Function] = &[
     Function::new("hasPrefix", TWO, |_, args| Ok(Value::Bool(args.text(1).starts_with(args.text(0))))),
     Function::new("hasSuffix", TWO, |_, args| Ok(Value::Bool(args.text(1).ends_with(args.text(0))))),
     Function::new("repeat", COUNTED, |env, args| {
-        let mut out = Builder::default();
+        let mut out = env.builder();
         let count = not_negative(args.int(0))?;
         if !args.text(1).is_empty() {
             (0..count).try_for_each(|_| out.push(args.text(1)))?;
         }
-        env.text(out.0)
+        env.text(out.into_bytes())
     }),
-    Function::new("indent", COUNTED, |env, args| indent(env, &args, Builder::default())),
-    Function::new("nindent", COUNTED, |env, args| indent(env, &args, Builder(b"\n".to_vec()))),
+    Function::new("indent", COUNTED, |env, args| indent(env, &args, b"")),
+    Function::new("nindent", COUNTED, |env, args| indent(env, &args, b"\n")),
     Function::new("alignLeft", COUNTED, |env, args| align(env, args, false)),
     Function::new("alignRight", COUNTED, |env, args| align(env, args, true)),
-    Function::new("b64enc", ONE, |env, args| env.text(escape::base64(args.text(0)))),
-    Function::new("b64dec", ONE, |env, args| match escape::from_base64(args.text(0)) {
+    Function::new("b64enc", ONE, |env, args| env.text(STANDARD.encode(args.text(0)))),
+    Function::new("b64dec", ONE, |env, args| match decode::from_base64(args.text(0)) {
         Ok(text) => env.text(text),
         Err(at) => env.text(format!("illegal base64 data at input byte {at}")),
     }),
     Function::new("urlencode", ONE, |env, args| env.text(escape::url(args.text(0)))),
-    Function::new("urldecode", ONE, |env, args| env.text(escape::from_url(args.text(0))?)),
+    Function::new("urldecode", ONE, |env, args| env.text(decode::from_url(args.text(0))?)),
     Function::new("fromJson", ONE, |env, args| json::parse(args.text(0), &env.budget)),
-    Function::open("default", &[Kind::Any], |_, mut args| {
+    Function::variadic("default", &[Kind::Any], Kind::Any, |_, mut args| {
         let is_given = args.0.get(1).is_some_and(Value::is_true);
         Ok(args.take(usize::from(is_given)))
     }),
@@ -131,8 +133,8 @@ fn find(text: &[u8], wanted: &[u8]) -> Option<usize> {
 }
 
 /// An empty text is found before each character and at the end.
-fn replace(env: &Env<'_>, text: &[u8], old: &[u8], new: &[u8], limit: usize) -> Answer<'static> {
-    let mut out = Builder::default();
+fn replace(env: &Env<'_>, text: &[u8], old: &[u8], new: &[u8], limit: usize) -> FunctionResult<'static> {
+    let mut out = env.builder();
     let mut rest = text;
     for count in 0..limit {
         if old.is_empty() {
@@ -155,16 +157,16 @@ fn replace(env: &Env<'_>, text: &[u8], old: &[u8], new: &[u8], limit: usize) -> 
         out.push(new)?;
     }
     out.push(rest)?;
-    env.text(out.0)
+    env.text(out.into_bytes())
 }
 
-fn trim(mut args: Args<'_>, of: usize, set: usize, left: bool, right: bool) -> Answer<'_> {
+fn trim(mut args: Args<'_>, of: usize, set: usize, left: bool, right: bool) -> FunctionResult<'_> {
     let text = args.take_text(of);
     let set = characters(args.text(set)).into_owned();
     Ok(Value::Text(trim_by(text, left, right, |character| set.contains(character))))
 }
 
-fn trim_space(mut args: Args<'_>) -> Answer<'_> {
+fn trim_space(mut args: Args<'_>) -> FunctionResult<'_> {
     let is_space = |character: char| character.is_whitespace();
     Ok(Value::Text(trim_by(args.take_text(0), true, true, is_space)))
 }
@@ -195,33 +197,33 @@ fn trim_by(text: Text<'_>, left: bool, right: bool, drops: impl Fn(char) -> bool
             end -= characters.iter().rev().map_while(size).sum::<usize>();
         }
     }
-    part(text, start..end)
+    text.slice(start..end)
 }
 
-fn trim_prefix(mut args: Args<'_>, of: usize, prefix: usize) -> Answer<'_> {
+fn trim_prefix(mut args: Args<'_>, of: usize, prefix: usize) -> FunctionResult<'_> {
     let text = args.take_text(of);
     let start = if text.starts_with(args.text(prefix)) { args.text(prefix).len() } else { 0 };
     let end = text.len();
-    Ok(Value::Text(part(text, start..end)))
+    Ok(Value::Text(text.slice(start..end)))
 }
 
-fn trim_suffix(mut args: Args<'_>, of: usize, suffix: usize) -> Answer<'_> {
+fn trim_suffix(mut args: Args<'_>, of: usize, suffix: usize) -> FunctionResult<'_> {
     let text = args.take_text(of);
     let dropped = if text.ends_with(args.text(suffix)) { args.text(suffix).len() } else { 0 };
     let end = text.len() - dropped;
-    Ok(Value::Text(part(text, 0..end)))
+    Ok(Value::Text(text.slice(0..end)))
 }
 
 /// The first bytes, or the last ones where the count is negative.
-fn trunc(mut args: Args<'_>) -> Answer<'_> {
+fn trunc(mut args: Args<'_>) -> FunctionResult<'_> {
     let text = args.take_text(1);
     let count = args.int(0);
     let length = text.len();
     let size = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX).min(length);
-    Ok(Value::Text(part(text, if count < 0 { length - size..length } else { 0..size })))
+    Ok(Value::Text(text.slice(if count < 0 { length - size..length } else { 0..size })))
 }
 
-fn substr(mut args: Args<'_>) -> Answer<'_> {
+fn substr(mut args: Args<'_>) -> FunctionResult<'_> {
     let text = args.take_text(2);
     let (start, end) = (args.int(0), args.int(1));
     let length = text.len();
@@ -242,23 +244,25 @@ fn substr(mut args: Args<'_>) -> Answer<'_> {
     if from > to {
         return Err(format!("runtime error: slice bounds out of range [{start}:{to}]"));
     }
-    Ok(Value::Text(part(text, from..to)))
+    Ok(Value::Text(text.slice(from..to)))
 }
 
-fn indent(env: &Env<'_>, args: &Args<'_>, mut out: Builder) -> Answer<'static> {
+fn indent(env: &Env<'_>, args: &Args<'_>, prefix: &[u8]) -> FunctionResult<'static> {
+    let mut out = env.builder();
+    out.push(prefix)?;
     let spaces = not_negative(args.int(0))?;
     for (index, line) in args.text(1).split(|&byte| byte == b'\n').enumerate() {
         if index > 0 {
             out.push(b"\n")?;
         }
-        out.fill(' ', spaces)?;
+        out.fill(b' ', spaces)?;
         out.push(line)?;
     }
-    env.text(out.0)
+    env.text(out.into_bytes())
 }
 
 /// Cuts or fills a text to a number of characters; to the right its end is kept.
-fn align<'a>(env: &Env<'a>, mut args: Args<'a>, to_right: bool) -> Answer<'a> {
+fn align<'a>(env: &Env<'a>, mut args: Args<'a>, to_right: bool) -> FunctionResult<'a> {
     let text = args.take_text(1);
     let Ok(wanted) = usize::try_from(args.int(0)) else { return Ok(Value::Text(text)) };
     let shown = characters(&text);
@@ -271,13 +275,13 @@ fn align<'a>(env: &Env<'a>, mut args: Args<'a>, to_right: bool) -> Answer<'a> {
         let at = shown.char_indices().nth(cut).map_or(shown.len(), |(at, _)| at);
         return env.text(if to_right { &shown[at..] } else { &shown[..at] });
     }
-    let mut out = Builder::default();
+    let mut out = env.builder();
     if !to_right {
         out.push(shown.as_bytes())?;
     }
-    out.fill(' ', wanted - length)?;
+    out.fill(b' ', wanted - length)?;
     if to_right {
         out.push(shown.as_bytes())?;
     }
-    env.text(out.0)
+    env.text(out.into_bytes())
 }

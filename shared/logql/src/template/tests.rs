@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::{Scope, Template};
+use super::{FUNCTIONS, Function, Scope, Template};
 
 const LABELS: [(&str, &str); 6] = [
     ("empty", ""),
@@ -221,7 +221,8 @@ fn piece() -> impl Strategy<Value = String> {
         "/*",
         "*/",
     ];
-    let names: Vec<&str> = super::functions::names().collect();
+    let functions = Function::BUILTINS.iter().chain(FUNCTIONS.into_iter().flatten());
+    let names: Vec<&str> = functions.map(|function| function.name).collect();
     prop_oneof![
         4 => prop::sample::select(words.to_vec()).prop_map(str::to_owned),
         2 => prop::sample::select(names.clone()).prop_map(|name| format!("{name} ")),

@@ -1,7 +1,10 @@
 //! Functions that read sizes and durations.
 
-use super::functions::{Function, Kind};
-use super::value::{Value, characters};
+use tricord_template::dialect::Kind;
+use tricord_template::text::characters;
+use tricord_template::value::Value;
+
+use super::Function;
 use crate::pipeline;
 
 const ONE: &[Kind] = &[Kind::Text];

@@ -1,4 +1,4 @@
-//! Lengths of time in nanoseconds, as Go's `time.Duration`.
+//! Rounding and formatting of Go's `time.Duration`, in nanoseconds.
 
 const SECOND: i64 = 1_000_000_000;
 

@@ -1,11 +1,12 @@
-//! Functions for addresses: `stripPort` and `stripDomain`.
+//! The address functions `stripPort` and `stripDomain`.
 
 use std::net::IpAddr;
 
-use crate::functions::{Function, Kind};
-use crate::value::characters;
+use super::Function;
+use crate::dialect::Kind;
+use crate::text::characters;
 
-pub(crate) static TABLE: &[Function] = &[
+pub(super) static TABLE: &[Function] = &[
     Function::new("stripPort", &[Kind::Text], |env, args| {
         let address = characters(args.text(0));
         env.text(split(&address).map_or(&*address, |(host, _)| host))

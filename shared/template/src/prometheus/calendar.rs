@@ -1,20 +1,22 @@
-//! Functions for times: `now`, `toTime`, `toDuration`, `parseDuration`.
+//! The time functions `now`, `toTime`, `toDuration` and `parseDuration`.
 
 use std::rc::Rc;
 
+use super::Function;
+use super::humanize::number;
+use super::time::{from_seconds, to_int64};
+use crate::dialect::Kind;
 use crate::escape::quote;
-use crate::functions::{Function, Kind};
-use crate::humanize::number;
-use crate::time::{Moment, to_whole};
-use crate::value::{Datum, characters};
+use crate::text::characters;
+use crate::value::Value;
 
-pub(crate) static TABLE: &[Function] = &[
-    Function::new("now", &[], |env, _| Ok(Datum::Float(env.data.now_ms as f64 / 1000.0))),
+pub(super) static TABLE: &[Function] = &[
+    Function::new("now", &[], |env, _| Ok(Value::Float(env.context.now_ms as f64 / 1000.0))),
     Function::new("toTime", &[Kind::Any], |_, args| {
-        Ok(Datum::TimePointer(Rc::new(Moment::from_seconds(number(args.get(0))?)?)))
+        Ok(Value::TimePointer(Rc::new(from_seconds(number(args.get(0))?)?)))
     }),
     Function::new("toDuration", &[Kind::Any], |_, args| {
-        Ok(Datum::SpanPointer(Rc::new(to_whole(number(args.get(0))? * 1e9))))
+        Ok(Value::DurationPointer(Rc::new(to_int64(number(args.get(0))? * 1e9))))
     }),
     Function::new("parseDuration", &[Kind::Text], |_, args| {
         let text = characters(args.text(0));
@@ -22,7 +24,7 @@ pub(crate) static TABLE: &[Function] = &[
             Some(positive) => -parse(positive)?,
             None => parse(&text)?,
         };
-        Ok(Datum::Float(ns as f64 / 1e9))
+        Ok(Value::Float(ns as f64 / 1e9))
     }),
 ];
 

@@ -1,11 +1,11 @@
-//! Reads dates by Go's layouts.
+//! Parses times with Go's layouts, as `time.ParseInLocation` does.
 
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::TimeZone;
 
+use super::GoTime;
 use super::layout::{self, DAYS, MONTHS, Part};
-use super::moment::Moment;
 
 /// What was read so far. What a layout does not name is the beginning of the year 0.
 #[derive(Default)]
@@ -18,20 +18,20 @@ struct Fields {
     minute: i8,
     second: i8,
     nanosecond: i32,
-    half: Option<Half>,
+    half: Option<Meridiem>,
     offset_s: Option<i32>,
     is_utc: bool,
     zone: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Half {
+enum Meridiem {
     Am,
     Pm,
 }
 
-/// None where the text does not fit the layout, or names a date that does not exist.
-pub(super) fn read(layout: &str, text: &str, zone: &TimeZone) -> Option<Moment> {
+/// Parses `text`, in `zone` unless it names another. Returns `None` if it does not match `layout` or is not a valid date.
+pub fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<GoTime> {
     let mut fields = Fields::default();
     let mut text = text;
     let mut layout = layout;
@@ -46,7 +46,7 @@ pub(super) fn read(layout: &str, text: &str, zone: &TimeZone) -> Option<Moment> 
         }
         layout = after;
     }
-    if text.is_empty() { fields.moment(zone) } else { None }
+    if text.is_empty() { fields.into_time(zone) } else { None }
 }
 
 /// Any number of spaces stands for any other, but not for none.
@@ -135,11 +135,11 @@ fn field(fields: &mut Fields, part: Part, text: &mut &str) -> Option<()> {
         Part::Hour12(filled) => fields.hour = up_to(number(text, filled)?, 13)?,
         Part::Minute(filled) => fields.minute = up_to(number(text, filled)?, 60)?,
         Part::Second(filled) => fields.second = up_to(number(text, filled)?, 60)?,
-        Part::Half(large) => {
+        Part::Meridiem(large) => {
             let (am, pm) = if large { ("AM", "PM") } else { ("am", "pm") };
             let is_pm = text.starts_with(pm);
             *text = text.strip_prefix(if is_pm { pm } else { am })?;
-            fields.half = Some(if is_pm { Half::Pm } else { Half::Am });
+            fields.half = Some(if is_pm { Meridiem::Pm } else { Meridiem::Am });
         }
         Part::Fraction { digits, always: true, .. } => {
             let after = text.strip_prefix(['.', ','])?;
@@ -209,10 +209,10 @@ fn zone_name(fields: &mut Fields, text: &mut &str) -> Option<()> {
 }
 
 impl Fields {
-    fn moment(self, zone: &TimeZone) -> Option<Moment> {
+    fn into_time(self, zone: &TimeZone) -> Option<GoTime> {
         let hour = match self.half {
-            Some(Half::Pm) if self.hour < 12 => self.hour + 12,
-            Some(Half::Am) if self.hour == 12 => 0,
+            Some(Meridiem::Pm) if self.hour < 12 => self.hour + 12,
+            Some(Meridiem::Am) if self.hour == 12 => 0,
             _ => self.hour,
         };
         let date = match self.year_day {
@@ -228,35 +228,35 @@ impl Fields {
         };
         let time = date.to_datetime(Time::new(hour, self.minute, self.second, self.nanosecond).ok()?);
         if self.is_utc {
-            return Moment::in_zone(time, &TimeZone::UTC);
+            return GoTime::in_zone(time, &TimeZone::UTC);
         }
         if let Some(offset_s) = self.offset_s {
-            let moment = Moment::at_offset(time, offset_s, None)?;
-            let info = zone.to_offset_info(moment.at);
+            let parsed = GoTime::at_offset(time, offset_s, None)?;
+            let info = zone.to_offset_info(parsed.at);
             let is_known = info.offset().seconds() == offset_s
                 && self.zone.as_ref().is_none_or(|name| name == info.abbreviation());
             let name =
                 if is_known { info.abbreviation().into() } else { self.zone.unwrap_or_default().into() };
-            return Some(Moment { zone: (name != "UTC".into()).then_some(name), ..moment });
+            return Some(GoTime { zone: (name != "UTC".into()).then_some(name), ..parsed });
         }
         match self.zone {
             Some(name) => named(time, &name, zone),
-            None => Moment::in_zone(time, zone),
+            None => GoTime::in_zone(time, zone),
         }
     }
 }
 
 /// A name means something only in the zone at hand, in summer or in winter; others are taken as UTC by another name.
-fn named(time: DateTime, name: &str, zone: &TimeZone) -> Option<Moment> {
-    let near = Moment::in_zone(time, zone)?.at;
+fn named(time: DateTime, name: &str, zone: &TimeZone) -> Option<GoTime> {
+    let near = GoTime::in_zone(time, zone)?.at;
     for days in [0, 182, -182] {
         let Ok(at) = near.checked_add(SignedDuration::from_hours(24 * days)) else { continue };
         let info = zone.to_offset_info(at);
         if info.abbreviation() == name {
-            let at = Moment::at_offset(time, info.offset().seconds(), None)?.at;
-            return Some(Moment::at_zone(at, zone));
+            let at = GoTime::at_offset(time, info.offset().seconds(), None)?.at;
+            return Some(GoTime::at_zone(at, zone));
         }
     }
     let hours: i32 = name.strip_prefix("GMT").and_then(|hours| hours.parse().ok()).unwrap_or_default();
-    Some(Moment { offset_s: hours * 3600, zone: Some(name.into()), ..Moment::in_zone(time, &TimeZone::UTC)? })
+    Some(GoTime { offset_s: hours * 3600, zone: Some(name.into()), ..GoTime::in_zone(time, &TimeZone::UTC)? })
 }

@@ -1,10 +1,10 @@
-//! Go's layouts: a date is described by how one certain moment, `Mon Jan 2 15:04:05 MST 2006`, would be written.
+//! Go's time layouts, which describe a format by how it prints the reference time `Mon Jan 2 15:04:05 MST 2006`.
 
 use std::fmt::Write as _;
 
 use jiff::civil::DateTime;
 
-use super::moment::Moment;
+use super::GoTime;
 
 /// A part of a date. `true` in those with a flag: always two (or three) digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub(super) enum Part {
     Minute(bool),
     Second(bool),
     /// `AM` or `PM`; `true` for large letters.
-    Half(bool),
+    Meridiem(bool),
     ZoneName,
     Offset(Offset),
     /// So many digits of the second; without `always` trailing zeros are left out, and the mark with them.
@@ -69,8 +69,8 @@ const PARTS: [(&str, Part); 25] = [
     ("3", Part::Hour12(false)),
     ("4", Part::Minute(false)),
     ("5", Part::Second(false)),
-    ("PM", Part::Half(true)),
-    ("pm", Part::Half(false)),
+    ("PM", Part::Meridiem(true)),
+    ("pm", Part::Meridiem(false)),
     ("-", Part::Offset(Offset { z: false, colons: false, minutes: false, seconds: false })),
     ("Z", Part::Offset(Offset { z: true, colons: false, minutes: false, seconds: false })),
 ];
@@ -128,7 +128,7 @@ fn fraction(here: &str, mark: char) -> Option<(Part, usize)> {
     ends.then_some((Part::Fraction { digits, always: digit == '0', mark }, digits + 1))
 }
 
-pub(super) const MONTHS: [&str; 12] = [
+pub(crate) const MONTHS: [&str; 12] = [
     "January",
     "February",
     "March",
@@ -142,7 +142,7 @@ pub(super) const MONTHS: [&str; 12] = [
     "November",
     "December",
 ];
-pub(super) const DAYS: [&str; 7] =
+pub(crate) const DAYS: [&str; 7] =
     ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 
 pub(super) fn month(time: DateTime) -> &'static str {
@@ -153,20 +153,25 @@ pub(super) fn day(time: DateTime) -> &'static str {
     DAYS[usize::from(time.weekday().to_sunday_zero_offset().unsigned_abs())]
 }
 
-pub(super) fn format(moment: &Moment, layout: &str) -> String {
-    let time = moment.civil();
+/// The name with this number, counted from 0.
+pub(crate) fn name(names: &[&str], number: i64) -> Option<String> {
+    names.get(usize::try_from(number).ok()?).map(|&name| name.to_owned())
+}
+
+pub(super) fn format(go_time: &GoTime, layout: &str) -> String {
+    let time = go_time.civil();
     let mut out = String::with_capacity(layout.len() + 10);
     let mut rest = layout;
     loop {
         let (before, part, after) = next(rest);
         out.push_str(before);
         let Some(part) = part else { return out };
-        write(&mut out, part, time, moment);
+        write(&mut out, part, time, go_time);
         rest = after;
     }
 }
 
-fn write(out: &mut String, part: Part, time: DateTime, moment: &Moment) {
+fn write(out: &mut String, part: Part, time: DateTime, go_time: &GoTime) {
     let mut number = |number: i16, is_filled: bool| {
         // Writing to a text cannot fail.
         let _ = if is_filled { write!(out, "{number:02}") } else { write!(out, "{number}") };
@@ -196,24 +201,24 @@ fn write(out: &mut String, part: Part, time: DateTime, moment: &Moment) {
         Part::Hour12(filled) => number(hour12.into(), filled),
         Part::Minute(filled) => number(time.minute().into(), filled),
         Part::Second(filled) => number(time.second().into(), filled),
-        Part::Half(large) => out.push_str(match (time.hour() >= 12, large) {
+        Part::Meridiem(large) => out.push_str(match (time.hour() >= 12, large) {
             (true, true) => "PM",
             (true, false) => "pm",
             (false, true) => "AM",
             (false, false) => "am",
         }),
-        Part::ZoneName => match moment.zone.as_deref() {
+        Part::ZoneName => match go_time.zone.as_deref() {
             None => out.push_str("UTC"),
             Some("") => {
                 write_offset(
                     out,
                     Offset { z: false, colons: false, minutes: true, seconds: false },
-                    moment.offset_s,
+                    go_time.offset_s,
                 );
             }
             Some(name) => out.push_str(name),
         },
-        Part::Offset(offset) => write_offset(out, offset, moment.offset_s),
+        Part::Offset(offset) => write_offset(out, offset, go_time.offset_s),
         Part::Fraction { digits, always, mark } => {
             let all = format!("{:09}", time.subsec_nanosecond());
             let shown = &all[..digits.min(9)];

@@ -1,24 +1,26 @@
-//! Numbers for people: `humanize` and its kin.
+//! `humanize` and the related functions that format numbers for display.
 
+use super::Function;
+use super::time::{from_seconds, to_int64};
+use crate::dialect::Kind;
 use crate::escape::quote;
 use crate::float::format;
-use crate::functions::{Function, Kind};
-use crate::literal::{Wrong, float};
-use crate::time::Moment;
-use crate::value::{Datum, Whole};
+use crate::literal::{NumberError, float};
+use crate::text::characters;
+use crate::value::{IntKind, Value};
 
 const LARGE: [&str; 8] = ["k", "M", "G", "T", "P", "E", "Z", "Y"];
-const LARGE_OF_1024: [&str; 8] = ["ki", "Mi", "Gi", "Ti", "Pi", "Ei", "Zi", "Yi"];
+const BINARY_PREFIXES: [&str; 8] = ["ki", "Mi", "Gi", "Ti", "Pi", "Ei", "Zi", "Yi"];
 const SMALL: [&str; 8] = ["m", "u", "n", "p", "f", "a", "z", "y"];
 
-pub(crate) static TABLE: &[Function] = &[
+pub(super) static TABLE: &[Function] = &[
     Function::new("humanize", &[Kind::Any], |env, args| {
         let value = number(args.get(0))?;
         env.text(if value.abs() >= 1.0 { larger(value, 1000.0, LARGE) } else { smaller(value) })
     }),
     Function::new("humanize1024", &[Kind::Any], |env, args| {
         let value = number(args.get(0))?;
-        env.text(if value.abs() > 1.0 { larger(value, 1024.0, LARGE_OF_1024) } else { short(value) })
+        env.text(if value.abs() > 1.0 { larger(value, 1024.0, BINARY_PREFIXES) } else { short(value) })
     }),
     Function::new("humanizeDuration", &[Kind::Any], |env, args| env.text(duration(number(args.get(0))?))),
     Function::new("humanizePercentage", &[Kind::Any], |env, args| {
@@ -29,21 +31,21 @@ pub(crate) static TABLE: &[Function] = &[
         if !value.is_finite() {
             return env.text(short(value));
         }
-        env.text(Moment::from_seconds(value)?.to_string())
+        env.text(from_seconds(value)?.to_string())
     }),
 ];
 
 /// What functions for numbers take: numbers of most types, and texts.
-pub(crate) fn number(value: &Datum) -> Result<f64, String> {
+pub(super) fn number(value: &Value<'_>) -> Result<f64, String> {
     match value {
-        Datum::Float(value) => Ok(*value),
-        Datum::Whole(value, Whole::Int | Whole::Int64) => Ok(*value as f64),
-        Datum::Whole(ns, Whole::Span) => Ok(crate::span::seconds(*ns)),
-        Datum::Text(text) => float(&crate::value::characters(text)).map_err(|wrong| {
-            let reason = if wrong == Wrong::Range { "value out of range" } else { "invalid syntax" };
+        Value::Float(value) => Ok(*value),
+        Value::Int(value, IntKind::Int | IntKind::Int64) => Ok(*value as f64),
+        Value::Int(ns, IntKind::Duration) => Ok(crate::duration::seconds(*ns)),
+        Value::Text(text) => float(&characters(text)).map_err(|wrong| {
+            let reason = if wrong == NumberError::Range { "value out of range" } else { "invalid syntax" };
             format!("strconv.ParseFloat: parsing {}: {reason}", quote(text, '"', false))
         }),
-        Datum::Nil | Datum::Missing => Err("can't convert <nil> to float".into()),
+        Value::Nil | Value::Missing => Err("can't convert <nil> to float".into()),
         other => Err(format!("can't convert {} to float", other.type_name())),
     }
 }
@@ -85,7 +87,7 @@ fn duration(value: f64) -> String {
         return smaller(value) + "s";
     }
     let sign = if value < 0.0 { "-" } else { "" };
-    let whole = crate::time::to_whole(value.abs());
+    let whole = to_int64(value.abs());
     let (days, hours, minutes, seconds) = (whole / 86_400, whole / 3600 % 24, whole / 60 % 60, whole % 60);
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{sign}{}s", short(value.abs())),

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use tricord_model::{BucketSpan, FloatHistogram};
+use tricord_model::{BucketSpan, FloatHistogram, Value};
 
-use super::{Data, Sample, Template, Value};
+use super::{Data, Sample, Template};
 
 /// Rules are evaluated on any thread.
 const fn is_shared<T: Send + Sync>() {}

@@ -1,0 +1,60 @@
+//! URL and base64 decoding with Go's errors.
+//!
+//! These are hand-written because the errors are visible in query results. The `percent-encoding` crate accepts invalid
+//! escapes, and the `base64` crate rejects newlines and reports different offsets.
+
+use tricord_template::escape::quote;
+
+pub(super) fn from_url(text: &[u8]) -> Result<Vec<u8>, String> {
+    let mut out = Vec::with_capacity(text.len());
+    let mut at = 0;
+    while let Some(&byte) = text.get(at) {
+        match byte {
+            b'%' => {
+                let digit = |at: usize| text.get(at).and_then(|&byte| char::from(byte).to_digit(16));
+                let (Some(high), Some(low)) = (digit(at + 1), digit(at + 2)) else {
+                    let escape = &text[at..text.len().min(at + 3)];
+                    return Err(format!("invalid URL escape {}", quote(escape, '"', false)));
+                };
+                out.push((high * 16 + low) as u8);
+                at += 2;
+            }
+            b'+' => out.push(b' '),
+            _ => out.push(byte),
+        }
+        at += 1;
+    }
+    Ok(out)
+}
+
+const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+
+/// Newlines are skipped; the error is the place of the first byte that does not belong there.
+pub(super) fn from_base64(text: &[u8]) -> Result<Vec<u8>, usize> {
+    let mut out = Vec::with_capacity(text.len() / 4 * 3 + 3);
+    let (mut bits, mut count) = (0u32, 0);
+    let mut rest = text.iter().enumerate().filter(|(_, byte)| !matches!(byte, b'\r' | b'\n'));
+    while let Some((at, &byte)) = rest.next() {
+        if byte == b'=' {
+            // Only the third and fourth place may be filled, and nothing may follow.
+            match count {
+                2 => match rest.next() {
+                    Some((_, b'=')) => out.push((bits >> 4) as u8),
+                    Some((next, _)) => return Err(next - 1),
+                    None => return Err(text.len()),
+                },
+                3 => out.extend([(bits >> 10) as u8, (bits >> 2) as u8]),
+                _ => return Err(at),
+            }
+            return rest.next().map_or(Ok(out), |(next, _)| Err(next));
+        }
+        let Some(value) = BASE64.iter().position(|&digit| digit == byte) else { return Err(at) };
+        bits = bits << 6 | value as u32;
+        count += 1;
+        if count == 4 {
+            out.extend([(bits >> 16) as u8, (bits >> 8) as u8, bits as u8]);
+            (bits, count) = (0, 0);
+        }
+    }
+    if count == 0 { Ok(out) } else { Err(text.len() - count) }
+}

@@ -1,0 +1,67 @@
+//! Evaluates chains such as `.a.b`, whose names are struct fields, map keys or methods.
+
+use super::eval::CallArguments;
+use super::{ErrorLocation, Executor, RenderResult};
+use crate::dialect::Dialect;
+use crate::value::Value;
+
+impl<'a, D: Dialect> Executor<'a, '_, D> {
+    /// Resolves `names`, beginning at `start`. The last name receives `arguments`.
+    pub(super) fn follow(
+        &mut self,
+        dot: &Value<'a>,
+        start: &Value<'a>,
+        names: &[Box<str>],
+        location: ErrorLocation<'a>,
+        arguments: CallArguments<'a, D>,
+    ) -> RenderResult<Value<'a>> {
+        let Some((last, path)) = names.split_last() else { return Ok(start.clone()) };
+        let mut parent: Option<Value<'a>> = None;
+        let mut is_interface = false;
+        for name in path {
+            let receiver = parent.as_ref().unwrap_or(start);
+            let found = self.field(dot, receiver, is_interface, name, location, CallArguments::none())?;
+            parent = Some(found.0);
+            is_interface = found.1;
+        }
+        let receiver = parent.as_ref().unwrap_or(start);
+        Ok(self.field(dot, receiver, is_interface, last, location, arguments)?.0)
+    }
+
+    /// Returns the value of one name, and whether its declared type is `interface {}`. `is_interface` is that flag for
+    /// `receiver`: Go's errors name the declared type.
+    fn field(
+        &mut self,
+        dot: &Value<'a>,
+        receiver: &Value<'a>,
+        is_interface: bool,
+        name: &str,
+        location: ErrorLocation<'a>,
+        arguments: CallArguments<'a, D>,
+    ) -> RenderResult<(Value<'a>, bool)> {
+        let message = match receiver {
+            Value::Missing => return Ok((Value::Missing, false)),
+            Value::Nil => format!("nil pointer evaluating interface {{}}.{name}"),
+            Value::Labels | Value::Map(_) if !arguments.is_empty() => {
+                format!("{name} is not a method but has arguments")
+            }
+            Value::Labels => return Ok((Value::text(D::label(&self.env, name)), false)),
+            Value::Map(map) => return Ok((self.charge_copy(map.get(name.as_bytes()))?, !map.is_string_map)),
+            _ => {
+                if let Some(method) = D::method(receiver, name) {
+                    return Ok((self.call(dot, method, Some(receiver), location, arguments)?, false));
+                }
+                let field = if let Value::Object(object) = receiver { object.field(name) } else { None };
+                match field {
+                    Some(field) if arguments.is_empty() => return Ok(field),
+                    Some(_) => format!("{name} has arguments but cannot be invoked as function"),
+                    None if is_interface && !D::ERROR_STYLE.is_loki() => {
+                        format!("can't evaluate field {name} in type interface {{}}")
+                    }
+                    None => format!("can't evaluate field {name} in type {}", receiver.type_name()),
+                }
+            }
+        };
+        Err(self.error(&message))
+    }
+}

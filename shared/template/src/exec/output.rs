@@ -1,0 +1,76 @@
+//! The output buffer, which converts Go's byte strings to UTF-8.
+
+use crate::budget::Limits;
+
+/// Appends to the caller's string. A character that is split across two writes is reassembled, and each invalid byte
+/// becomes U+FFFD.
+pub(super) struct Output<'o> {
+    text: &'o mut String,
+    /// The length of `text` before the execution.
+    start: usize,
+    /// The beginning of a character that the next write may complete.
+    pending: Vec<u8>,
+    limits: &'static Limits,
+}
+
+impl<'o> Output<'o> {
+    #[inline]
+    pub(super) fn new(text: &'o mut String, limits: &'static Limits) -> Self {
+        Self { start: text.len(), text, pending: Vec::new(), limits }
+    }
+
+    #[inline]
+    pub(super) fn push(&mut self, text: &str) -> Result<(), String> {
+        if !text.is_empty() {
+            self.flush();
+        }
+        self.limits.check_length(self.text.len() - self.start + text.len())?;
+        self.text.push_str(text);
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), String> {
+        if self.pending.is_empty() {
+            return match std::str::from_utf8(bytes) {
+                Ok(text) => self.push(text),
+                Err(error) => {
+                    let (valid, rest) = bytes.split_at(error.valid_up_to());
+                    self.push(std::str::from_utf8(valid).unwrap_or_default())?;
+                    self.push_invalid(rest)
+                }
+            };
+        }
+        let mut joined = std::mem::take(&mut self.pending);
+        joined.extend_from_slice(bytes);
+        self.push_invalid(&joined)
+    }
+
+    /// Writes bytes that may be invalid UTF-8, and holds back an incomplete character at the end.
+    fn push_invalid(&mut self, bytes: &[u8]) -> Result<(), String> {
+        // Each invalid byte expands to three.
+        if self.text.len() - self.start + bytes.len() * 3 > self.limits.max_text_bytes * 3 {
+            return Err(self.limits.length_error());
+        }
+        let mut chunks = bytes.utf8_chunks().peekable();
+        while let Some(chunk) = chunks.next() {
+            self.text.push_str(chunk.valid());
+            let is_incomplete =
+                matches!(std::str::from_utf8(chunk.invalid()), Err(error) if error.error_len().is_none());
+            if is_incomplete && chunks.peek().is_none() {
+                self.pending = chunk.invalid().to_vec();
+            } else {
+                self.text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the pending bytes as invalid.
+    #[inline]
+    pub(super) fn flush(&mut self) {
+        if !self.pending.is_empty() {
+            self.text.extend(self.pending.drain(..).map(|_| char::REPLACEMENT_CHARACTER));
+        }
+    }
+}

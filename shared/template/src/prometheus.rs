@@ -1,0 +1,163 @@
+//! Alert templates: the functions and data that Prometheus provides.
+//!
+//! In addition to the engine's limits, the result may have 1 MiB, and one expansion may run 1,024 queries.
+
+mod calendar;
+mod histogram;
+mod host;
+mod humanize;
+mod methods;
+mod pattern;
+mod samples;
+mod text;
+mod time;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use regex_automata::meta::Regex;
+use tricord_model::compile_search;
+
+use self::samples::{label_map, sample_value};
+use crate::ast::Program;
+use crate::budget::Limits;
+use crate::dialect::{self, Dialect, ErrorStyle};
+use crate::error::TemplateError;
+use crate::exec::execute;
+use crate::parse::parse;
+use crate::value::{Object, Value};
+
+type Env<'a> = dialect::Env<'a, Prometheus>;
+type Function = dialect::Function<Prometheus>;
+
+/// Declares the variables of alert templates. Prometheus prepends the same text, so columns in errors agree.
+const DEFINITIONS: &str = "{{$labels := .Labels}}{{$externalLabels := .ExternalLabels}}\
+                           {{$externalURL := .ExternalURL}}{{$value := .Value}}";
+
+/// A sample that the `query` function returns.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sample {
+    /// The labels, including `__name__`.
+    pub labels: BTreeMap<String, String>,
+    /// The value.
+    pub value: tricord_model::Value,
+}
+
+/// The input of an alert template.
+pub struct Data<'a> {
+    /// The labels of the alert's sample, including `__name__`.
+    pub labels: &'a BTreeMap<String, String>,
+    /// The sample's value.
+    pub value: tricord_model::Value,
+    /// The external labels.
+    pub external_labels: &'a BTreeMap<String, String>,
+    /// The external URL of the server.
+    pub external_url: &'a str,
+    /// The time of the evaluation, in milliseconds since the Unix epoch.
+    pub now_ms: i64,
+    /// Runs an instant query for the `query` function. An error is returned as its message.
+    pub query: &'a dyn Fn(&str) -> Result<Vec<Sample>, String>,
+}
+
+/// A parsed alert template. Clones share the syntax tree.
+#[derive(Clone, Debug)]
+pub struct Template(Arc<Program<Prometheus>>);
+
+impl Template {
+    /// Parses a template. Errors refer to it by `name`, which in Prometheus is `__alert_` followed by the alert's name.
+    ///
+    /// # Errors
+    /// [`TemplateError`] if the syntax is invalid or a function does not exist.
+    pub fn parse(name: &str, text: &str) -> Result<Self, TemplateError> {
+        Ok(Self(Arc::new(parse(name, &format!("{DEFINITIONS}{text}"))?)))
+    }
+
+    /// Renders the template. Invalid UTF-8, such as a character that `slice` split, becomes U+FFFD.
+    ///
+    /// # Errors
+    /// [`TemplateError`] if a function fails, a value has the wrong type or a limit is exceeded.
+    pub fn expand(&self, data: &Data<'_>) -> Result<String, TemplateError> {
+        let root = Value::Object(Rc::new(Root {
+            labels: label_map(data.labels),
+            external_labels: label_map(data.external_labels),
+            external_url: Value::shared(data.external_url.as_bytes()),
+            value: sample_value(data.value.clone()),
+        }));
+        let mut out = String::new();
+        match execute::<Prometheus>(&self.0, data, &root, &mut out) {
+            Ok(()) => Ok(out),
+            Err(error) => Err(TemplateError(format!("error executing template {}: {error}", self.0.name))),
+        }
+    }
+}
+
+/// The dialect of alert templates.
+#[derive(Debug)]
+struct Prometheus;
+
+impl Dialect for Prometheus {
+    type Context<'a> = &'a Data<'a>;
+
+    const LIMITS: &'static Limits = &Limits {
+        max_text_bytes: 1 << 20,
+        regex_compile_cost: 256 << 10,
+        slice_element_cost: 1,
+        text_limit_message: "the text is longer than",
+        work_limit_message: "the template takes too much work",
+    };
+    const ERROR_STYLE: ErrorStyle = ErrorStyle::Prometheus;
+    const SHARES_TEXT: bool = true;
+    // Rule files use long chains to map codes to names.
+    const NESTS_ELSE_IF: bool = false;
+    const ELSE_BREAKS_OUTER_LOOP: bool = false;
+    const NAN_IS_GREATER: bool = true;
+    const JS_ESCAPES_DELETE: bool = false;
+
+    fn function(name: &str) -> Option<&'static Function> {
+        let tables =
+            [samples::TABLE, text::TABLE, pattern::TABLE, host::TABLE, humanize::TABLE, calendar::TABLE];
+        Function::find(&tables, name)
+    }
+
+    fn method(receiver: &Value<'_>, name: &str) -> Option<&'static Function> {
+        methods::find(receiver, name)
+    }
+
+    fn compile_regex(pattern: &str) -> Result<Regex, String> {
+        compile_search(pattern).map_err(|error| error.to_string())
+    }
+}
+
+/// The initial value of `.`.
+#[derive(Debug)]
+struct Root {
+    labels: Value<'static>,
+    external_labels: Value<'static>,
+    external_url: Value<'static>,
+    value: Value<'static>,
+}
+
+impl Object for Root {
+    fn type_name(&self) -> &'static str {
+        "struct { Labels map[string]string; ExternalLabels map[string]string; ExternalURL string; \
+         Value interface {} }"
+    }
+
+    fn field(&self, name: &str) -> Option<(Value<'static>, bool)> {
+        match name {
+            "Labels" => Some((self.labels.clone(), false)),
+            "ExternalLabels" => Some((self.external_labels.clone(), false)),
+            "ExternalURL" => Some((self.external_url.clone(), false)),
+            "Value" => Some((self.value.clone(), true)),
+            _ => None,
+        }
+    }
+
+    fn printed_fields(&self) -> &'static [&'static str] {
+        &["Labels", "ExternalLabels", "ExternalURL", "Value"]
+    }
+}

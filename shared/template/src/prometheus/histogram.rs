@@ -1,0 +1,70 @@
+//! Native histograms as template values.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use tricord_model::FloatHistogram;
+use tricord_promql::histogram::{Bucket, all_buckets};
+
+use crate::float;
+use crate::value::{IntKind, Object, Value};
+
+/// Prometheus' `*histogram.FloatHistogram`.
+#[derive(Debug)]
+pub(super) struct HistogramObject(pub(super) Arc<FloatHistogram>);
+
+impl Object for HistogramObject {
+    fn type_name(&self) -> &'static str {
+        "*histogram.FloatHistogram"
+    }
+
+    fn field(&self, name: &str) -> Option<(Value<'static>, bool)> {
+        let histogram = &self.0;
+        let value = match name {
+            "Count" => Value::Float(histogram.count),
+            "Sum" => Value::Float(histogram.sum),
+            "ZeroCount" => Value::Float(histogram.zero_count),
+            "ZeroThreshold" => Value::Float(histogram.zero_threshold),
+            "Schema" => Value::Int(histogram.schema.into(), IntKind::Int32),
+            "PositiveBuckets" => float_list(&histogram.positive_buckets),
+            "NegativeBuckets" => float_list(&histogram.negative_buckets),
+            "CustomValues" => float_list(&histogram.custom_values),
+            _ => return None,
+        };
+        Some((value, false))
+    }
+
+    fn to_text(&self) -> Option<String> {
+        Some(describe(&self.0))
+    }
+}
+
+fn float_list(floats: &[f64]) -> Value<'static> {
+    Value::list("[]float64", floats.iter().copied().map(Value::Float).collect())
+}
+
+/// `{count:2, sum:3, (1,2]:2}`
+fn describe(histogram: &FloatHistogram) -> String {
+    let number = |value| float::format(value, 'g', None);
+    // Without the zero bucket, so that those beside it keep their borders.
+    let others = FloatHistogram { zero_threshold: 0.0, zero_count: 0.0, ..histogram.clone() };
+    let mut buckets = all_buckets(&others);
+    let zero = Bucket {
+        lower: -histogram.zero_threshold,
+        upper: histogram.zero_threshold,
+        lower_inclusive: true,
+        upper_inclusive: true,
+        count: histogram.zero_count,
+    };
+    buckets.insert(histogram.negative_buckets.len().min(buckets.len()), zero);
+    let mut out = format!("{{count:{}, sum:{}", number(histogram.count), number(histogram.sum));
+    for bucket in buckets.iter().filter(|bucket| bucket.count != 0.0) {
+        let open = if bucket.lower_inclusive { '[' } else { '(' };
+        let close = if bucket.upper_inclusive { ']' } else { ')' };
+        let (lower, upper, count) = (number(bucket.lower), number(bucket.upper), number(bucket.count));
+        // Writing to a text cannot fail.
+        let _ = write!(out, ", {open}{lower},{upper}{close}:{count}");
+    }
+    out.push('}');
+    out
+}

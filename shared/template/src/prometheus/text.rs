@@ -1,0 +1,93 @@
+//! String functions: case conversion, links and escaping.
+
+use percent_encoding::percent_decode_str;
+
+use super::Function;
+use crate::dialect::Kind;
+use crate::escape;
+use crate::text::{Text, characters};
+use crate::value::Value;
+
+pub(super) static TABLE: &[Function] = &[
+    Function::new("title", &[Kind::Text], |env, args| env.text(title(&characters(args.text(0))))),
+    Function::new("toUpper", &[Kind::Text], |env, args| {
+        env.text(
+            characters(args.text(0))
+                .chars()
+                .map(|letter| one(letter.to_uppercase(), letter))
+                .collect::<String>(),
+        )
+    }),
+    Function::new("toLower", &[Kind::Text], |env, args| {
+        let lower = |letter: char| if letter == 'İ' { 'i' } else { one(letter.to_lowercase(), letter) };
+        env.text(characters(args.text(0)).chars().map(lower).collect::<String>())
+    }),
+    Function::new("safeHtml", &[Kind::Text], |env, args| {
+        env.budget.spend(args.text(0).len())?;
+        Ok(Value::Html(Text::Shared(args.text(0).into())))
+    }),
+    Function::new("urlQueryEscape", &[Kind::Text], |env, args| env.text(escape::url(args.text(0)))),
+    Function::new("graphLink", &[Kind::Text], |env, args| env.text(link(args.text(0), 0))),
+    Function::new("tableLink", &[Kind::Text], |env, args| env.text(link(args.text(0), 1))),
+    Function::new("externalURL", &[], |env, _| env.text(env.context.external_url)),
+    Function::new("pathPrefix", &[], |env, _| env.text(path(env.context.external_url))),
+];
+
+/// Go changes letter for letter: one that would become several stays.
+fn one(mut letters: impl Iterator<Item = char>, letter: char) -> char {
+    match (letters.next(), letters.next()) {
+        (Some(only), None) => only,
+        _ => letter,
+    }
+}
+
+/// Makes the first letter of each word large and leaves the others alone.
+fn title(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    let mut in_word = false;
+    let mut after_mark = false;
+    for letter in text.chars() {
+        // One of them may stand within a word, two may not.
+        let is_mark = matches!(letter, '.' | ':' | '\'' | '’' | '‘' | '·' | '․' | '‧');
+        in_word &= !(is_mark && after_mark);
+        after_mark = is_mark;
+        if letter.is_lowercase() || letter.is_uppercase() {
+            if in_word {
+                out.push(letter);
+            } else {
+                let mut large = letter.to_uppercase();
+                out.extend(large.next());
+                out.extend(large.flat_map(char::to_lowercase));
+            }
+            in_word = true;
+            continue;
+        }
+        out.push(letter);
+        in_word &= is_mark || may_stand_in_word(letter);
+    }
+    out
+}
+
+/// What is no letter with two forms, but does not end a word either.
+fn may_stand_in_word(letter: char) -> bool {
+    match letter {
+        // Signs above letters, and places where a word may be cut.
+        '_' | '\u{ad}' | '\u{300}'..='\u{36f}' | '\u{200d}' => true,
+        // Han and Kana are written without spaces.
+        '\u{2e80}'..='\u{9fff}' => false,
+        _ => letter.is_alphanumeric(),
+    }
+}
+
+fn link(expression: &[u8], tab: u8) -> Vec<u8> {
+    let mut out = b"/graph?g0.expr=".to_vec();
+    out.extend(escape::url(expression));
+    out.extend(format!("&g0.tab={tab}").into_bytes());
+    out
+}
+
+/// The path of a URL, without its escapes.
+fn path(url: &str) -> Vec<u8> {
+    let after = url.split_once("://").map_or(url, |(_, after)| after.find('/').map_or("", |at| &after[at..]));
+    percent_decode_str(after.split(['?', '#']).next().unwrap_or_default()).collect()
+}
