@@ -1,0 +1,98 @@
+//! Go's `time.Time`: an instant with a time zone.
+
+pub(crate) mod layout;
+mod parse;
+
+use std::fmt::{self, Display, Formatter};
+use std::sync::Arc;
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
+
+pub use parse::parse;
+
+/// Go's zero time, 0001-01-01T00:00:00Z, in seconds since the Unix epoch.
+pub(crate) const ZERO_TIME_S: i64 = -62_135_596_800;
+
+/// An instant with the time zone that it is displayed in.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GoTime {
+    /// The instant.
+    pub at: Timestamp,
+    /// The zone's offset east of UTC.
+    offset_s: i32,
+    /// The zone's abbreviation. `None` is UTC, and an empty name is a zone that only has an offset.
+    zone: Option<Arc<str>>,
+}
+
+impl GoTime {
+    /// Returns `at` in UTC.
+    #[inline]
+    pub fn utc(at: Timestamp) -> Self {
+        Self { at, offset_s: 0, zone: None }
+    }
+
+    /// Returns the UTC time `ns` nanoseconds after the Unix epoch.
+    pub fn from_ns(ns: i64) -> Self {
+        Self::utc(Timestamp::from_nanosecond(ns.into()).unwrap_or_default())
+    }
+
+    /// Returns Go's zero time.
+    pub fn zero() -> Self {
+        Self::utc(Timestamp::from_second(ZERO_TIME_S).unwrap_or_default())
+    }
+
+    /// Resolves a wall-clock time in `zone`. A skipped or repeated time gets the same offset as in Go.
+    fn in_zone(time: DateTime, zone: &TimeZone) -> Option<Self> {
+        let first = shifted(as_utc(time)?, zone.to_offset(as_utc(time)?).seconds())?;
+        let at = shifted(as_utc(time)?, zone.to_offset(first).seconds())?;
+        Some(Self::at_zone(at, zone))
+    }
+
+    fn at_zone(at: Timestamp, zone: &TimeZone) -> Self {
+        let info = zone.to_offset_info(at);
+        let name = (*zone != TimeZone::UTC).then(|| info.abbreviation().into());
+        Self { at, offset_s: info.offset().seconds(), zone: name }
+    }
+
+    /// Resolves a wall-clock time at a fixed offset.
+    fn at_offset(time: DateTime, offset_s: i32, zone: Option<Arc<str>>) -> Option<Self> {
+        Some(Self { at: shifted(as_utc(time)?, offset_s)?, offset_s, zone })
+    }
+
+    /// Returns the wall-clock time in the time's zone.
+    pub(crate) fn civil(&self) -> DateTime {
+        let at = shifted(self.at, -self.offset_s).unwrap_or(self.at);
+        TimeZone::UTC.to_datetime(at)
+    }
+
+    /// Returns the English name of the month.
+    pub fn month_name(&self) -> &'static str {
+        layout::month(self.civil())
+    }
+
+    /// Returns the English name of the weekday.
+    pub fn weekday_name(&self) -> &'static str {
+        layout::day(self.civil())
+    }
+
+    /// Formats the time with a Go layout, such as `2006-01-02`.
+    pub fn format(&self, layout: &str) -> String {
+        layout::format(self, layout)
+    }
+}
+
+fn as_utc(time: DateTime) -> Option<Timestamp> {
+    TimeZone::UTC.to_timestamp(time).ok()
+}
+
+fn shifted(at: Timestamp, back_s: i32) -> Option<Timestamp> {
+    at.checked_sub(SignedDuration::from_secs(back_s.into())).ok()
+}
+
+impl Display for GoTime {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.format("2006-01-02 15:04:05.999999999 -0700 MST"))
+    }
+}
