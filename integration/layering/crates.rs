@@ -1,63 +1,84 @@
-//! Which crate may know which: the rules of the tree, checked against what cargo says.
+//! Checks the dependencies between the crates of the workspace.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cargo_metadata::{DependencyKind, MetadataCommand};
+use super::{Graph, packages, short_name};
 
-/// The crates of `shared/`, each with those it may depend on.
-const SHARED: [(&str, &[&str]); 19] = [
+/// The crates of `shared/`, each with those that it may depend on.
+const SHARED: &[(&str, &[&str])] = &[
     ("files", &[]),
     ("model", &[]),
+    ("series", &[]),
     ("routing", &["model"]),
     ("yaml", &["model"]),
-    ("promql", &["model"]),
-    ("logql", &["model", "promql"]),
-    ("traceql", &["model", "promql"]),
-    ("promqltest", &["model", "promql"]),
+    ("promql", &["model", "series"]),
     ("template", &["model", "promql"]),
-    ("rules", &["model", "promql", "logql", "traceql", "template", "yaml"]),
+    ("logql", &["model", "series", "promql", "template"]),
+    ("traceql", &["model", "series", "promql"]),
+    ("promqltest", &["model", "promql"]),
+    ("relabel", &["model", "promql"]),
     ("rocks", &["files", "model"]),
     ("replication", &["model"]),
     ("fragment", &["model", "routing", "promql", "logql", "traceql"]),
-    ("wire", &["model", "routing", "promql", "logql", "traceql", "fragment"]),
+    ("wire", &["model", "routing"]),
     ("view", &["wire"]),
-    ("runtime", &["model", "routing", "promql", "logql", "traceql", "fragment", "wire", "yaml"]),
-    ("alertmanager", &["model", "promql", "runtime", "yaml"]),
-    (
-        "metadata-client",
-        &["files", "model", "routing", "promql", "logql", "traceql", "fragment", "wire", "view", "runtime"],
-    ),
+    ("runtime", &["model"]),
+    ("telemetry", &["model", "runtime"]),
+    ("auth", &["model", "runtime", "yaml"]),
+    ("http-server", &["model", "runtime", "auth", "telemetry"]),
+    ("discovery", &["files", "model", "relabel", "runtime", "yaml"]),
+    ("metadata-client", &["files", "model", "routing", "wire", "view", "runtime", "auth"]),
     ("testkit", &["model"]),
 ];
 
-/// Crates that are a part of one role, each with what it may depend on.
-const PARTS: [(&str, &str, &[&str]); 1] =
-    [("storage", "querier", &["files", "model", "promql", "logql", "traceql", "fragment", "rocks", "wire"])];
+/// Crates that are part of one role, each with that role and the crates that it may depend on.
+const PARTS: &[(&str, &str, &[&str])] = &[
+    ("storage", "querier", &["files", "model", "promql", "logql", "traceql", "fragment", "rocks", "wire"]),
+    (
+        "proxy-engine",
+        "proxy",
+        &[
+            "model",
+            "routing",
+            "series",
+            "promql",
+            "logql",
+            "traceql",
+            "fragment",
+            "wire",
+            "runtime",
+            "telemetry",
+            "metadata-client",
+        ],
+    ),
+    ("rules", "ruler", &["model", "promql", "logql", "traceql", "template", "yaml"]),
+    ("alertmanager", "ruler", &["files", "model", "relabel", "discovery", "runtime", "yaml"]),
+];
 
-/// A role depends on `shared/` and its own parts only; the root package alone sees all roles.
-const ROLES: [&str; 5] = ["ingester", "querier", "proxy", "metadata", "ruler"];
+/// These crates depend only on `shared/` and their own parts, never on each other.
+const ROLES: &[&str] = &["ingester", "querier", "proxy", "metadata", "ruler", "backup"];
 
-/// Crates of the workspace, each with the workspace's crates that it uses outside of tests.
-fn edges() -> BTreeMap<String, BTreeSet<String>> {
-    let manifest = std::env::var("CARGO_MANIFEST_DIR").expect("cargo sets it") + "/Cargo.toml";
-    let metadata = MetadataCommand::new().manifest_path(manifest).no_deps().exec().expect("cargo metadata");
-    let short = |name: &str| name.strip_prefix("tricord-").map(str::to_owned);
-    let mut edges = BTreeMap::new();
-    for package in metadata.workspace_packages() {
-        let used =
-            package.dependencies.iter().filter(|dependency| dependency.kind != DependencyKind::Development);
-        let used = used
-            .filter(|dependency| dependency.path.is_some())
-            .filter_map(|dependency| short(&dependency.name));
-        edges.insert(short(&package.name).unwrap_or_default(), used.collect());
-    }
-    edges
+/// The root package and the fuzz targets may depend on any crate.
+const UNRESTRICTED: &[&str] = &["", "fuzz"];
+
+/// Returns the dependencies of a package outside its tests.
+fn dependencies(package: &serde_json::Value) -> impl Iterator<Item = &serde_json::Value> {
+    package["dependencies"].as_array().unwrap().iter().filter(|dependency| dependency["kind"] != "dev")
 }
 
-/// Every edge that the rules forbid.
-fn forbidden(edges: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
+/// Returns the dependencies between the crates of the workspace.
+fn edges() -> Graph {
+    let edges_of = |package: &serde_json::Value| {
+        let local = dependencies(package).filter(|dependency| dependency["path"].is_string());
+        (short_name(package), local.map(short_name).collect())
+    };
+    packages().iter().map(edges_of).collect()
+}
+
+/// Returns every edge that the rules forbid.
+fn forbidden(edges: &Graph) -> Vec<String> {
     let mut found = Vec::new();
-    for (name, uses) in edges.iter().filter(|(name, _)| !name.is_empty()) {
+    for (name, uses) in edges.iter().filter(|(name, _)| !UNRESTRICTED.contains(&name.as_str())) {
         let parts = PARTS.iter().map(|(part, _, allowed)| (part, allowed));
         let mut listed = SHARED.iter().map(|(shared, allowed)| (shared, allowed)).chain(parts);
         let allowed: BTreeSet<&str> = match listed.find(|(listed, _)| *listed == name) {
@@ -83,7 +104,7 @@ fn forbidden(edges: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
 }
 
 #[test]
-fn crates_know_only_whom_they_may() {
+fn crates_depend_only_on_permitted_crates() {
     let edges = edges();
     assert!(
         edges.len() > SHARED.len() + PARTS.len() + ROLES.len(),
@@ -95,7 +116,21 @@ fn crates_know_only_whom_they_may() {
 }
 
 #[test]
-fn the_rules_find_what_they_should() {
+fn the_query_engine_and_the_runtime_do_not_use_http_libraries() {
+    let packages = packages();
+    for name in ["proxy-engine", "runtime"] {
+        let package = packages.iter().find(|package| short_name(package) == name).unwrap();
+        for library in ["axum", "http", "hyper", "reqwest", "tonic"] {
+            assert!(
+                dependencies(package).all(|dependency| dependency["name"] != library),
+                "{name} -> {library}"
+            );
+        }
+    }
+}
+
+#[test]
+fn forbidden_edges_are_reported() {
     let edge = |from: &str, to: &str| BTreeMap::from([(from.to_owned(), BTreeSet::from([to.to_owned()]))]);
     for (from, to) in [
         ("proxy", "querier"),
@@ -105,6 +140,8 @@ fn the_rules_find_what_they_should() {
         ("querier", "testkit"),
         ("proxy", "storage"),
         ("storage", "runtime"),
+        ("ruler", "proxy-engine"),
+        ("proxy-engine", "http-server"),
     ] {
         assert_eq!(forbidden(&edge(from, to)), [format!("{from} -> {to}")]);
     }

@@ -6,13 +6,17 @@ use super::cargo;
 
 /// Returns each dependency with its enabled features. Build-time and run-time copies of a crate are listed separately.
 fn dependencies(selection: &str) -> BTreeSet<(String, String)> {
-    let tree = cargo(&format!("tree --locked --offline --prefix none --format {{p}}|{{f}} {selection}"));
+    // Without an explicit target, `cargo tree` merges the two copies.
+    let version = cargo("--version --verbose");
+    let host = version.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
+    let tree =
+        cargo(&format!("tree --frozen --target {host} --prefix none --format {{p}}|{{f}} {selection}"));
     let lines = tree.lines().filter_map(|line| line.trim_end_matches(" (*)").split_once('|'));
     lines.map(|(package, features)| (package.to_owned(), features.to_owned())).collect()
 }
 
 /// If a test dependency enables one more feature of a library, Cargo compiles that library and everything above it a second time.
-/// Enable the feature in the root `Cargo.toml`, or do without the dependency.
+/// Enable the feature for the binary too, or do without the dependency.
 #[test]
 fn test_dependencies_do_not_change_the_features_of_the_binary() {
     let built = dependencies("--package tricord --edges no-dev");
