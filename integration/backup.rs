@@ -104,7 +104,7 @@ fn files(manifest: &Value) -> Vec<&Value> {
 async fn a_cluster_comes_back_on_other_nodes_as_it_was() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let config = dir.path().join("tricord.yaml");
-    everything::settings(&config, "30d", "400d")?;
+    all_signals_fixture::settings(&config, "30d", "400d")?;
     let shape = |data_nodes: u16| {
         let mut flags = Shape::default().flags;
         flags.extend([ADMIN.to_owned(), format!("--config={}", config.display())]);
@@ -113,7 +113,7 @@ async fn a_cluster_comes_back_on_other_nodes_as_it_was() -> Result<()> {
     };
     let mut cluster = LocalCluster::start(BINARY, &shape(3)).await?;
     let (writer, asker) = (cluster.ingester()?, cluster.proxy()?);
-    let data = Data::write(&writer, &asker, everything::NOISE).await?;
+    let data = Data::write(&writer, &asker, all_signals_fixture::NOISE).await?;
     let expected = data.answers(&asker).await?;
 
     tenant(&cluster, &["limits", "shop", "--max-series=70000"]).await?;
@@ -177,12 +177,12 @@ async fn a_cluster_comes_back_on_other_nodes_as_it_was() -> Result<()> {
 async fn a_backup_that_is_damaged_or_not_whole_is_refused_before_anything_is_changed() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let config = dir.path().join("tricord.yaml");
-    everything::settings(&config, "30d", "400d")?;
+    all_signals_fixture::settings(&config, "30d", "400d")?;
     let flags = |shards: u32| {
         [ADMIN.to_owned(), format!("--config={}", config.display()), format!("--shards={shards}")]
     };
     let single = Single::builder(BINARY).flags(flags(4)).start().await?;
-    let data = Data::write(&single.client(), &single.client(), everything::NOISE).await?;
+    let data = Data::write(&single.client(), &single.client(), all_signals_fixture::NOISE).await?;
     let expected = data.answers(&single.client()).await?;
     let whole = dir.path().join("whole");
     backup(single.rpc(), &whole, &[]).await?;

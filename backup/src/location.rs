@@ -357,7 +357,7 @@ fn write_in(dir: &Path, name: &str, data: &[u8]) -> std::io::Result<()> {
     // Another process may write the same one.
     let mut staged = path.clone().into_os_string();
     staged.push(format!(".{:08x}.new", rand::random::<u32>()));
-    let mut file = File::storage_options().write(true).create_new(true).mode(FILE_MODE).open(&staged)?;
+    let mut file = File::options().write(true).create_new(true).mode(FILE_MODE).open(&staged)?;
     file.write_all(data)?;
     file.sync_all()?;
     std::fs::rename(&staged, &path)?;

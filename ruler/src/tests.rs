@@ -199,9 +199,12 @@ async fn missed_rounds_are_made_up_for_and_alerts_go_on() {
     let group = Arc::new(RuleGroup::read(rules).unwrap());
     let schedule = Schedule::new("default", "file", &group, 60_000);
     let first_ms = schedule.at_or_before(now_ms() - 110_000);
-    let evaluation =
-        Evaluation { shared: ruler.shared.clone(), meter: ruler.shared.metrics.of(&key), key: key.clone() };
-    let mut state = Arc::new(GroupState::new(group.clone(), ruler.shared.settings()));
+    let evaluation = Evaluation {
+        context: ruler.context.clone(),
+        meter: ruler.context.metrics.of(&key),
+        key: key.clone(),
+    };
+    let mut state = Arc::new(GroupState::new(group.clone(), ruler.context.settings()));
     for second in 0..20 {
         let plan = Dependencies::of(&group);
         let round_ms = first_ms + second * 1000;

@@ -8,8 +8,8 @@ use tricord_promql::value::{Grid, QueryValue};
 use tricord_promqltest::{Answer, LoadedSeries, LocalTarget, Target, value_as_shown};
 use tricord_testkit::Client;
 
-use super::answers;
 use super::corpus::State;
+use super::responses;
 
 /// A system under test: where to write, and where to ask and flush.
 #[derive(Clone)]
@@ -153,7 +153,7 @@ impl Target for Asker {
     fn query(&mut self, query: &str, grid: Grid, instant: bool) -> Answer {
         self.asked += 1;
         let bodies = self.bodies(query, grid, instant).map_err(|error| format!("{error:#}"))?;
-        let answer = answers::read(query, &bodies[0], grid, instant);
+        let answer = responses::read(query, &bodies[0], grid, instant);
         self.compare(query, grid, instant, &bodies, &answer);
         // Scripts expect notes without places; those of the answer were compared.
         let (value, _) = answer?;

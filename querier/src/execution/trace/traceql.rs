@@ -23,7 +23,7 @@ use tricord_traceql::value::Value;
 use super::super::{Error, invalid, too_many_bytes};
 use super::large_traces::join;
 use super::records::{Records, key_value};
-use super::rolled_up;
+use super::rollup;
 use super::search::{
     MAX_SPANS_PER_TRACE, Matches, ScanResult, SearchLimits, TRACE_REACH_NS, TraceMatcher, check, end_or_open,
     find, join_range, overview,
