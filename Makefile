@@ -43,7 +43,7 @@ package: build ## makes a Debian package and a tarball of the release binary in 
 	TRICORD="$(TRICORD)" deploy/packages/make.sh
 
 test: test-deps rocksdb ## runs all tests: unit tests, end-to-end tests and the checks of deploy/
-	$(TEST_ENV) scripts/test.sh
+	scripts/test.sh
 	$(TEST_ENV) deploy/check.sh
 
 test-unit: rocksdb ## runs the unit tests of one crate (CRATE=proxy ARGS=part_of_a_name)

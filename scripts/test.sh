@@ -1,8 +1,11 @@
 #!/usr/bin/env bash
 # Runs the tests of the workspace in one pass, including the ignored tests whose prerequisites this machine has. Arguments are passed
-# to cargo-nextest. `make test` sets the environment.
+# to cargo-nextest. `make test` installs the prerequisites.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+: "${TRICORD_CACHE:=${XDG_CACHE_HOME:-$HOME/.cache}/tricord}"
+export TRICORD_VENV="$TRICORD_CACHE/venv"
+PATH="$TRICORD_VENV/bin:$PATH:$TRICORD_CACHE/nextest/bin"
 
 packages=(--release --locked --workspace --exclude tricord-bench)
 
