@@ -25,27 +25,27 @@ use crate::route::spread::Spread;
 use crate::route::{RecordIdentity, Rounds, Routed, Router};
 use crate::usage::Usage;
 
-/// Below this size work is done where it arrives: handing it to another thread would cost more than it takes.
+/// Work on at most this many bytes runs on the current thread, because a handoff would cost more than the work.
 ///
-/// It is about half a millisecond of decoding.
+/// This is about 0.5 ms of decoding.
 const INLINE_BYTES: usize = 512 << 10;
 /// Minimum interval between warnings about failed writes.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What an ingester needs from its process.
+/// The process-wide dependencies of an ingester.
 #[derive(Clone)]
 pub struct Deps {
     /// The cluster to write to.
     pub cluster: Cluster,
-    /// Where its metrics show.
+    /// The registry for the ingester's metrics.
     pub metrics: tricord_runtime::Metrics,
-    /// The process' memory bound.
+    /// The process' memory budget.
     pub memory: MemoryBudget,
     /// The process' CPU scheduler, which all roles share.
     pub scheduler: FairScheduler,
 }
 
-/// The ingester. Shared by its listeners.
+/// The state of the write path, shared by all listeners.
 pub struct Ingester {
     pub(crate) config: Config,
     limiter: Limiter,
@@ -56,14 +56,14 @@ pub struct Ingester {
     log_rules: RwLock<Option<Arc<LogRules>>>,
     pub(crate) metrics: Metrics,
     usage: Usage,
-    /// Rates are measured on this clock.
+    /// The origin of the monotonic clock for rate limits.
     started: Instant,
     told_failed: LogLimiter,
     scheduler: FairScheduler,
 }
 
 impl Ingester {
-    /// An ingester that writes to a cluster.
+    /// Creates an ingester for client data.
     #[must_use]
     pub fn new(config: Config, deps: Deps) -> Arc<Self> {
         Self::build(config, deps, false)
@@ -98,13 +98,13 @@ impl Ingester {
         })
     }
 
-    /// Writes decoded data under the tenant's limits. `protocol` names the sender in metrics.
+    /// Writes decoded data under the tenant's limits. `protocol` is the label value for metrics.
     ///
-    /// An `Ok` means that every shard of the request has acknowledged; what was refused for good is in the outcome.
+    /// `Ok` means that every shard of the request has acknowledged. The outcome counts the permanently rejected data.
     ///
     /// # Errors
-    /// [`Error::RateLimited`] and [`Error::Overloaded`] before anything is written, [`Error::Unavailable`] with what was
-    /// written when some shard did not acknowledge in time, [`Error::Invalid`] when a shard refuses the request itself.
+    /// [`Error::RateLimited`] or [`Error::Overloaded`] if nothing was written. [`Error::Unavailable`], with the counts of
+    /// written data, if a shard did not acknowledge in time. [`Error::Invalid`] if a shard rejects the whole request.
     pub async fn write(
         &self,
         tenant: &Tenant,
@@ -141,18 +141,18 @@ impl Ingester {
         if bytes <= INLINE_BYTES { work() } else { tricord_runtime::blocking(work).await }
     }
 
-    /// Until when a request that arrives now is tried.
+    /// Returns the deadline for a request that arrives now.
     pub(crate) fn deadline(&self) -> Instant {
         Instant::now() + Duration::from(self.config.request_timeout)
     }
 
-    /// Refuses a tenant's request before it is decoded, where the last one came too soon.
+    /// Rejects a request before it is decoded if the tenant's previous request exceeded the rate limit.
     pub(crate) fn check_held_back(&self, tenant: &Tenant) -> Result<(), Error> {
         let held_back = self.limiter.held_back(tenant, self.started.elapsed());
         held_back.inspect_err(|_| self.usage.refused(tenant, "requests over the rate", 1))
     }
 
-    /// Where a decoder may put a tenant's request of about so many bytes.
+    /// Creates the router that a decoder fills with a request. `bytes` is the estimated request size.
     pub(crate) async fn router(
         &self,
         tenant: &Tenant,
@@ -174,7 +174,7 @@ impl Ingester {
         Ok(router.with_log_rules(self.log_rules.read().clone(), tenant))
     }
 
-    /// Sends a request to its shards, under the tenant's rate; see [`Ingester::write`].
+    /// Applies the tenant's rate limits and forwards a request to its shards. See [`Ingester::write`].
     pub(crate) async fn send(
         &self,
         tenant: &Tenant,
@@ -202,7 +202,7 @@ impl Ingester {
         Ok(ForwardedRequest { rejected, forwarded, ..ForwardedRequest::new(tenant) })
     }
 
-    /// Takes a request out of the tenant's rates, which all ingesters share.
+    /// Charges a request to the tenant's token buckets, which all ingesters share.
     async fn take_rates(
         &self,
         tenant: &Tenant,
@@ -217,7 +217,7 @@ impl Ingester {
                     return Err(of.too_fast(tenant, wait));
                 }
                 Err(error) => {
-                    // An older data node, or one that just died: what comes here is bounded all the same.
+                    // The data node is too old or has just failed. Enforce the limit locally instead.
                     tracing::debug!(%error, %tenant, "the tenant's rate is counted by this ingester alone");
                     self.limiter.take(tenant, &of, self.started.elapsed())?;
                 }
@@ -226,13 +226,13 @@ impl Ingester {
         Ok(())
     }
 
-    /// What tenants send through this process, and what is refused of it.
+    /// Returns the accepted and rejected usage of each tenant in this process.
     #[must_use]
     pub fn tenants(&self) -> Vec<TenantUse> {
         self.usage.report()
     }
 
-    /// Sends the same request, routed with all labels, to the shards that lack some.
+    /// Resends a request, routed with full label sets, to the shards that did not know some of its series.
     pub(crate) async fn send_named(
         &self,
         tenant: &Tenant,
@@ -247,7 +247,7 @@ impl Ingester {
         tracing::Instrument::instrument(writing, span).await;
     }
 
-    /// The outcome of a request that was sent.
+    /// Records the metrics and usage of a forwarded request and returns its outcome.
     pub(crate) fn finish(&self, sent: ForwardedRequest, protocol: &'static str) -> Result<Outcome, Error> {
         let ForwardedRequest { tenant, mut rejected, mut forwarded } = sent;
         let failed = std::mem::take(&mut forwarded.failed);
@@ -268,11 +268,11 @@ impl Ingester {
         Err(error)
     }
 
-    /// Decodes and writes a text exposition under a tenant, as `POST /api/v1/import/prometheus` does: the way of
-    /// Tricord's own metrics.
+    /// Decodes and writes a text exposition, as `POST /api/v1/import/prometheus` does. Self-monitoring uses this for
+    /// metrics.
     ///
     /// # Errors
-    /// As [`Ingester::write`], and [`Error::TooLarge`].
+    /// Same as [`Ingester::write`], plus [`Error::TooLarge`].
     pub async fn import_text(&self, tenant: &Tenant, text: &str) -> Result<Outcome, Error> {
         let options = decode::text::Options { now_ms: now_ms(), ..Default::default() };
         let mut allowance = decode::Allowance::new(self.config.max_decoded_bytes.as_usize());
@@ -280,20 +280,20 @@ impl Ingester {
         self.write(tenant, decoded, "internal").await
     }
 
-    /// Decodes and writes an OTLP traces request (protobuf) under a tenant: the way of Tricord's own spans.
+    /// Decodes and writes a protobuf OTLP traces request. Self-monitoring uses this for spans.
     ///
     /// # Errors
-    /// As [`Ingester::write`], and [`Error::TooLarge`].
+    /// Same as [`Ingester::write`], plus [`Error::TooLarge`].
     pub async fn export_traces(&self, tenant: &Tenant, request: bytes::Bytes) -> Result<Outcome, Error> {
         let mut allowance = decode::Allowance::new(self.config.max_decoded_bytes.as_usize());
         let decoded = decode::otlp::decode_traces(&request, &mut allowance)?;
         self.write(tenant, decoded, "internal").await
     }
 
-    /// Decodes and writes an OTLP logs request (protobuf) under a tenant: the way of Tricord's own log lines.
+    /// Decodes and writes a protobuf OTLP logs request. Self-monitoring uses this for logs.
     ///
     /// # Errors
-    /// As [`Ingester::write`], and [`Error::TooLarge`].
+    /// Same as [`Ingester::write`], plus [`Error::TooLarge`].
     pub async fn export_logs(&self, tenant: &Tenant, request: bytes::Bytes) -> Result<Outcome, Error> {
         let deadline = self.deadline();
         let mut router = self.router(tenant, request.len(), deadline).await?;
@@ -304,13 +304,13 @@ impl Ingester {
         self.finish(sent, "internal")
     }
 
-    /// Has log records pass these rules from the next request on, instead of those before.
+    /// Replaces the log rules. The new rules apply from the next request.
     pub fn set_log_rules(&self, mut rules: LogRules) {
         rules.count_in(|rule, result| self.metrics.log_rule(rule, result));
         *self.log_rules.write() = Some(Arc::new(rules));
     }
 
-    /// The settings in use.
+    /// Returns the ingester's configuration.
     #[must_use]
     pub fn config(&self) -> &Config {
         &self.config
@@ -320,9 +320,8 @@ impl Ingester {
 /// A request that has been forwarded to its shards.
 #[derive(Debug, Default)]
 pub(crate) struct ForwardedRequest {
-    /// Whose it is.
     tenant: Tenant,
-    /// What was refused before.
+    /// Data that was rejected before forwarding.
     rejected: Rejected,
     forwarded: Forwarded,
 }
@@ -332,12 +331,12 @@ impl ForwardedRequest {
         Self { tenant: tenant.clone(), ..Self::default() }
     }
 
-    /// Whether some shards need the request once more with labels.
+    /// Returns whether any shard needs the request again with full label sets.
     pub(crate) fn lacks_labels(&self) -> bool {
         !self.forwarded.unknowing.is_empty()
     }
 
-    /// Notes that the shards which need labels do not get them.
+    /// Marks the shards that need full label sets as failed, because the request cannot be resent.
     pub(crate) fn cannot_name(&mut self, why: &Error) {
         let kind = if why.retryable() { ErrorKind::Overloaded } else { ErrorKind::Invalid };
         let error = WireError { kind, message: why.to_string(), retry_after: why.retry_after() };
@@ -360,7 +359,7 @@ fn sending_span(tenant: &Tenant, rounds: &Rounds, items: u64) -> tracing::Span {
     )
 }
 
-/// Why a request fails of which some shards have failed, `shard` for one.
+/// Builds the error for a request with failed shards. `shard` and its error `first` determine the kind and message.
 fn failure(
     failed: &BTreeMap<ShardId, WireError>,
     shard: ShardId,
@@ -376,10 +375,10 @@ fn failure(
     let retry_after = retry_after.unwrap_or(Duration::from_secs(1));
     match first.kind {
         ErrorKind::Invalid => Error::Invalid(message),
-        // A limit of the message itself: the same request will not pass later.
+        // The message itself exceeds a limit, so a retry would fail too.
         ErrorKind::Limit => Error::TooLarge(message),
         ErrorKind::Overloaded if written == Written::default() => Error::Overloaded { message, retry_after },
-        // Whatever else went wrong on a data node may be over when the client comes back, and coming back is safe.
+        // Any other failure of a data node may be transient, and retrying is safe.
         _ => Error::Unavailable {
             message,
             retry_after,

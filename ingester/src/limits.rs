@@ -114,8 +114,8 @@ impl Limiter {
     }
 }
 
-/// The rates that a request of these counts is taken out of: those of the whole cluster. Each has a bucket of its own, and that of
-/// everything has the tenant's name, as older data nodes know it. It comes last: what another one refuses is not taken out of it.
+/// Returns the cluster-wide token buckets to charge for a request. The bucket for the total rate is named after the tenant,
+/// as older data nodes expect. It is last, so that it is not charged for a request that another bucket rejects.
 #[must_use]
 pub fn rates(tenant: &Tenant, limits: &TenantLimits, sent: &Sent) -> Vec<Taken> {
     let TenantLimits { rate, burst, span_rate, log_rate, .. } = *limits;

@@ -7,7 +7,7 @@ const MAX_REASONS: usize = 10;
 /// Longer reasons are truncated.
 const MAX_REASON_CHARS: usize = 400;
 
-/// How an acknowledged write ended.
+/// The result of an acknowledged write.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Outcome {
     /// Data that is now durable.
@@ -32,7 +32,7 @@ pub struct Written {
 }
 
 impl Written {
-    /// Samples, spans and log records together.
+    /// Returns the total number of samples, spans and log records.
     pub(crate) fn items(self) -> u64 {
         self.samples + self.histograms + self.spans + self.records
     }
@@ -49,20 +49,21 @@ pub struct Rejected {
     pub spans: u64,
     /// Log records.
     pub records: u64,
-    /// Series without a sample, where the protocol forbids them.
+    /// Series without samples, if the protocol forbids them.
     pub series: u64,
-    /// The first reasons, for people.
+    /// The first distinct rejection reasons, as human-readable text.
     pub reasons: Vec<String>,
-    /// The times that log records may have, in milliseconds, as far as shards say it: they have refused all others.
+    /// The log timestamp range that the shards accepted, in milliseconds, if they reported it. They rejected records outside
+    /// it.
     pub accepted_logs: Option<RangeInclusive<i64>>,
 }
 
 impl Rejected {
-    /// Keeps a reason while there are few; repeated ones are kept once.
+    /// Records a reason, unless it is a duplicate or the list is full.
     pub fn reason(&mut self, reason: impl Into<String>) {
         if self.reasons.len() < MAX_REASONS {
             let mut reason = reason.into();
-            // Label values may be long, and the answer goes into somebody's log.
+            // Label values can be long, and clients log the response.
             if let Some((end, _)) = reason.char_indices().nth(MAX_REASON_CHARS) {
                 reason.truncate(end);
                 reason.push('…');
@@ -73,26 +74,26 @@ impl Rejected {
         }
     }
 
-    /// Samples, spans and log records together.
+    /// Returns the total number of samples, spans and log records.
     #[must_use]
     pub fn items(&self) -> u64 {
         self.samples + self.spans + self.records
     }
 
-    /// Whether nothing was refused.
+    /// Returns whether nothing was rejected.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.fails() && self.exemplars == 0 && self.reasons.is_empty()
     }
 
-    /// Whether a sender must be told that its request failed, as a whole or in part. Exemplars and what describes data stand
-    /// beside it: without them the write still succeeds.
+    /// Returns whether the response must report a full or partial failure. Rejected exemplars and metadata do not fail a
+    /// write.
     #[must_use]
     pub fn fails(&self) -> bool {
         self.samples > 0 || self.spans > 0 || self.records > 0 || self.series > 0
     }
 
-    /// Adds what another part refused.
+    /// Adds the rejections of another stage or shard.
     pub fn add(&mut self, other: Self) {
         self.samples += other.samples;
         self.exemplars += other.exemplars;
@@ -100,7 +101,7 @@ impl Rejected {
         self.records += other.records;
         self.series += other.series;
         other.reasons.into_iter().for_each(|reason| self.reason(reason));
-        // Clocks of data nodes differ: what one of them may have refused was not taken.
+        // Data node clocks differ, so only the intersection of the ranges is certain to have been accepted.
         self.accepted_logs = match (self.accepted_logs.take(), other.accepted_logs) {
             (Some(a), Some(b)) => Some(*a.start().max(b.start())..=*a.end().min(b.end())),
             (a, b) => a.or(b),

@@ -14,16 +14,17 @@ pub struct Listeners {
     pub otlp_grpc: TcpListener,
     /// OTLP over HTTP (4318).
     pub otlp_http: TcpListener,
-    /// Syslog, one for each address.
+    /// One syslog listener per address.
     pub syslog: Vec<SyslogListener>,
-    /// Who may come in by OTLP.
+    /// Authenticates OTLP requests.
     pub web: tricord_auth::Authenticator,
 }
 
-/// Serves OTLP and syslog until shutdown. Remote write, the text format and logs of other senders share the process' HTTP port through [`router`].
+/// Serves OTLP and syslog until shutdown. Remote write, the text format and the other log protocols share the process' HTTP
+/// port through [`router`].
 ///
 /// # Errors
-/// When a listener fails.
+/// Returns an error if a listener fails.
 pub async fn run(
     ingester: Arc<Ingester>,
     listeners: Listeners,

@@ -14,8 +14,8 @@ use super::{invalid, log, trace};
 /// Evaluates a fragment over a reader.
 ///
 /// # Errors
-/// `Limit` where the fragment passes one of its limits or its series do not allow the operation, `Invalid` where it
-/// makes no sense, `Cancelled` once the flag is set, and what storage fails with.
+/// `Limit` if the fragment exceeds a limit or its series do not allow the operation, `Invalid` if the fragment is invalid,
+/// `Cancelled` after `cancelled` is set, or a storage error.
 pub(crate) fn evaluate(
     reader: &Reader,
     fragment: &Fragment,

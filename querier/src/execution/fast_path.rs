@@ -42,7 +42,8 @@ impl FastPathCache {
         shards: usize,
         fragment: &Fragment,
     ) -> Option<FragmentFingerprint> {
-        // By powers of two: clients round the ends of a time, and what is older is mostly on disk or not there at all.
+        // Bucket the range's length and age by powers of two: clients round its ends, and older data is usually on disk or
+        // absent.
         let about = |start_ms: i64, end_ms: i64| {
             let hours_ago = fragment.now_ms.saturating_sub(end_ms).max(0) / HOUR_MS;
             (end_ms.abs_diff(start_ms).leading_zeros(), hours_ago.leading_zeros())
@@ -73,17 +74,17 @@ impl FastPathCache {
         &self.known[hash as usize % CACHE_SLOTS]
     }
 
-    /// Whether it was quick the last time.
     fn has(&self, fingerprint: FragmentFingerprint) -> bool {
         self.slot(fingerprint).load(Ordering::Relaxed) == fingerprint.0
     }
 
-    /// Forgets a fragment that begins: one that fails or is given up was not quick. Answers whether it was the last time.
+    /// Removes a fingerprint at the start of a run, so that a failed or cancelled run does not count as fast. Returns
+    /// whether the previous run was fast.
     pub(crate) fn begin(&self, fingerprint: FragmentFingerprint) -> bool {
         self.has(fingerprint) && self.slot(fingerprint).swap(0, Ordering::Relaxed) == fingerprint.0
     }
 
-    /// Notes how long a fragment has taken.
+    /// Caches the fingerprint if the run was fast.
     pub(crate) fn end(&self, fingerprint: FragmentFingerprint, took: Duration) {
         if took <= FAST_PATH_THRESHOLD {
             self.slot(fingerprint).store(fingerprint.0, Ordering::Relaxed);

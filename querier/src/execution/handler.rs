@@ -21,12 +21,12 @@ use super::workers::{Threads, run_parallel};
 use crate::metrics::Metrics;
 use crate::replica::Replicas;
 
-/// How long a fragment may run when its caller names no limit.
+/// The default and maximum timeout of a fragment.
 const MAX_QUERY_TIME: Duration = Duration::from_secs(120);
 /// How long a fast-path fragment may occupy the thread that received it.
 const INLINE_TIME_BUDGET: Duration = Duration::from_millis(5);
 
-/// Stops a query whose caller is gone or whose time is over.
+/// Cancels a query when its request is dropped or times out.
 struct CancelOnDrop(Arc<AtomicBool>);
 
 impl Drop for CancelOnDrop {
@@ -109,7 +109,7 @@ impl FragmentExecutor {
             Some(partial) => EncodedResponse::new(partial, fragment.limits.max_bytes, encoding)?,
             None => self.run_in_pool(&context, fragment, encoding, limit).await?,
         };
-        // This process may have been stopped meanwhile, and others may have gone on without it.
+        // This process may have been paused during the query and lost its shards to other replicas.
         self.replicas.all_readable(&shards, request.may_be_behind)?;
         Ok(answer)
     }
@@ -142,7 +142,8 @@ impl FragmentExecutor {
         Task::new(self.replicas.store.clone(), context.tenant.clone(), shards, fragment, cancelled)
     }
 
-    /// The answer, if it is had without waiting for anything. Whatever goes wrong shows again in the pool.
+    /// Returns the partial if it can be computed without blocking. Errors are ignored because the rerun in the pool reports
+    /// them.
     fn run_inline(&self, context: &FragmentContext<'_>, fragment: &Fragment) -> Option<Partial> {
         let work = || {
             self.task(context, fragment.clone(), Arc::default())
@@ -157,7 +158,7 @@ impl FragmentExecutor {
         Some(partial)
     }
 
-    /// Answers a fragment on as many threads as it is worth.
+    /// Executes a fragment on the thread pools, with the timeout `limit`.
     async fn run_in_pool(
         &self,
         context: &FragmentContext<'_>,
@@ -174,7 +175,7 @@ impl FragmentExecutor {
             partial.stats.micros = started.elapsed().as_micros() as u64;
             fair_scheduler::yield_if_throttled();
             let answer = EncodedResponse::new(partial, max_bytes, encoding)?;
-            // In batches, on threads that have just woken, it takes half as long again as at once.
+            // A batched run on threads that have just woken takes about 1.5 times as long as an inline run.
             if let Some((fingerprint, took)) = fingerprint.zip(task.computed()) {
                 fast_path.end(fingerprint, took * 2 / 3);
             }
@@ -206,7 +207,7 @@ impl LocalNode for FragmentExecutor {
     }
 }
 
-/// The span of a fragment, which continues the caller's trace.
+/// Creates the tracing span of a fragment, which continues the caller's trace.
 fn request_span(tenant: &str, traceparent: &str, shards: usize) -> Span {
     if traceparent.is_empty() {
         return Span::none();

@@ -13,7 +13,7 @@ use tricord_wire::Error;
 pub(super) struct FetchLimit {
     ask: usize,
     keep: usize,
-    /// Whether passing `keep` is an error rather than a cut.
+    /// Whether exceeding `keep` is an error instead of a truncation.
     bounded: bool,
 }
 
@@ -24,7 +24,7 @@ impl FetchLimit {
         Self { ask: keep.saturating_add(1), keep, bounded }
     }
 
-    /// That of a fragment whose list may be put together from several batches.
+    /// Returns the limit of a label or series fragment, whose list can come from several batches.
     fn of(fragment: &Fragment) -> Option<Self> {
         use FragmentBody as B;
         match &fragment.body {
@@ -53,8 +53,8 @@ impl FetchLimit {
         Ok(truncated)
     }
 
-    /// Sorts a list that has become longer than what is asked for, and cuts it to that; answers the last item of a list
-    /// that is as long then: nothing behind it is wanted of other batches.
+    /// Sorts, deduplicates and truncates a list that has reached the limit. If the list is still full, returns its last
+    /// item, which is the cutoff for other batches.
     fn fold<'i, T: Ord>(&self, items: &'i mut Vec<T>) -> Result<Option<&'i T>, Error> {
         if items.len() < self.ask {
             return Ok(None);
@@ -74,15 +74,15 @@ impl FetchLimit {
 pub(crate) struct LimitCutoff {
     text: Mutex<Option<String>>,
     labels: Mutex<Option<Labels>>,
-    /// The time of a log line, as [`turned`] has it.
+    /// The timestamp of a log line, encoded by [`turned`].
     time_ns: Mutex<Option<i64>>,
 }
 
 impl LimitCutoff {
-    /// Takes note of what a thread has put together, and cuts that to what is asked for.
+    /// Truncates a worker's merged label or series list to the limit and updates the cutoff.
     ///
     /// # Errors
-    /// `Limit` where it has more than it may.
+    /// `Limit` if the list exceeds `max_series`.
     pub(crate) fn fold(&self, fragment: &Fragment, body: &mut PartialBody) -> Result<(), Error> {
         let Some(ask) = FetchLimit::of(fragment) else { return Ok(()) };
         match body {
@@ -93,7 +93,7 @@ impl LimitCutoff {
         Ok(())
     }
 
-    /// The same for series with values, of which only the first are wanted.
+    /// Keeps the `first` PromQL result series in label order and updates the cutoff. A `first` of 0 means no limit.
     pub(crate) fn fold_columns(&self, first: u64, columns: &mut Vec<Column>) {
         let first = usize::try_from(first).unwrap_or(usize::MAX);
         if first == 0 || columns.len() < first {
@@ -104,7 +104,7 @@ impl LimitCutoff {
         note(&self.labels, columns.last().map(|column| &column.labels));
     }
 
-    /// The same for raw samples.
+    /// Like [`LimitCutoff::fold_columns`], for raw samples.
     pub(crate) fn fold_raw(&self, first: u64, series: &mut Vec<(Labels, Points)>) {
         if first == 0 || (series.len() as u64) < first {
             return;
@@ -115,7 +115,7 @@ impl LimitCutoff {
         }
     }
 
-    /// The same for log lines.
+    /// Truncates log lines to the query's limit and updates the cutoff.
     pub(crate) fn fold_lines(&self, query: &LogLinesQuery, lines: &mut LogLines) {
         let limit = query.limit as usize;
         lines.keep_first(limit, query.forward);
@@ -123,7 +123,7 @@ impl LimitCutoff {
         note(&self.time_ns, last.map(|line| turned(line.time_ns, query.forward)).as_ref());
     }
 
-    /// The time behind which no log line is wanted.
+    /// Returns the last log timestamp, in query direction, that can still be in the result.
     pub(crate) fn time_ns(&self, forward: bool) -> Option<i64> {
         self.time_ns.lock().map(|time_ns| turned(time_ns, forward))
     }
@@ -133,18 +133,18 @@ impl LimitCutoff {
         self.text.lock().clone()
     }
 
-    /// The series behind which nothing is wanted.
+    /// Returns the last series that can still be in the result.
     pub(crate) fn last(&self) -> Option<Labels> {
         self.labels.lock().clone()
     }
 }
 
-/// A time so that those come first that a query wants first; and back.
+/// Maps a timestamp to a key that ascends in query direction. The function is its own inverse.
 fn turned(time_ns: i64, forward: bool) -> i64 {
     if forward { time_ns } else { !time_ns }
 }
 
-/// The nearest of all that were noted counts.
+/// Lowers the cutoff to `last` if `last` sorts earlier.
 fn note<T: Ord + Clone>(cutoff: &Mutex<Option<T>>, last: Option<&T>) {
     let Some(last) = last else { return };
     let mut cutoff = cutoff.lock();
@@ -153,7 +153,7 @@ fn note<T: Ord + Clone>(cutoff: &Mutex<Option<T>>, last: Option<&T>) {
     }
 }
 
-/// Holds a list that was put together from batches, sorted, to what is asked for.
+/// Applies the fragment's limit to the merged and sorted list.
 pub(crate) fn cut(fragment: &Fragment, partial: &mut Partial) -> Result<(), Error> {
     let Some(ask) = FetchLimit::of(fragment) else { return Ok(()) };
     partial.truncated |= match &mut partial.body {
@@ -164,7 +164,8 @@ pub(crate) fn cut(fragment: &Fragment, partial: &mut Partial) -> Result<(), Erro
     Ok(())
 }
 
-/// Cuts sorted series behind the first ones that have a value: stale markers are none. Answers how many these are.
+/// Truncates sorted series after the `first` series that have a value other than a stale marker. Returns how many series
+/// with a value remain.
 pub(super) fn keep_first(series: &mut Vec<(Labels, Points)>, first: u64) -> u64 {
     let has_value = |points: &Points| {
         points.histograms.iter().any(|(_, histogram)| !is_stale(histogram.sum))

@@ -169,8 +169,8 @@ impl PreparedFragment {
         Ok(Self { expr, options, grid: fragment.grid, aggregate, first: fragment.first })
     }
 
-    /// Evaluates the expression and, where asked for, folds it into groups. Where only the first series are wanted,
-    /// `cutoff` says behind which one there are enough already.
+    /// Evaluates the expression and aggregates it if requested. If only the first series are needed, series that sort
+    /// after `cutoff` are skipped.
     pub(crate) fn run(
         &self,
         reader: &Reader,
@@ -194,7 +194,7 @@ impl PreparedFragment {
         is_wanted.then(|| Some((selector, eval::instant_range(selector, self.grid, &self.options)?)))?
     }
 
-    /// As [`PreparedFragment::run`], without the series behind one.
+    /// Like [`PreparedFragment::run`], but skips the series after `last`.
     fn run_up_to(&self, reader: &Reader, budget: &Budget, last: Option<&Labels>) -> Result<Partial, Error> {
         let storage = Samples { reader, budget, last, damage: Mutex::new(None) };
         let (body, notes, stats) = match &self.aggregate {

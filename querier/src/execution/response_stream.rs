@@ -15,17 +15,17 @@ use tricord_wire::{Error, ResponseStream};
 
 use super::too_many_bytes;
 
-/// Bytes of a partial per message.
+/// Maximum bytes of a partial per message.
 const CHUNK_BYTES: usize = 1 << 20;
-/// About how many bytes of spans a partial has, where several may follow each other.
+/// Approximate bytes of spans per partial if the response can have several partials.
 const PART_BYTES: usize = 4 << 20;
 
 /// The response encoding that the caller accepts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ResponseEncoding {
-    /// Callers in this process take the bytes as they lie: cut up, they would have to put them together again.
+    /// Set by in-process callers. The bytes are neither compressed nor split, which saves reassembling them.
     pub(crate) uncompressed: bool,
-    /// Whether several partials may follow each other.
+    /// Whether the response can have several partials.
     pub(crate) in_parts: bool,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct ResponseEncoding {
 pub(crate) struct EncodedResponse {
     encoding: ResponseEncoding,
     first: Bytes,
-    /// Spans that follow.
+    /// Spans that are not encoded yet.
     rest: IntoIter<SpanRecord>,
 }
 
@@ -42,7 +42,7 @@ fn encode(partial: &Partial, encoding: ResponseEncoding) -> Result<Bytes, Error>
     bytes.map(Bytes::from).map_err(Error::internal)
 }
 
-/// The next spans, as many as a part has.
+/// Takes the spans for the next partial, about [`PART_BYTES`].
 fn part(spans: &mut IntoIter<SpanRecord>) -> Vec<SpanRecord> {
     let mut bytes = 0;
     let fits = |span: &&SpanRecord| {
@@ -55,10 +55,10 @@ fn part(spans: &mut IntoIter<SpanRecord>) -> Vec<SpanRecord> {
 }
 
 impl EncodedResponse {
-    /// Encodes an answer, or the first part of it.
+    /// Encodes a result, or its first partial.
     ///
     /// # Errors
-    /// `Limit` where that has more than `max_bytes`.
+    /// `Limit` if the encoded partial exceeds `max_bytes`.
     pub(crate) fn new(
         mut partial: Partial,
         max_bytes: u64,
@@ -70,7 +70,7 @@ impl EncodedResponse {
                 rest = std::mem::take(spans).into_iter();
                 *spans = part(&mut rest);
             } else if partial.truncated {
-                // Older callers would take them for all.
+                // Older callers would treat a truncated trace as complete.
                 return Err(too_many_bytes(max_bytes));
             }
         }
@@ -81,12 +81,12 @@ impl EncodedResponse {
         }
     }
 
-    /// How many bytes are encoded by now.
+    /// Returns the encoded size of the first partial in bytes.
     pub(crate) fn len(&self) -> usize {
         self.first.len()
     }
 
-    /// The messages, the later parts of which are made as they are taken.
+    /// Returns the message stream. Later partials are encoded as the stream is polled.
     pub(crate) fn into_messages(self) -> ResponseStream<pb::ExecuteChunk> {
         let Self { encoding, first, rest } = self;
         let later = stream::unfold(rest, move |mut rest| async move {

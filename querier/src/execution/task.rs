@@ -23,33 +23,32 @@ use super::{dispatch, trace};
 use clock::Clock;
 use merge::PartialMerger;
 
-/// How many batches the shards are cut into at most: enough for the threads to finish together, and few enough that
-/// folding what they yield costs little.
+/// Target number of batches: enough for the threads to finish together, and few enough to keep merging cheap.
 const BATCHES: usize = 16;
 /// Work that takes longer is shared with other threads. For less, waking them costs more than it saves.
 const PARALLELISM_THRESHOLD: Duration = Duration::from_micros(400);
-/// What a batch should take at most: then the samples that it has read are still in the processor's cache when they are used.
+/// Target maximum duration of a batch, so that its samples are still in the CPU cache when they are used.
 const LONG_BATCH: Duration = Duration::from_micros(1_500);
-/// After a quick batch the next one has so many times as many shards at most: series may lie on a few of them only.
+/// Maximum growth factor of the batch size after fast batches. The matching series may be concentrated on a few shards.
 const GROWTH: usize = 4;
-/// Over a longer time a few series take long enough to be shared between threads, wherever they lie.
+/// Batches grow only for time ranges up to this length. Over longer ranges, even a few series are worth several threads.
 const SHORT_MS: i64 = 6 * 3_600_000;
 
 /// The kind of additional workers that a task needs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum WorkerKind {
-    /// There is more to compute than one thread should.
+    /// The task is CPU-bound and has too much work for one thread.
     Compute,
-    /// This thread mostly waits for the disk, which could serve others meanwhile.
+    /// The task mostly waits for the disk, which could serve more reads concurrently.
     Io,
 }
 
-/// How a thread leaves a task.
+/// The reason why a worker leaves a task.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Progress {
-    /// Nothing is left to begin.
+    /// No unclaimed batch remains.
     Done,
-    /// The rest should run on another thread, behind the work of others.
+    /// The worker yields. The remaining batches should be queued after other work.
     StepsBack,
 }
 
@@ -65,36 +64,36 @@ impl WorkerProgress {
         *self = Self { shards: self.shards + shards, took: self.took + took };
     }
 
-    /// How many more shards would take about so long.
+    /// Estimates how many shards can be processed in `time`.
     fn shards_in(self, time: Duration) -> usize {
         (self.shards as u128 * time.as_nanos() / self.took.as_nanos().max(1)) as usize
     }
 }
 
-/// A fragment at work.
+/// The execution state of one fragment, shared by its workers.
 pub(crate) struct Task {
     store: Arc<Store>,
     tenant: Tenant,
     fragment: Fragment,
     prepared: Option<PreparedFragment>,
     shards: Vec<ShardId>,
-    /// How many shards a batch has, unless those before were quick.
+    /// The default number of shards per batch.
     size: usize,
-    /// The place of the first shard that nobody has begun with.
+    /// The index of the first unclaimed shard.
     next: AtomicUsize,
     budget: Budget,
     cutoff: LimitCutoff,
     cancelled: Arc<AtomicBool>,
     done: Mutex<Option<PartialMerger>>,
-    /// What all batches have taken together; `None` once one of them has needed files.
+    /// The total duration of all batches, or `None` after a batch has read files.
     computed: Mutex<Option<Duration>>,
 }
 
 impl Task {
-    /// A task over some shards of a tenant.
+    /// Creates a task over some shards of a tenant.
     ///
     /// # Errors
-    /// `Invalid` where the fragment's expression cannot be read.
+    /// `Invalid` if the fragment's expression cannot be parsed.
     pub(crate) fn new(
         store: Arc<Store>,
         tenant: Tenant,
@@ -128,7 +127,7 @@ impl Task {
         })
     }
 
-    /// The answer, of all shards at once and on this thread; `None` where that needs files, is not done by `until`, or fails.
+    /// Evaluates all shards as one batch on this thread. Returns `None` if that needs files, runs past `until`, or fails.
     pub(crate) fn at_once(self, until: Instant) -> Option<Partial> {
         self.store.is_replayed().then_some(())?;
         let reader = self.reader(&self.shards).ok()?.without_waiting(until);
@@ -136,20 +135,20 @@ impl Task {
         self.finished(PartialMerger::new(&self.fragment, partial)).ok()
     }
 
-    /// What all threads have taken for it together; `None` where they have needed files.
+    /// Returns the total duration of all batches, or `None` if any batch read files.
     pub(crate) fn computed(&self) -> Option<Duration> {
         *self.computed.lock()
     }
 
-    /// How many threads it can use.
+    /// Returns the maximum number of threads that the task can use.
     pub(crate) fn width(&self) -> usize {
         self.shards.len().div_ceil(self.size)
     }
 
-    /// Takes the shards of the next batch, and how many are left behind it.
+    /// Claims the next batch. Returns its shards and the number of shards that remain.
     fn next_batch(&self, before: Option<WorkerProgress>) -> Option<(&[ShardId], usize)> {
         let size = match before {
-            // The first is small: by it the thread that begins sees what the others will take.
+            // The first batch is small and serves to estimate the cost of the rest.
             None if self.size < self.shards.len() => self.size.div_ceil(4),
             Some(worked) if may_grow(&self.fragment.body) => {
                 let least = worked.shards_in(LONG_BATCH).clamp(1, self.size);
@@ -163,12 +162,11 @@ impl Task {
         (!batch.is_empty()).then_some((batch, left.len()))
     }
 
-    /// Works batches off until none is left; any number of threads may do so. Others are called with `call_helpers`,
-    /// perhaps more than once, where that is worth it.
+    /// Runs batches until none remain. Any number of threads can call this concurrently. Calls `call_helpers`, possibly more
+    /// than once, if more workers would help.
     ///
     /// # Errors
-    /// `Limit` where the fragment passes one of its limits or its series do not allow the operation, `Invalid` where it
-    /// makes no sense, `Cancelled` once the flag is set, and what storage fails with. Other threads stop then.
+    /// Same as [`dispatch::evaluate`]. After an error, other workers claim no more batches.
     pub(crate) fn work(&self, call_helpers: &dyn Fn(WorkerKind)) -> Result<Progress, Error> {
         let result = self.run_batches(call_helpers);
         if result.is_err() {
@@ -198,7 +196,7 @@ impl Task {
             }
             let reader = self.reader(shards)?;
             let partial = self.evaluate(&reader)?;
-            // Not all scans are counted, but all blocks of samples are.
+            // `bytes_read` omits some scans, but includes every sample block.
             let has_read = self.prepared.is_none() || reader.bytes_read() > 0;
             let has_needed_files = reader.has_needed_files();
             drop(reader);
@@ -215,7 +213,7 @@ impl Task {
             self.note_batch(took, has_needed_files);
             if took * left as u32 > PARALLELISM_THRESHOLD * shards.len().max(1) as u32 {
                 let (passed, computed) = clock.read();
-                // Whoever has read no files has waited for a processor, and more threads would wait longer.
+                // A worker that read no files was waiting for a CPU, so more threads would only add contention.
                 call_helpers(if has_read && computed < passed / 2 {
                     WorkerKind::Io
                 } else {
@@ -239,7 +237,7 @@ impl Task {
         }
     }
 
-    /// Leaves only as many series with values as are wanted.
+    /// Applies the fragment's limit to result series or log lines.
     fn keep_first(&self, body: &mut PartialBody) {
         match (&self.fragment.body, body) {
             (FragmentBody::Promql(promql), PartialBody::Columns(columns)) => {
@@ -265,7 +263,7 @@ impl Task {
         Ok(reader.without_logs(&self.fragment.past_logs)?)
     }
 
-    /// What the shards of a reader answer.
+    /// Evaluates one batch and charges its partial to the budget.
     fn evaluate(&self, reader: &Reader) -> Result<Partial, Error> {
         let (prepared, cutoff) = (self.prepared.as_ref(), &self.cutoff);
         let partial =
@@ -274,10 +272,10 @@ impl Task {
         Ok(partial)
     }
 
-    /// The answer, once all threads are done without an error.
+    /// Returns the merged partial. Call this after all workers have finished without an error.
     ///
     /// # Errors
-    /// `Limit` where the batches together have more results than they may.
+    /// `Limit` if the merged result exceeds a limit.
     pub(crate) fn finish(&self) -> Result<Partial, Error> {
         let merger = self.done.lock().take();
         let lost = || Error::new(tricord_wire::ErrorKind::Internal, "a fragment ended without an answer");
@@ -312,7 +310,7 @@ fn can_be_cut(body: &FragmentBody) -> bool {
     )
 }
 
-/// Whether batches may have more shards after quick ones: nothing that lies on few of them takes long.
+/// Returns whether batches can grow after fast batches, which is safe if work concentrated on a few shards is still short.
 fn may_grow(body: &FragmentBody) -> bool {
     match body {
         FragmentBody::Promql(promql) => promql.grid.end_ms.saturating_sub(promql.grid.start_ms) <= SHORT_MS,

@@ -15,24 +15,24 @@ use tricord_wire::{Error, ErrorKind};
 use super::response_stream::EncodedResponse;
 use super::task::{Progress, Task, WorkerKind};
 
-/// What the last one out does.
+/// Builds the response. The last worker to leave calls it.
 type Finish = Box<dyn FnOnce(&Task) -> Result<EncodedResponse, Error> + Send>;
 /// The channel to the waiting request.
 type ResultSender = oneshot::Sender<Result<EncodedResponse, Error>>;
 
-/// Where fragments run.
+/// The thread pools for fragments.
 #[derive(Clone, Debug)]
 pub(crate) struct Threads {
-    /// Threads that compute, and so are not many more than processors.
+    /// Threads for CPU-bound work. Their number is close to the number of CPUs.
     pub(crate) computing: Pool,
-    /// Further threads for fragments that wait for the disk.
+    /// Additional threads for I/O-bound fragments.
     pub(crate) reading: Pool,
     /// Maximum threads for a CPU-bound fragment. An I/O-bound fragment gets [`IO_THREAD_FACTOR`] times as many.
     pub(crate) each: usize,
 }
 
 impl Threads {
-    /// Threads for so many fragments at once.
+    /// Creates pools that run `fragments` fragments concurrently.
     pub(crate) fn new(fragments: usize, metrics: &Metrics) -> Self {
         let fragments = fragments.max(1);
         let reading = fragments.saturating_mul(IO_THREAD_FACTOR).min(MAX_READING);
@@ -44,11 +44,11 @@ impl Threads {
     }
 }
 
-/// The threads at a task.
+/// The state that the workers of one task share.
 struct Workers {
     task: Task,
     threads: Threads,
-    /// How many there are, or have been called.
+    /// The number of workers that have started or been requested.
     called: AtomicUsize,
     working: AtomicUsize,
     failed: Mutex<Option<Error>>,
@@ -58,14 +58,14 @@ struct Workers {
 
 /// I/O threads per compute thread. Disks, especially network disks, serve many reads concurrently.
 const IO_THREAD_FACTOR: usize = 8;
-/// Readers at most, however many processors there are: writes need some of the process' blocking threads too.
+/// Maximum I/O threads regardless of the CPU count, because writes also need the process' blocking threads.
 const MAX_READING: usize = 128;
 
-/// Works a task off on as many threads as it is worth, and answers what `finish` makes of it. `cancelled` counts tasks
-/// that ended since their flag was set.
+/// Runs a task on as many threads as its work justifies and returns the result of `finish`. `cancelled` counts the tasks
+/// that end by cancellation.
 ///
 /// # Errors
-/// Those of [`Task::work`] and of `finish`.
+/// Returns the errors of [`Task::work`] and `finish`.
 pub(crate) async fn run_parallel(
     task: Task,
     threads: &Threads,
@@ -88,7 +88,7 @@ pub(crate) async fn run_parallel(
         .unwrap_or_else(|_| Err(Error::new(ErrorKind::Internal, "a fragment ended without an answer")))
 }
 
-/// One thread at the task; whatever becomes of it, it leaves.
+/// Guard for one worker of a task. Dropping it leaves the task, even after a panic.
 struct Member(Arc<Workers>);
 
 impl Member {
@@ -96,13 +96,13 @@ impl Member {
         let workers = &self.0;
         match workers.task.work(&|kind| workers.call_helpers(kind)) {
             Ok(Progress::Done) => {}
-            // Somebody takes this one's place before it leaves, so that the task does not end.
+            // Add a replacement before this worker leaves, so that the task does not end.
             Ok(Progress::StepsBack) => workers.clone().join().into_iter().for_each(Self::go_on_elsewhere),
             Err(error) => drop(workers.failed.lock().get_or_insert(error)),
         }
     }
 
-    /// Goes on where the pool puts it now.
+    /// Queues this worker in the compute pool again.
     fn go_on_elsewhere(self) {
         self.0.threads.computing.clone().spawn(move || self.work());
     }
@@ -134,7 +134,7 @@ impl Workers {
         }
     }
 
-    /// A further member, unless all have left by now.
+    /// Adds a worker, or returns `None` if all workers have already left.
     fn join(self: Arc<Self>) -> Option<Member> {
         let more = |working: usize| (working > 0).then_some(working + 1);
         let joined = self.working.fetch_update(Ordering::AcqRel, Ordering::Relaxed, more);
@@ -146,12 +146,12 @@ impl Workers {
         let result = match self.failed.lock().take() {
             None => finish(&self.task),
             Some(error) => {
-                // Counted here: the caller, who would count the outcome, may be gone.
+                // Count the cancellation here because the request that records the outcome may have been dropped.
                 self.cancelled.inc_by(u64::from(error.kind == ErrorKind::Cancelled));
                 Err(error)
             }
         };
-        // Whoever asked may have gone away.
+        // The request may have been dropped.
         let _ = sender.send(result);
     }
 }

@@ -13,12 +13,12 @@ pub(crate) struct MaintenanceLocks {
 }
 
 impl MaintenanceLocks {
-    /// One flush at a time, and none while shards are put in place, cut or removed.
+    /// Serializes flushes with each other and with installing, truncating and removing shards.
     pub(crate) fn flush(&self) -> MutexGuard<'_, ()> {
         self.flushing.lock()
     }
 
-    /// Keeps what a snapshot reads from being removed, as long as the pin lives.
+    /// Prevents the removal of data that a snapshot reads until the pin is dropped.
     pub(crate) fn pin(&self) -> Pin {
         self.pins.fetch_add(1, Ordering::AcqRel);
         Pin(Arc::clone(&self.pins))

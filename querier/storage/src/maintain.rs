@@ -10,23 +10,23 @@ use crate::window::compact::Pace;
 use crate::window::flush::policy::HIGH_PERCENT;
 use crate::window::retention::apply_retention;
 
-/// How often idle series are looked for in a shard.
+/// Interval between scans of a shard for idle series.
 const LOOK_FOR_IDLE_MS: i64 = 10_000;
-/// How long nobody has written to a series that counts as idle where memory is short: longer than between most scrapes.
+/// Under memory pressure, a series is idle after this time without writes. It exceeds most scrape intervals.
 const SHORT_IDLE_MS: i64 = 2 * 60_000;
-/// Who has sent nothing for so long is not about to catch up with old data.
+/// A client that has sent nothing for this long is assumed not to be backfilling old data.
 const QUIET_MS: i64 = 15_000;
 
 impl Store {
-    /// Spills the samples of large memtables; seals windows that are over, or that must go to make room; writes them out; drops
-    /// what is past retention; trims the log; finds idle series. To be called every few seconds.
+    /// Runs one round of maintenance: applies retention, spills large memtables, flushes windows that have ended or must
+    /// free memory, trims the WAL and finds idle series. Call this every few seconds.
     ///
     /// # Errors
-    /// [`Error`] when the disk is full or fails; the next call tries again.
+    /// [`Error`] if the disk is full or fails. The next call retries.
     pub fn maintain(&self, now_ms: i64) -> Result<FlushReport, Error> {
         let core = &self.core;
         apply_retention(core, &self.ledger, now_ms)?;
-        // All that follows is done even so: it makes room on a disk that is full.
+        // Continue after a failed spill, because the following steps free space on a full disk.
         let spilled = core.handles().iter().map(|handle| core.spill(handle)).fold(Ok(()), Result::and);
         let report = self.flusher.flush_due(now_ms)?;
         self.flusher.trim_wal()?;
@@ -58,9 +58,9 @@ impl Store {
     }
 }
 
-/// Finds series that nobody writes to and that are written out, for the primary to forget. Where the data itself has
-/// moved on by as much as the clock would have to, they go at once: what is written faster than time passes must not
-/// pile up. Where memory is short, those that are not in use go.
+/// Finds flushed series without recent writes, for the primary to evict. A series is also idle if the shard's data has
+/// advanced by the idle period, so that series do not accumulate during a backfill. Under memory pressure, the period
+/// without writes is shorter.
 fn find_idle(core: &StoreCore, now_ms: i64) {
     let idle_ms = 2 * core.config.window_ms;
     let is_short = core.memory() >= core.config.memory_limit_bytes / 100 * HIGH_PERCENT;

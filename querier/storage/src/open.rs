@@ -1,4 +1,4 @@
-//! Opening a store: the directory's format, the shards' rows, the windows on disk, and the log.
+//! Opens a store: checks the directory format, then restores state rows, generations and the WAL.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -20,26 +20,26 @@ use crate::window::classes::Classes;
 use crate::window::flush::MAX_WINDOWS;
 use crate::window::keys;
 
-/// So many bytes are read ahead when the store is opened.
+/// Maximum bytes to prefetch at startup.
 const READ_AHEAD_BYTES: u64 = 256 << 20;
 
 impl Store {
-    /// Opens or creates a store: replays the log, cuts a torn tail, and reports any other damage. `progress` is called
-    /// as the log is read.
+    /// Opens or creates a store. Replays the WAL, truncates a torn tail and reports any other corruption. Calls `progress`
+    /// during the replay.
     ///
     /// # Errors
-    /// [`Error`] when another process holds the directory, when it is of a newer build, when it is damaged (the text
-    /// names the place and what to do), or when the disk fails.
+    /// [`Error`] if another process has locked the directory, a newer build wrote it, it is corrupt, or the disk fails. For
+    /// corruption, the message names the location and the remedy.
     pub fn open(config: StoreConfig, progress: &dyn Fn(Progress)) -> Result<Arc<Self>, Error> {
         Self::open_with(config, Arc::new(RealFiles), progress)
     }
 
-    /// As [`Store::open`], but it returns once it is known what the log has, before the shards are back in memory. All calls
-    /// answer as they would after that, and those that need a shard's data wait for it. [`Store::replay`] reads the others.
-    /// Damage in a closed segment may show only then, and fences the shard that it hits.
+    /// Like [`Store::open`], but returns after indexing the WAL, before the shards are replayed. All methods behave as after
+    /// the replay: those that need a shard's data wait for it. [`Store::replay`] replays the remaining shards. Corruption in
+    /// a closed segment may be found only then, and fences the affected shard.
     ///
     /// # Errors
-    /// As [`Store::open`].
+    /// Same as [`Store::open`].
     pub fn open_early(config: StoreConfig) -> Result<Arc<Self>, Error> {
         Self::open_around(config, Arc::new(RealFiles), Checked::WhenRead, &|_| Ok(()))
     }
@@ -56,7 +56,7 @@ impl Store {
         Self::open_around(config, files, Checked::Now, &|store| store.replay(&go_on))
     }
 
-    /// `replay` is called once the log is open, before the directory says anything new.
+    /// Opens a store and calls `replay` after the WAL is open, before the ledger and the format are updated.
     pub(crate) fn open_around(
         config: StoreConfig,
         files: Arc<dyn Files>,
@@ -84,15 +84,15 @@ impl Store {
         }
         let void = restore(&core, &mut opened, &manifest_copy, &lost)?;
         let log = Arc::new(opened.start(Box::new(Applier(Arc::clone(&core))))?);
-        // Nobody else has seen the store yet.
+        // No other thread can have set the WAL, because the store is not shared yet.
         let _ = core.log.set(log);
-        // From here on a failure closes the log, and lets go of the directory.
+        // From here on, a failure drops the store, which closes the WAL and unlocks the directory.
         let store = Arc::new(Self::new(core));
         let core = &store.core;
         replay(&store)?;
         store.ledger.write()?;
         lost_files::settle(core, &lost)?;
-        // Only now: as long as the manifest copy names a shard it must be void, and not without rows.
+        // Erase only after writing the ledger: a shard that the ledger still lists must keep its void marker.
         void.into_iter().try_for_each(|shard| store.recovery.erase(shard))?;
         format::raise(&core.config, format)?;
         read_ahead(core);
@@ -113,7 +113,7 @@ fn check(config: &StoreConfig) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether there is, or must be, data of any retention class but the default one.
+/// Returns whether RocksDB or the ledger has data of a retention class other than the default.
 fn uses_classes(rocks: &Rocks, manifest_copy: &ManifestCopy) -> Result<bool, Error> {
     let mut manifest = manifest_copy.shards.values().flat_map(|account| &account.manifest);
     if manifest.any(|(_, listed)| listed.class > 0) {
@@ -121,18 +121,17 @@ fn uses_classes(rocks: &Rocks, manifest_copy: &ManifestCopy) -> Result<bool, Err
     }
     let cursor = rocks.cursor(keys::DATA, &keys::window(1, i64::MIN), &keys::windows_end())?;
     match cursor.status() {
-        // What cannot be read is there.
+        // Unreadable data counts as present.
         Err(error) if error.is_corruption() => Ok(true),
         status => Ok(status.map(|()| cursor.item().is_some())?),
     }
 }
 
-/// The manifest copy, and whether it says everything. A store can do without: then what is missing goes unnoticed this
-/// once.
+/// Returns the ledger and whether it is complete. A store can open without it, but cannot detect missing data on that start.
 fn read_manifest_copy(config: &StoreConfig, format: u32) -> Result<(ManifestCopy, bool), Error> {
     let path = config.dir.join(manifest_copy::FILE);
     if format < format::MANIFEST_COPY_SINCE {
-        // One that is there nevertheless is of other days.
+        // This format has no ledger, so any existing ledger file is stale.
         return Ok((ManifestCopy::default(), true));
     }
     match ManifestCopy::read(&config.dir) {
@@ -149,7 +148,7 @@ fn read_manifest_copy(config: &StoreConfig, format: u32) -> Result<(ManifestCopy
     }
 }
 
-/// Removes files that a crash left before they became part of the database.
+/// Removes staged SST files that were not ingested before a crash.
 fn clear_staging(core: &StoreCore) -> Result<(), Error> {
     let dir = core.staging();
     match std::fs::remove_dir_all(&dir) {
@@ -158,13 +157,13 @@ fn clear_staging(core: &StoreCore) -> Result<(), Error> {
     }
 }
 
-/// Lets the kernel read the newest indexes, and then the newest data, while nobody asks yet: every query begins with
-/// the ones, and most are about the others.
+/// Makes the kernel prefetch the newest indexes and then the newest data. Every query starts with an index, and most queries
+/// read recent data.
 fn read_ahead(core: &StoreCore) {
     let mut left = READ_AHEAD_BYTES.min(core.config.block_cache_bytes as u64);
     for family in [keys::INDEX, keys::DATA] {
         for (path, bytes) in core.rocks.paths(family).unwrap_or_default() {
-            // The highest keys, and so the newest windows, are at a file's end.
+            // The newest windows have the highest keys, which are at the end of a file.
             let ahead = bytes.min(left);
             let advise = |file| rustix::fs::fadvise(file, bytes - ahead, NonZeroU64::new(ahead), WillNeed);
             let advised = std::fs::File::open(&path).and_then(|file| Ok(advise(file)?));

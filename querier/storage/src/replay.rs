@@ -1,7 +1,7 @@
-//! Bringing shards back into memory after a start: their rows, then their entries in the log.
+//! Replays shards after startup: loads their state rows, then applies their WAL entries.
 //!
-//! A store is open before that. Whoever needs what a shard has in memory reads it back himself, or waits for the thread that
-//! does, so nobody sees a part of it. Epoch, base and manifest of a shard are known from the beginning.
+//! The store opens before the replay. A caller that needs a shard's in-memory state replays the shard or waits for the
+//! thread that does, so a partly replayed shard is never visible. Epoch, WAL base and manifest are available from the start.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,14 +17,14 @@ use crate::store_core::StoreCore;
 use crate::window::keys;
 use crate::{Entry, Error, Progress, Store};
 
-/// Bytes of entries that are read before they are applied: processors still have them in their caches then.
+/// Bytes of entries to read per batch, small enough to still be in the CPU cache when they are applied.
 const AT_ONCE: usize = 256 << 10;
 
 impl Store {
-    /// Reads all shards back into memory, in parallel, as long as `go_on` says so. It is asked after each shard.
+    /// Replays all shards in parallel. Calls `go_on` after each shard and stops if it returns `false`.
     ///
     /// # Errors
-    /// [`Error`] when the disk fails. The shard is fenced then, and the others are read all the same.
+    /// [`Error`] if the disk fails. The affected shard is fenced and the other shards are still replayed.
     pub fn replay(&self, go_on: &dyn Fn(Progress) -> bool) -> Result<(), Error> {
         let core = &*self.core;
         let handles = core.shards.all();
@@ -35,7 +35,7 @@ impl Store {
                 return Ok(());
             }
             let read = read_back(core, handle).clone();
-            // It is listened to until all are done.
+            // The receiver lives until all shards are done.
             let _ = tell.send(handle.unread.bytes);
             read
         };
@@ -52,14 +52,14 @@ impl Store {
         replayed??.into_iter().collect()
     }
 
-    /// Whether all shards are back in memory. One atomic load, so callers need not cache the result.
+    /// Returns whether all shards are replayed. This is one atomic load, so callers need not cache the result.
     #[must_use]
     pub fn is_replayed(&self) -> bool {
         self.core.shards.are_replayed()
     }
 }
 
-/// Has a shard in memory on return; answers how that went. Not while the shard's state is locked.
+/// Replays a shard once and returns the result of that replay. The caller must not hold the shard's lock.
 #[inline]
 pub(crate) fn read_back<'h>(core: &StoreCore, handle: &'h ShardHandle) -> &'h Result<(), Error> {
     handle.read_back.get_or_init(|| {
@@ -68,7 +68,7 @@ pub(crate) fn read_back<'h>(core: &StoreCore, handle: &'h ShardHandle) -> &'h Re
             tracing::error!(shard = handle.id.0, %error, "the shard cannot be read: it is fenced");
             handle.state.write().damage = Some(error.clone());
         }
-        // Or all samples would be in memory at once. Maintenance tries again, and tells what fails.
+        // Spill now, or the samples of all shards would be in memory together. Maintenance retries and reports a failure.
         let _ = core.spill(handle);
         core.shards.finish_replay();
         read
@@ -93,7 +93,7 @@ fn read_rows_back(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
     Ok(())
 }
 
-/// Fences a shard whose rows are damaged.
+/// Fences a shard whose state rows are corrupt.
 pub(crate) fn fence_rows(core: &StoreCore, shard: &mut Shard, error: Error) {
     tracing::error!(
         shard = shard.id.0, %error,
@@ -104,15 +104,15 @@ pub(crate) fn fence_rows(core: &StoreCore, shard: &mut Shard, error: Error) {
     shard.damage = Some(error);
 }
 
-/// Applies the entries that were in the log at the start. Later ones come from the log's own thread.
+/// Applies the entries that were in the WAL at startup. The WAL's apply thread handles later entries.
 fn apply_unread(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
     let (after, through) = (handle.state.read().base.seq, handle.unread.through);
-    // What cannot be applied has fenced the shard.
+    // An entry that fails to apply has already fenced the shard.
     visit_entries(core, handle.id, after, through, |entry| Ok(core.apply_to(handle, entry).is_ok()))
 }
 
-/// Puts a shard together again from its rows and what is left of its log. Where that fails it is fenced, as it has
-/// what the log has no more.
+/// Rebuilds a shard from its state rows and its truncated WAL. A failure fences the shard, because its memory still holds
+/// the truncated entries.
 pub(crate) fn rebuild(core: &StoreCore, handle: &Arc<ShardHandle>) -> Result<(), Error> {
     {
         let mut state = handle.state.write();
@@ -139,7 +139,7 @@ fn rebuilt(core: &StoreCore, state: &Shard) -> Result<Shard, Error> {
     Ok(shard)
 }
 
-/// Visits a shard's entries behind one and up to another, until the visitor answers `false`.
+/// Visits a shard's entries in `(after, through]` until the visitor returns `false`.
 fn visit_entries(
     core: &StoreCore,
     shard: ShardId,
@@ -161,7 +161,7 @@ fn visit_entries(
 }
 
 impl Shard {
-    /// Takes over what rows and log do not say from the one whose place it takes.
+    /// Copies from `former` the state that neither the rows nor the WAL record.
     fn succeed(&mut self, former: &Self) {
         self.manifest = former.manifest.clone();
         self.committed = former.committed;

@@ -24,7 +24,7 @@ use crate::window::compact::Compactor;
 use crate::window::flush::Flusher;
 use crate::window::keys;
 
-/// Everything that one data node stores.
+/// The storage engine of one data node.
 pub struct Store {
     pub(crate) core: Arc<StoreCore>,
     pub(crate) ledger: Arc<LedgerWriter>,
@@ -45,33 +45,33 @@ impl Store {
         }
     }
 
-    /// The database below, to look at its files.
+    /// Returns the underlying RocksDB database, for inspecting its files.
     #[must_use]
     pub fn database(&self) -> &Rocks {
         &self.core.rocks
     }
 
-    /// Lets merges write dense columns from now on: whoever may get a copy of a shard reads them.
+    /// Lets compactions write dense columns. Call this after every node that may receive a shard can read them.
     pub fn allow_dense_columns(&self) {
         self.compactor.allow_dense_columns();
     }
 
-    /// Shards with local state, ascending.
+    /// Returns the shards that have local state, in ascending order.
     #[must_use]
     pub fn shards(&self) -> Vec<ShardId> {
         self.core.shards.ids()
     }
 
-    /// Makes an empty shard; nothing happens where it exists.
+    /// Creates an empty shard unless it exists.
     ///
     /// # Errors
-    /// [`Error`] when the disk fails.
+    /// [`Error`] if the disk fails.
     pub fn create_shard(&self, shard: ShardId) -> Result<(), Error> {
         if self.core.shards.find(shard).is_some() {
             return Ok(());
         }
         if self.core.rows.has_rows(shard)? {
-            // Its removal was not done, or a snapshot goes in right now.
+            // The shard's removal was interrupted, or a snapshot is being installed.
             let _no_flush = self.core.locks.flush();
             if self.core.find(shard).is_some() {
                 return Ok(());
@@ -87,10 +87,10 @@ impl Store {
         Ok(())
     }
 
-    /// Forgets a shard with all its data; nothing happens where it is not there.
+    /// Removes a shard and all its data, if it exists.
     ///
     /// # Errors
-    /// [`Error`] when the disk fails. The shard may be gone then, and this may be called again to have it removed.
+    /// [`Error`] if the disk fails. The shard may already be invisible; call this again to finish the removal.
     pub fn drop_shard(&self, shard: ShardId) -> Result<(), Error> {
         let _no_flush = self.core.locks.flush();
         if self.core.find(shard).is_none() && !self.core.rows.has_rows(shard)? {
@@ -99,28 +99,28 @@ impl Store {
         self.recovery.remove_shard(shard)
     }
 
-    /// The last durable entry.
+    /// Returns the position of the last durable entry.
     #[must_use]
     pub fn position(&self, shard: ShardId) -> Position {
         self.core.log.get().map(|log| log.position(shard)).unwrap_or_default()
     }
 
-    /// The last entry known to be committed.
+    /// Returns the last entry that is known to be committed.
     #[must_use]
     pub fn committed(&self, shard: ShardId) -> Seq {
         self.core.shards.find(shard).map_or(Seq(0), |handle| handle.state.read().committed)
     }
 
-    /// The highest epoch seen.
+    /// Returns the highest epoch seen.
     #[must_use]
     pub fn stored_epoch(&self, shard: ShardId) -> Epoch {
         self.core.shards.find(shard).map_or(Epoch(0), |handle| handle.state.read().epoch)
     }
 
-    /// Stores the highest epoch seen, durably; an older one than is stored changes nothing.
+    /// Durably stores the highest epoch seen. An epoch older than the stored one is ignored.
     ///
     /// # Errors
-    /// [`Error::UnknownShard`], or the disk's failure.
+    /// [`Error::UnknownShard`] or an I/O error.
     pub fn store_epoch(&self, shard: ShardId, epoch: Epoch) -> Result<(), Error> {
         let handle = self.core.shards.find(shard).ok_or(Error::UnknownShard(shard))?;
         let (before, is_fenced) = {
@@ -130,20 +130,19 @@ impl Store {
             }
             (std::mem::replace(&mut state.epoch, epoch), state.damage.is_some())
         };
-        // Of a shard that is fenced a new row would make it look whole with the next start.
+        // A new row would make a fenced shard appear intact at the next start.
         let row = if is_fenced { Ok(()) } else { self.core.rows.write_meta(&handle) };
-        // Rows may be lost, and a replica that does not know any more under which epoch it has answered could answer
-        // under an older one.
+        // Rows can be lost, and a replica that lost its epoch could respond under an older one. Record it in the ledger too.
         let stored = row.and_then(|()| self.ledger.write_change());
         if stored.is_err() {
-            // It is tried again, and must not seem done then.
+            // Roll back, so that a retry does not treat the epoch as stored.
             handle.state.write().epoch = before;
         }
         stored
     }
 
-    /// Appends entries of any mix of shards to the log; resolves when they are durable and applied. Entries of a shard
-    /// must follow one another. Does not block.
+    /// Appends entries of any shards to the WAL without blocking. The receiver resolves when they are durable and applied.
+    /// The entries of each shard must be consecutive.
     #[must_use]
     pub fn append(&self, entries: Vec<Entry>) -> oneshot::Receiver<Result<(), Error>> {
         match self.core.log() {
@@ -156,8 +155,8 @@ impl Store {
         }
     }
 
-    /// As [`Store::append`], but the log begins at the next [`Store::wake_log`] at the latest, so that the parts of a
-    /// request come together in one sync; `done` is called on a thread of the log and must not wait for it.
+    /// Like [`Store::append`], but the write may be deferred until the next [`Store::wake_log`], so that the parts of a
+    /// request share one fsync. `done` runs on a WAL thread and must not wait for the WAL.
     pub fn append_later(&self, entries: Vec<Entry>, done: Done) {
         match self.core.log() {
             Ok(log) => log.append_later(entries, done),
@@ -165,14 +164,14 @@ impl Store {
         }
     }
 
-    /// Lets the log begin with what was appended.
+    /// Starts writing the deferred appends.
     pub fn wake_log(&self) {
         if let Ok(log) = self.core.log() {
             log.wake();
         }
     }
 
-    /// Entries up to this one are committed: they may be written out.
+    /// Marks the entries up to `seq` as committed, which allows flushing them.
     pub fn commit(&self, shard: ShardId, seq: Seq) {
         if let Some(handle) = self.core.shards.find(shard) {
             let mut state = handle.state.write();
@@ -180,25 +179,25 @@ impl Store {
         }
     }
 
-    /// Entries after `after`, in order, up to about `max_bytes` but at least one when there is any; `None` where some
-    /// of them are trimmed, so that a snapshot is needed.
+    /// Returns the entries after `after` in order, up to about `max_bytes` but at least one if any exists. Returns `None` if
+    /// some have been trimmed, in which case the replica needs a snapshot.
     ///
     /// # Errors
-    /// [`Error`] when the log is damaged or the disk fails.
+    /// [`Error`] if the WAL is corrupt or the disk fails.
     pub fn entries(&self, shard: ShardId, after: Seq, max_bytes: usize) -> Result<Option<Vec<Entry>>, Error> {
         self.core.log()?.entries(shard, after, max_bytes)
     }
 
-    /// The epoch of an entry that is in the log, or that is the last one trimmed.
+    /// Returns the epoch of an entry that is in the WAL or is the last trimmed entry.
     #[must_use]
     pub fn epoch_at(&self, shard: ShardId, seq: Seq) -> Option<Epoch> {
         self.core.log_epoch_at(shard, seq)
     }
 
-    /// Cuts a shard's entries after one, durably, and rebuilds its head from what is left.
+    /// Durably truncates a shard's entries after `after` and rebuilds its head from the rest.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when committed entries would go; [`Error`] when the disk fails.
+    /// [`Error::Invalid`] if committed entries would be removed; [`Error`] if the disk fails.
     pub fn cut(&self, shard: ShardId, after: Seq) -> Result<(), Error> {
         let _no_flush = self.core.locks.flush();
         let handle = self.core.handle(shard)?;
@@ -216,18 +215,18 @@ impl Store {
         rebuild(&self.core, &handle)
     }
 
-    /// Seals and writes out everything committed, and removes what is then no longer needed of the log.
+    /// Flushes all committed data and trims the WAL.
     ///
     /// # Errors
-    /// [`Error`] when the disk is full or fails; nothing is lost then, and a later flush tries again.
+    /// [`Error`] if the disk is full or fails. No data is lost, and a later flush retries.
     pub fn flush(&self) -> Result<FlushReport, Error> {
         self.flush_within(Duration::MAX)
     }
 
-    /// The same for about as long as that; what is left is in the log, and read from there at the next start.
+    /// Like [`Store::flush`], but stops after about `limit`. The rest stays in the WAL and is replayed at the next start.
     ///
     /// # Errors
-    /// As [`Store::flush`].
+    /// Same as [`Store::flush`].
     pub fn flush_within(&self, limit: Duration) -> Result<FlushReport, Error> {
         let began = Instant::now();
         let report = self.flusher.write_out_while(&|_, _| true, &|| began.elapsed() < limit)?;
@@ -236,27 +235,27 @@ impl Store {
         Ok(report)
     }
 
-    /// Says after which entry a replica that lags wants a shard's log (`None`: none lacks any), so that it can catch up
-    /// without a snapshot.
+    /// Retains a shard's WAL entries after `after`, so that a lagging replica can catch up without a snapshot. `None`
+    /// releases them.
     pub fn hold(&self, shard: ShardId, after: Option<Seq>) {
         if let Some(handle) = self.core.shards.find(shard) {
             handle.hold(after);
         }
     }
 
-    /// Bytes of data not yet written out.
+    /// Returns the bytes of unflushed data.
     #[must_use]
     pub fn memory(&self) -> u64 {
         self.core.memory()
     }
 
-    /// Series in memory of one shard.
+    /// Returns the number of series that a shard has in memory.
     #[must_use]
     pub fn series_in(&self, shard: ShardId) -> u64 {
         self.core.shards.find(shard).map_or(0, |handle| handle.state.read().registry.len() as u64)
     }
 
-    /// Adds each tenant's series in use in a shard.
+    /// Adds each tenant's active series count in a shard to `to`.
     pub fn add_series_by_tenant(&self, shard: ShardId, to: &mut BTreeMap<Tenant, u64>) {
         let Some(handle) = self.core.shards.find(shard) else { return };
         for (tenant, series) in handle.state.read().registry.series_by_tenant() {
@@ -267,7 +266,7 @@ impl Store {
         }
     }
 
-    /// Counts for metrics.
+    /// Returns the store's statistics for metrics.
     #[must_use]
     pub fn stats(&self) -> StoreStats {
         let StoreCore { applied_records, deleted_samples, rocks, log, .. } = &*self.core;
@@ -299,14 +298,14 @@ impl Store {
         stats
     }
 
-    /// Shards that cannot be used at all, beside those in which windows are damaged.
+    /// Counts the fully fenced shards, excluding those already counted for corrupt windows.
     fn fenced_shards(&self) -> u64 {
         let is_fenced = |handle: &Arc<ShardHandle>| handle.state.read().damage.is_some();
         let fenced = self.core.shards.all().into_iter().filter(is_fenced);
         fenced.filter(|handle| self.core.damages.of_shard(handle.id).is_none()).count() as u64
     }
 
-    /// What each retention class has on disk, for metrics.
+    /// Returns the disk statistics of each retention class.
     #[must_use]
     pub fn class_stats(&self) -> Vec<ClassStats> {
         let core = &self.core;
@@ -326,8 +325,8 @@ impl Store {
         stats.into_values().collect()
     }
 
-    /// A view over shards of one tenant; data before `horizon_ms` (`i64::MIN` for none) is not shown. Shards that are
-    /// not here are left out: whether they may be read is the caller's to know.
+    /// Returns a reader over one tenant's data in `shards`, hiding data before `horizon_ms` (`i64::MIN` hides nothing).
+    /// Unknown shards are skipped. The caller must check that the shards are readable.
     #[must_use]
     pub fn reader(self: &Arc<Self>, shards: &[ShardId], tenant: &Tenant, horizon_ms: i64) -> Reader {
         let (is_replayed, handles) = (self.is_replayed(), self.core.shards.find_all(shards));
@@ -337,23 +336,23 @@ impl Store {
         Reader::new(Arc::clone(&self.core), self.compactor.read_guard(), handles, tenant.clone(), horizon_ms)
     }
 
-    /// What is damaged of a shard; `None` where nothing is known to be.
+    /// Returns the known corruption of a shard, if any.
     #[must_use]
     pub fn damage(&self, shard: ShardId) -> Option<Error> {
         let of_all = self.core.shards.find(shard).and_then(|handle| handle.state.read().damage.clone());
         of_all.or_else(|| self.core.damages.of_shard(shard))
     }
 
-    /// Why the log takes no more entries, if it does not.
+    /// Returns the error that stopped the WAL from accepting entries, if any.
     #[must_use]
     pub fn log_failure(&self) -> Option<Error> {
         self.core.log.get()?.failure()
     }
 
-    /// Makes everything submitted durable and applied, and says so in the manifest copy; later appends fail.
+    /// Makes all submitted entries durable, applies them and writes the ledger. Later appends fail.
     pub fn close(&self) {
         let Some(log) = self.core.log.get() else { return };
-        // So that what is cut off the log while nobody looks is noticed.
+        // The ledger records the end of the WAL, so that the next start detects truncation while the store was closed.
         if log.is_open()
             && let Err(error) = self.ledger.write()
         {

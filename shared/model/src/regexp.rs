@@ -24,7 +24,7 @@ const SIZE_LIMIT_BYTES: usize = 4 << 20;
 static COMPILED: LazyLock<Cache<String, Regex, Memory>> =
     LazyLock::new(|| Cache::with_weighter(1024, 16 << 20, Memory));
 
-/// Why a matcher's regular expression was refused.
+/// The error for an invalid regular expression in a matcher.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("error parsing regexp: {message}")]
 pub struct MatcherError {

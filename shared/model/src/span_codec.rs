@@ -11,7 +11,7 @@ use crate::codec::{CodecError, Reader, Writer};
 
 /// The first bytes of encoded spans: a version, and two counts of what once could stand before spans.
 pub(crate) const HEAD: [u8; 3] = [1, 0, 0];
-/// What stands in the place of the resource where a scope is a note. As it is no protobuf, no client can have sent it.
+/// Replaces the resource to mark a scope as a note. It is not valid protobuf, so no client can send it.
 pub(crate) const NOTE: &[u8] = &[0];
 
 /// Spans as bytes, with each distinct pair of resource and scope written once.

@@ -67,7 +67,7 @@ pub(crate) fn metadata(reader: &Reader, family: &str, limit: u64) -> Result<Part
 }
 
 pub(crate) fn cardinality(reader: &Reader, top: u32) -> Result<Partial, Error> {
-    // A bound on what a request can ask for; the lists are cut again at the proxy.
+    // Caps the requested size. The proxy truncates the lists again.
     let top = top.min(10_000) as usize;
     Ok(partial(PartialBody::Cardinality(reader.cardinality(top)?), false, 0))
 }

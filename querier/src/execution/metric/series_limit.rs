@@ -6,12 +6,12 @@ use tricord_wire::Error;
 
 use crate::execution::limit::LimitCutoff;
 
-/// How many times as many series are looked at where too few of the first ones had a value.
+/// Growth factor for the number of series to read if too few had a value.
 const MORE: u64 = 8;
 
-/// Runs over as few series as it takes to find the first ones that satisfy the matchers. `run` is given the series behind
-/// which nothing is wanted, and says how many it has found; it runs again where these are too few. `cutoff` tells behind
-/// which series the batches before have enough already.
+/// Evaluates over as few series as are needed to find the `first` results. `run` receives the last series to read and
+/// returns its result count. If the count is too low, `run` is repeated over more series. A `cutoff` from earlier batches is
+/// used directly.
 pub(super) fn run_over_first<T>(
     reader: &Reader,
     (matchers, range): (&Vec<Matcher>, (i64, i64)),

@@ -2,7 +2,7 @@
 
 use crate::Error;
 
-/// Where they lie in their part.
+/// The location and width of an integer array within a section.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Planes {
     start: usize,
@@ -11,12 +11,12 @@ pub(crate) struct Planes {
 }
 
 impl Planes {
-    /// Goes past the numbers, which begin at `start`.
+    /// Locates `count` integers of `bytes` bytes each at `start` in `part`, and advances `start` past them.
     pub(crate) fn take(start: &mut usize, part: &[u8], count: usize, bytes: u8) -> Result<Self, Error> {
         Self::after(start, part.len(), count, bytes)
     }
 
-    /// The same in a part of a size.
+    /// Like [`Planes::take`], but needs only the section's size.
     pub(crate) fn after(start: &mut usize, size: usize, count: usize, bytes: u8) -> Result<Self, Error> {
         let planes = Self { start: *start, count, bytes: usize::from(bytes) };
         let end = count.checked_mul(planes.bytes).and_then(|len| start.checked_add(len));
@@ -25,12 +25,12 @@ impl Planes {
         Ok(planes)
     }
 
-    /// How many there are.
+    /// Returns the number of integers.
     pub(crate) fn count(self) -> usize {
         self.count
     }
 
-    /// Whether each fits into a byte.
+    /// Returns whether the integers are one byte wide.
     pub(crate) fn are_small(self) -> bool {
         self.bytes == 1
     }
@@ -45,7 +45,7 @@ impl Planes {
         }
     }
 
-    /// Calls back for each.
+    /// Calls `take` for each integer in order.
     pub(crate) fn each(self, part: &[u8], mut take: impl FnMut(u64)) {
         let planes = &part[self.start..self.start + self.count * self.bytes];
         match self.bytes {

@@ -13,7 +13,7 @@ use super::timestamps::TimestampFormat;
 use crate::Error;
 use crate::block::integers::unfold;
 
-/// Columns whose parts are inflated as they are read.
+/// A set of columns whose sections are decompressed on first access.
 #[derive(Debug)]
 pub(crate) struct Columns<'a> {
     parts: ColumnSections<'a>,
@@ -33,10 +33,10 @@ struct ColumnSections<'a> {
 #[derive(Debug)]
 struct Column {
     count: usize,
-    /// Whether what is needed before any value can be told has been found out.
+    /// Whether the lookup tables for random access have been built.
     is_open: bool,
     values: Values,
-    /// Of a dictionary: which of the values each one is.
+    /// For a dictionary column, the index into `values` of each value.
     indexes: Option<Indexes>,
 }
 
@@ -46,11 +46,11 @@ struct Indexes {
     places: Vec<u16>,
 }
 
-/// Values that are each written by themselves.
+/// The values of a plain column, or the entries of a dictionary.
 #[derive(Debug)]
 struct Values {
     count: usize,
-    /// What stands before and behind each of them, among the kinds.
+    /// The prefix and suffix that all values share, as ranges in the `kinds` section.
     before: Range<usize>,
     behind: Range<usize>,
     form: ColumnEncoding,
@@ -58,7 +58,7 @@ struct Values {
 
 #[derive(Debug)]
 enum ColumnEncoding {
-    /// Where the only one is, among the kinds.
+    /// The range of the single value in the `kinds` section.
     Constant(Range<usize>),
     Texts {
         text: Range<usize>,
@@ -70,7 +70,7 @@ enum ColumnEncoding {
         least: u64,
         planes: Planes,
     },
-    /// Each is the sum of all before it; none are added up before one is asked for.
+    /// Delta encoding. The prefix sums are computed on first access.
     Differences {
         width: usize,
         least: u64,
@@ -96,7 +96,7 @@ fn corrupt() -> Error {
     Error::corrupt("a column of a block of logs is malformed")
 }
 
-/// How far the columns have come in each part.
+/// The offset of the next column in each section.
 #[derive(Default)]
 struct SectionOffsets {
     indexes: usize,
@@ -106,14 +106,14 @@ struct SectionOffsets {
     lens: usize,
 }
 
-/// Goes past so many bytes of a part.
+/// Returns the next `len` bytes of a section of `size` bytes as a range, and advances `end`.
 fn take(end: &mut usize, size: usize, len: usize) -> Result<Range<usize>, Error> {
     let start = *end;
     *end = start.checked_add(len).filter(|end| *end <= size).ok_or_else(corrupt)?;
     Ok(start..*end)
 }
 
-/// Goes past a text of the kinds; answers where it is.
+/// Skips a string in the `kinds` section and returns its range.
 fn text(input: &mut Reader<'_>, kinds: &[u8]) -> Result<Range<usize>, Error> {
     let len = input.bytes()?.len();
     let end = kinds.len() - input.rest().len();
@@ -121,7 +121,7 @@ fn text(input: &mut Reader<'_>, kinds: &[u8]) -> Result<Range<usize>, Error> {
 }
 
 impl<'a> Columns<'a> {
-    /// Finds the columns in their parts.
+    /// Parses the column headers and locates each column in the sections.
     pub(crate) fn read(parts: [LazyFrame<'a>; PARTS]) -> Result<Self, Error> {
         let [kinds, indexes, numbers, hex, text, lens] = parts;
         let parts = ColumnSections { kinds: kinds.take()?, indexes, numbers, hex, text, lens };
@@ -155,7 +155,7 @@ impl<'a> Columns<'a> {
         Ok((parts, &column.values, place))
     }
 
-    /// Appends a value, by its place in its column. Times in texts need that of their row.
+    /// Appends the value at position `place` of a column to `out`. Timestamp columns need the row's `time_ns`.
     #[inline]
     pub(crate) fn write(
         &mut self,
@@ -171,7 +171,7 @@ impl<'a> Columns<'a> {
         Ok(())
     }
 
-    /// Which of its column's texts a value is, where these are few: values with one number are equal.
+    /// Returns a code for a value if its column has few distinct values. Values with equal codes are equal.
     pub(crate) fn kind(&mut self, column: u32, place: u32) -> Result<Option<u16>, Error> {
         let (parts, values, at) = self.open(column, place)?;
         let is_few = match &values.form {
@@ -184,7 +184,7 @@ impl<'a> Columns<'a> {
         Ok(u16::try_from(at).ok().filter(|_| is_few))
     }
 
-    /// Which bytes the values of a column may have, and the texts in which all of them are.
+    /// Returns the bytes and strings that a column's values can contain.
     pub(crate) fn content(&self, column: u32) -> Result<Content<'_>, Error> {
         let Some(Column { values, .. }) = self.columns.get(column as usize) else {
             return Ok(Content { other: b"", texts: [b"", b"", b""] });
@@ -203,11 +203,11 @@ impl<'a> Columns<'a> {
     }
 }
 
-/// What the values of a column are made of.
+/// The possible contents of a column's values.
 pub(crate) struct Content<'a> {
-    /// Bytes that digits and signs of them have.
+    /// The digits and punctuation that encoded numbers, IDs and timestamps can contain.
     pub(crate) other: &'a [u8],
-    /// Texts of them, and what stands before and behind each.
+    /// The concatenated string values, the common prefix and the common suffix.
     pub(crate) texts: [&'a [u8]; 3],
 }
 
@@ -282,7 +282,7 @@ impl ColumnSections<'_> {
     }
 }
 
-/// Which text of a dictionary each value is: indexes count back from the texts seen so far, and 0 is the next new one.
+/// Decodes dictionary indexes. A stored index counts back from the entries seen so far, and 0 means the next new entry.
 fn look_up(planes: Planes, part: &[u8], distinct: usize) -> Result<Vec<u16>, Error> {
     let (mut known, mut is_right, mut places) = (0usize, distinct <= 1 << u16::BITS, Vec::new());
     places.reserve_exact(planes.count());
@@ -308,7 +308,7 @@ impl Column {
 }
 
 impl Values {
-    /// Finds out what is needed before any value can be told.
+    /// Builds the string offsets or prefix sums that random access needs.
     fn open(&mut self, parts: &ColumnSections<'_>) -> Result<(), Error> {
         match &mut self.form {
             ColumnEncoding::Texts { text, lens, ends } => {
@@ -378,7 +378,7 @@ impl Values {
     }
 }
 
-/// Where a text begins and ends among those of its column.
+/// Returns the start and end offset of a string within its column.
 fn span(ends: &[u32], place: usize) -> (usize, usize) {
     (place.checked_sub(1).map_or(0, |before| ends[before] as usize), ends[place] as usize)
 }
@@ -391,7 +391,7 @@ fn push_hex(byte: u8, digits: &[u8; 16], out: &mut Vec<u8>) {
     out.extend_from_slice(&[digits[usize::from(byte >> 4)], digits[usize::from(byte & 0xf)]]);
 }
 
-/// Appends a number with zeros before it up to a width.
+/// Appends a decimal number, zero-padded to `width`.
 fn push_decimal(mut number: u64, width: usize, out: &mut Vec<u8>) {
     let (mut digits, mut at) = ([b'0'; 20], 20);
     while number > 0 {

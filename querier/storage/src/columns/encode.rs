@@ -1,23 +1,28 @@
-//! Columns of short texts, each in the form that suits its values: a constant, a dictionary, numbers, hex digits as
-//! bytes, or texts.
+//! Encodes columns of short strings. Each column uses the encoding that suits its values: a constant, a dictionary,
+//! integers, hex digits packed into bytes, or plain strings.
 //!
-//! Bytes of one nature lie together over all columns of a [`Sink`], as zstd then compresses them best:
+//! All columns of a [`Sink`] share six sections, because zstd compresses similar bytes best when they are adjacent:
 //!
-//! 1. kinds: for each column the count of its values, its kind (a byte) and what it needs;
-//! 2. dictionaries' indexes, and 3. numbers: bytes of one width in planes from the lowest;
-//! 4. hex digits, two a byte;
-//! 5. texts, and 6. their lengths as varints.
+//! 1. kinds: for each column, its value count, its kind (one byte) and the kind's header;
+//! 2. dictionary indexes, as byte planes;
+//! 3. integers, as byte planes;
+//! 4. hex digits, two per byte;
+//! 5. strings;
+//! 6. string lengths, as varints.
 //!
-//! | kind | what follows it, and values |
+//! | kind | header |
 //! |---|---|
-//! | 0 constant | a text, which all values are |
-//! | 1 texts | bytes of all of them, and of their lengths |
-//! | 2 numbers | width of leading zeros (0: none), 1 if differences to the value before follow, else 0, least number, bytes of each |
-//! | 3 hex, 4 the same in capitals | bytes of each |
-//! | 5 dictionary | count of its texts, which follow as a column; bytes of each index. It counts back from the texts seen so far; 0 is the next new one |
-//! | 6 UUIDs in small letters | |
-//! | 7 times | middle, point and digits as bytes, zone (text), the least difference to the row's own time in steps of the last digit (zigzag), bytes of each |
-//! | + `0x80` | of kinds 2 to 4: two texts follow that stand before and behind each value |
+//! | 0 constant | the value |
+//! | 1 strings | total bytes of the strings, total bytes of their lengths |
+//! | 2 integers | zero-padded width (0: none), 1 for delta encoding or else 0, base value, bytes per value |
+//! | 3 lowercase hex, 4 uppercase hex | bytes per value |
+//! | 5 dictionary | entry count, the entries as a column, bytes per index |
+//! | 6 lowercase UUIDs | none |
+//! | 7 timestamps | `middle`, `point` and `digits` (one byte each), time zone, minimum offset (zigzag), bytes per value |
+//! | + `0x80` | for kinds 2 to 4: the common prefix and suffix precede the header |
+//!
+//! A dictionary index counts back from the entries seen so far, and 0 means the next new entry. A timestamp is stored as its
+//! offset from the row's time, in units of its last digit.
 
 use std::collections::HashMap;
 
@@ -36,16 +41,16 @@ pub(super) const UUIDS: u8 = 6;
 pub(super) const TIMES: u8 = 7;
 pub(super) const AFFIXES: u8 = 0x80;
 
-/// Parts of a sink.
+/// The number of sections in a [`Sink`].
 pub(crate) const PARTS: usize = 6;
-/// Digits of the largest number of 64 bits.
+/// Decimal digits of `u64::MAX`.
 pub(super) const MAX_DIGITS: usize = 20;
-/// A dictionary of more texts mostly needs two bytes for each index.
+/// A dictionary with more entries usually needs two bytes per index.
 const SMALL: usize = 256;
-/// So many values are looked at before a column is held to have no dictionary.
+/// Minimum number of values to examine before abandoning dictionary encoding.
 const MIN_SEEN: usize = 1024;
 
-/// Takes columns.
+/// Encoder for a set of columns.
 #[derive(Default)]
 pub(crate) struct Sink {
     kinds: FrameBuilder,
@@ -61,7 +66,7 @@ impl Sink {
         [&self.kinds, &self.indexes, &self.numbers, &self.hex, &self.text, &self.lens]
     }
 
-    /// Appends a column; answers its distinct values where they are few.
+    /// Appends a column. Returns its distinct values if it is a constant or a dictionary.
     pub(crate) fn push<'a>(&mut self, values: &[&'a str]) -> Option<Vec<&'a str>> {
         self.kinds.writer().u64(values.len() as u64);
         let first = values.first().copied().unwrap_or_default();
@@ -87,7 +92,7 @@ impl Sink {
         None
     }
 
-    /// Appends a column of times as texts, which are near the times of their rows; answers whether it could.
+    /// Appends a column of timestamp strings as offsets from the row times. Returns `false` if they have no common format.
     pub(crate) fn push_times(&mut self, values: &[&str], times: &[i64]) -> bool {
         let Some(form) = TimestampFormat::common(values) else { return false };
         let difference = |(value, time): (&&str, &i64)| {
@@ -177,7 +182,7 @@ impl Sink {
     }
 }
 
-/// Distinct texts in the order of first use, and each value's place among them; `None` where they are too many.
+/// Returns the distinct values in order of first use and the encoded index of each value, or `None` if there are too many.
 fn dictionary<'a>(values: &[&'a str]) -> Option<(Vec<&'a str>, Vec<u64>)> {
     // Most dictionaries are small.
     let mut places: HashMap<&str, u64, foldhash::fast::RandomState> =
@@ -189,7 +194,7 @@ fn dictionary<'a>(values: &[&'a str]) -> Option<(Vec<&'a str>, Vec<u64>)> {
             texts.push(*value);
             texts.len() as u64 - 1
         });
-        // Ids come again soon, so that most distances are small.
+        // IDs tend to repeat soon, so most distances are small.
         indexes.push(if texts.len() > known { 0 } else { known as u64 - place });
         if texts.len() > MIN_SEEN + at / 2 {
             return None;
@@ -198,13 +203,13 @@ fn dictionary<'a>(values: &[&'a str]) -> Option<(Vec<&'a str>, Vec<u64>)> {
     (texts.len() * 2 <= values.len() && texts.len() <= SMALL * SMALL).then_some((texts, indexes))
 }
 
-/// Whether two bytes hold each of some texts without a dictionary.
+/// Returns whether all values are integers that fit in two bytes without a dictionary.
 fn are_short_numbers(texts: &[&str]) -> bool {
     let (before, behind) = affixes(texts);
     Numbers::of(texts, before, behind).is_some_and(|numbers| numbers.bytes <= 2)
 }
 
-/// A column of decimal numbers as it will be written.
+/// A column of decimal integers, ready to be written.
 struct Numbers {
     width: u8,
     is_difference: bool,
@@ -214,7 +219,7 @@ struct Numbers {
 }
 
 impl Numbers {
-    /// `None` where the middles of values are not numbers that are written in one way.
+    /// Returns `None` unless all values, without prefix and suffix, are decimal integers with consistent padding.
     fn of(values: &[&str], before: usize, behind: usize) -> Option<Self> {
         let first = values[0].len() - before - behind;
         let (mut numbers, mut is_padded, mut is_even) = (Vec::new(), false, true);
@@ -240,7 +245,7 @@ impl Numbers {
         Some(Self::smaller(width, numbers))
     }
 
-    /// As they are, or as differences.
+    /// Chooses the smaller of offset encoding and delta encoding.
     fn smaller(width: u8, numbers: Vec<u64>) -> Self {
         let mut previous = numbers[0];
         let differences: Vec<u64> = numbers
@@ -267,7 +272,7 @@ impl Numbers {
     }
 }
 
-/// How the middles of values are written in hex, if all have the same even number of digits.
+/// Returns the hex encoding if all values, without prefix and suffix, have the same even number of hex digits.
 fn hex_kind(values: &[&str], before: usize, behind: usize) -> Option<u8> {
     let len = values[0].len();
     if len < before + behind + 8
@@ -285,7 +290,7 @@ fn hex_kind(values: &[&str], before: usize, behind: usize) -> Option<u8> {
     all(|byte| matches!(byte, b'0'..=b'9' | b'A'..=b'F')).then_some(CAPITAL_HEX)
 }
 
-/// How many bytes all values have in common at both ends, digits of a number aside.
+/// Returns the lengths of the common prefix and suffix, excluding digits next to the varying part.
 fn affixes(values: &[&str]) -> (usize, usize) {
     let first = values[0].as_bytes();
     let (mut before, mut behind) = (first.len(), first.len());
@@ -303,7 +308,7 @@ fn affixes(values: &[&str]) -> (usize, usize) {
         }
     }
     let is_other = |byte: &u8| byte.is_ascii() && !byte.is_ascii_digit();
-    // What is cut off ends where a number may begin, and never within a character.
+    // End an affix where a number can start, and never inside a UTF-8 character.
     let before = first[..before].iter().rposition(is_other).map_or(0, |at| at + 1);
     let behind = &first[first.len() - behind..];
     let behind = behind.iter().position(is_other).map_or(0, |at| behind.len() - at);

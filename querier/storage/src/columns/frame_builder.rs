@@ -5,10 +5,10 @@ use tricord_model::logs::frame;
 
 use super::LEVEL;
 
-/// Fewer numbers are not worth a table of their own.
+/// Fewer integers than this do not justify a separate entropy table.
 const MIN_CUT: usize = 1024;
 
-/// What becomes one frame.
+/// The uncompressed content of one frame.
 #[derive(Default)]
 pub(crate) struct FrameBuilder {
     pub(crate) bytes: Vec<u8>,
@@ -20,7 +20,7 @@ impl FrameBuilder {
         Writer::new(&mut self.bytes)
     }
 
-    /// Appends the lowest bytes of numbers, so many of each: first all that are worth least, and so on.
+    /// Appends the low `bytes` bytes of each number as byte planes, least significant first.
     pub(crate) fn planes(&mut self, numbers: &[u64], bytes: u8) {
         for plane in 0..bytes {
             self.cut(numbers.len());
@@ -36,7 +36,7 @@ impl FrameBuilder {
         }
     }
 
-    /// Appends another part behind its length.
+    /// Appends the content of another builder with a length prefix.
     pub(crate) fn append(&mut self, other: &Self) {
         self.writer().u64(other.bytes.len() as u64);
         let start = self.bytes.len();
@@ -50,7 +50,7 @@ impl FrameBuilder {
     }
 }
 
-/// How many bytes the largest of some numbers takes, at least one.
+/// Returns the number of bytes that the largest number needs, at least one.
 pub(crate) fn byte_width(numbers: &[u64]) -> u8 {
     let all = numbers.iter().fold(0, |all, number| all | number);
     (64 - all.leading_zeros()).div_ceil(8).max(1) as u8

@@ -8,7 +8,7 @@ use tricord_model::logs::frame::Frame;
 use super::encode::PARTS;
 use crate::Error;
 
-/// A part, of which only the size may be known.
+/// A column section. Its size is known without decompressing it.
 #[derive(Debug)]
 pub(crate) struct LazyFrame<'a> {
     frame: Option<Frame<'a>>,
@@ -17,12 +17,12 @@ pub(crate) struct LazyFrame<'a> {
 }
 
 impl<'a> LazyFrame<'a> {
-    /// One that is inflated already.
+    /// Wraps content that is already decompressed.
     pub(crate) fn plain(content: Vec<u8>) -> Self {
         Self { frame: None, size: content.len(), content: OnceCell::from(content) }
     }
 
-    /// The parts of a sink, which lie one after the other.
+    /// Reads the consecutive frames of a sink's sections.
     pub(crate) fn parts(input: &mut Reader<'a>) -> Result<[Self; PARTS], Error> {
         let mut parts = [const { None }; PARTS];
         for part in &mut parts {
@@ -32,12 +32,12 @@ impl<'a> LazyFrame<'a> {
         Ok(parts.map(|part| part.unwrap_or_else(|| Self::plain(Vec::new()))))
     }
 
-    /// How many bytes it has.
+    /// Returns the decompressed size in bytes.
     pub(crate) fn size(&self) -> usize {
         self.size
     }
 
-    /// Its bytes.
+    /// Returns the content, decompressing it if necessary.
     #[inline]
     pub(crate) fn get(&self) -> Result<&[u8], Error> {
         match self.content.get() {
@@ -52,7 +52,7 @@ impl<'a> LazyFrame<'a> {
         Ok(self.content.get_or_init(|| content))
     }
 
-    /// Its bytes, for good.
+    /// Consumes the frame and returns its decompressed content.
     pub(crate) fn take(self) -> Result<Vec<u8>, Error> {
         self.get()?;
         Ok(self.content.into_inner().unwrap_or_default())

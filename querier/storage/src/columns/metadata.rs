@@ -1,8 +1,8 @@
 //! Sparse name-value pairs, stored as one column per name: structured metadata of logs and attributes of spans.
 //!
-//! Layout: version `1`; a frame of names (count, texts), shapes (lists of names that rows have: count; count, numbers of
-//! names) and the shape of each row (count of bytes, planes); then a frame for each name's column: the six parts of
-//! [`encode`](super::encode) as bytes.
+//! Layout: the version `1`, a header frame, and one frame per name. The header has the names (count, strings), the shapes
+//! (count; for each, a count and name indexes) and the shape of each row (byte width, planes). A shape is the list of names
+//! that a row has. The frame of a name holds the six sections of [`encode`](super::encode), each with a length prefix.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -22,13 +22,13 @@ use super::row_index::RowIndex;
 use crate::Error;
 
 const VERSION: u8 = 1;
-/// No block has more pairs than this.
+/// Maximum number of pairs in a block.
 pub(crate) const MAX_PAIRS: usize = 16 << 20;
 
-/// Texts of a column among which the next one is looked for.
+/// Slots in the cache that deduplicates the recent values of a column.
 const RECENT: usize = 256;
 
-/// Metadata of a block's rows. The column of a name is inflated when the first of its values is asked for.
+/// The metadata of a block's rows. A column is decompressed on first access.
 #[derive(Debug)]
 pub struct Metadata<'a> {
     names: Vec<String>,
@@ -45,37 +45,37 @@ enum Column<'a> {
 /// Names and values of a row's metadata.
 pub type Pairs<'a> = SmallVec<[(&'a str, &'a str); 16]>;
 
-/// Some names of a block's metadata.
+/// A subset of the metadata names of a block.
 #[derive(Clone, Debug)]
 pub struct Names(Vec<bool>);
 
 impl Names {
-    /// Whether there are none.
+    /// Returns whether the subset is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.0.contains(&true)
     }
 }
 
-/// Texts of a column.
+/// A dictionary-encoded column.
 #[derive(Clone, Debug, Default)]
 pub struct Texts {
-    /// For each row one more than the place of its text; 0 where it has none.
+    /// For each row, the index of its value plus one, or 0 if the row has no value.
     pub codes: Vec<u32>,
-    /// The texts; some may be equal.
+    /// The dictionary, which may contain duplicates.
     pub values: Vec<String>,
 }
 
-/// Where the metadata of a row is put together.
+/// A reusable buffer for the metadata of one row.
 #[derive(Debug, Default)]
 pub struct Values {
     text: Vec<u8>,
-    /// The number of each name, and where its value ends.
+    /// The index of each name and the end offset of its value.
     ends: Vec<(u32, usize)>,
 }
 
 impl<'a> Metadata<'a> {
-    /// Opens what [`write`] wrote for so many rows, up to the end.
+    /// Opens the output of [`write`] for `rows` rows. Consumes all of `input`.
     pub(crate) fn open(input: &mut Reader<'a>, rows: usize) -> Result<Self, Error> {
         check_version(input, VERSION)?;
         let shapes = frame::read(input)?;
@@ -97,16 +97,15 @@ impl<'a> Metadata<'a> {
         }
     }
 
-    /// Rows of this range will be asked for. Going on is cheap, going back is not.
+    /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the first row.
     pub fn enter(&mut self, rows: Range<usize>) {
         self.places.enter(rows);
     }
 
-    /// What the column of a name has on each of all rows, where several have it the first of them; nothing where no row has
-    /// it.
+    /// Returns each row's first value for a name, or `None` if no row has the name.
     ///
     /// # Errors
-    /// As [`Metadata::load`].
+    /// Same as [`Metadata::load`].
     pub(crate) fn column(&mut self, name: &str, rows: usize) -> Result<Option<Texts>, Error> {
         let Some(name) = self.names.iter().position(|known| known == name) else { return Ok(None) };
         let shapes = 0..self.places.kinds();
@@ -129,7 +128,7 @@ impl<'a> Metadata<'a> {
                 columns.write(0, next, 0, &mut text)?;
                 let value =
                     std::str::from_utf8(&text).map_err(|_| Error::corrupt("a column is not UTF-8"))?;
-                // Numbers are not kept by kind, and mostly there are few of them.
+                // Integer columns may have no codes but usually have few distinct values, so deduplicate by hash.
                 let seen = &mut recent[xxh3_64(&text) as usize % RECENT];
                 if (*seen as usize).checked_sub(1).is_none_or(|seen| texts.values[seen] != value) {
                     texts.values.push(value.to_owned());
@@ -146,7 +145,7 @@ impl<'a> Metadata<'a> {
         Ok(Some(texts))
     }
 
-    /// The names that some rows have.
+    /// Returns the names that any of `rows` has.
     pub(crate) fn names_of(&self, rows: impl Iterator<Item = usize>) -> Vec<&str> {
         let mut shapes = vec![false; self.places.kinds()];
         rows.for_each(|row| shapes[self.places.kind(row)] = true);
@@ -162,34 +161,34 @@ impl<'a> Metadata<'a> {
             .collect()
     }
 
-    /// Whether there may be rows without anything.
+    /// Returns whether any row may have no metadata.
     pub(crate) fn may_be_bare(&self) -> bool {
         (0..self.places.kinds()).any(|kind| self.places.columns(kind).is_empty())
     }
 
-    /// Whether a row has nothing.
+    /// Returns whether a row has no metadata.
     pub(crate) fn is_bare(&self, row: usize) -> bool {
         self.places.columns(self.places.kind(row)).is_empty()
     }
 
-    /// Whether any row may have this name.
+    /// Returns whether any row may have this name.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.names.iter().any(|one| one == name)
     }
 
-    /// Those names that are wanted.
+    /// Returns the subset of names for which `is_wanted` is true.
     #[must_use]
     pub fn names(&self, is_wanted: impl Fn(&str) -> bool) -> Names {
         Names(self.names.iter().map(|name| is_wanted(name)).collect())
     }
 
-    /// Puts those pairs of a row into `to` that have one of some names.
+    /// Loads a row's pairs with the given names into `to`.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when they are damaged.
+    /// [`Error::Corrupt`] if a column is corrupt.
     ///
     /// # Panics
-    /// When the row is not in the range.
+    /// Panics if the row is outside the range passed to [`Metadata::enter`].
     pub fn load(&mut self, row: usize, names: &Names, to: &mut Values) -> Result<(), Error> {
         to.text.clear();
         to.ends.clear();
@@ -203,18 +202,19 @@ impl<'a> Metadata<'a> {
         Ok(())
     }
 
-    /// A number that rows share whose metadata of some names is the same, where each of these has few values.
+    /// Returns a code for a row's values of `names`, if those columns have few distinct values. Rows with equal codes have
+    /// equal values.
     ///
     /// # Errors
-    /// As [`Metadata::load`].
+    /// Same as [`Metadata::load`].
     ///
     /// # Panics
-    /// As [`Metadata::load`].
+    /// Same as [`Metadata::load`].
     pub fn kind(&mut self, row: usize, names: &Names) -> Result<Option<u64>, Error> {
         if names.is_empty() {
             return Ok(Some(0));
         }
-        // Never 0, so that another count of values is another number.
+        // Start above 0, so that different value counts give different codes.
         let mut kind = self.places.kind(row) as u64 + 1;
         if kind > u64::from(u16::MAX) {
             return Ok(None);
@@ -229,10 +229,10 @@ impl<'a> Metadata<'a> {
         Ok(Some(kind))
     }
 
-    /// The pairs that were put into `from`, sorted by name.
+    /// Returns the pairs that were loaded into `from`, sorted by name.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when they are no text.
+    /// [`Error::Corrupt`] if a value is not UTF-8.
     pub fn pairs<'v>(&'v self, from: &'v Values) -> Result<Pairs<'v>, Error> {
         let corrupt = || Error::corrupt("metadata of a block is not UTF-8");
         let text = std::str::from_utf8(&from.text).map_err(|_| corrupt())?;
@@ -268,7 +268,7 @@ fn read_column<'a>(content: &[u8]) -> Result<Columns<'a>, Error> {
     if input.is_empty() { Columns::read(parts) } else { Err(Error::corrupt("a column of metadata goes on")) }
 }
 
-/// The names of all shapes, and where those of each end.
+/// Returns the concatenated name indexes of all shapes and the end offset of each shape.
 fn read_shapes(input: &mut Reader<'_>, names: usize) -> Result<(Vec<u32>, Vec<u32>), Error> {
     let (mut shapes, mut ends) = (Vec::new(), Vec::new());
     for _ in 0..input.count(1)? {
@@ -283,8 +283,8 @@ fn read_shapes(input: &mut Reader<'_>, names: usize) -> Result<(Vec<u32>, Vec<u3
     Ok((shapes, ends))
 }
 
-/// Appends the metadata of rows: numbers of names, each with its value. `tell` is told the values of each name, which may be there
-/// several times.
+/// Appends the metadata of `rows`, each a list of name indexes and values. Calls `tell` with the values of each name, which
+/// may include duplicates.
 pub(crate) fn write(
     names: &[String],
     rows: &[&[(u32, &str)]],
@@ -299,7 +299,7 @@ pub(crate) fn write(
     let mut row_shapes = Vec::with_capacity(rows.len());
     let mut shape: Vec<u32> = Vec::new();
     for row in rows {
-        // Neighbours mostly have the same names.
+        // Adjacent rows usually have the same names.
         let is_same = !row_shapes.is_empty() && row.iter().map(|(name, _)| name).eq(&shape);
         if !is_same {
             shape.clear();

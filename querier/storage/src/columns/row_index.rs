@@ -8,31 +8,31 @@ use std::ops::Range;
 use super::byte_planes::Planes;
 use crate::Error;
 
-/// The places of a block's rows.
+/// The position of each row's values in the sparse columns of a block.
 #[derive(Debug)]
 pub(crate) struct RowIndex {
-    /// The columns of all kinds of rows, and where those of each end.
+    /// The concatenated column lists of all row kinds. `ends` has the end offset of each list.
     columns: Vec<u32>,
     ends: Vec<u32>,
-    /// Whether all rows are of one kind that has each column once, so that a row is its own place.
+    /// Whether all rows are of one kind without repeated columns, so that a position equals the row number.
     are_alike: bool,
-    /// The kind of each row, in planes.
+    /// The kind of each row, as byte planes.
     rows: Vec<u8>,
     planes: Planes,
-    /// How many rows of each kind come before `next`.
+    /// The number of rows of each kind before `next`.
     seen: Vec<u32>,
     next: usize,
-    /// The rows that are asked for.
+    /// The rows selected by [`RowIndex::enter`].
     range: Range<usize>,
     is_ready: bool,
-    /// Where the places of each row of the range begin.
+    /// The offset in `places` of each row of the range.
     firsts: Vec<u32>,
     places: Vec<u32>,
 }
 
 impl RowIndex {
-    /// `columns` are those of all kinds, and `ends` where those of each end among them; `rows` are the kinds of so many rows
-    /// in planes.
+    /// Creates an index from the concatenated column lists of all kinds and their end offsets. `rows` has the kinds of
+    /// `count` rows as `bytes` byte planes.
     pub(crate) fn new(
         (columns, ends): (Vec<u32>, Vec<u32>),
         rows: &[u8],
@@ -62,12 +62,12 @@ impl RowIndex {
         })
     }
 
-    /// How many kinds of rows there are.
+    /// Returns the number of row kinds.
     pub(crate) fn kinds(&self) -> usize {
         self.ends.len()
     }
 
-    /// The kind of a row.
+    /// Returns the kind of a row.
     #[inline]
     pub(crate) fn kind(&self, row: usize) -> usize {
         self.planes.get(&self.rows, row) as usize
@@ -79,7 +79,7 @@ impl RowIndex {
         &self.columns[start as usize..self.ends[kind] as usize]
     }
 
-    /// Rows of this range will be asked for. Going on is cheap, going back is not.
+    /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the first row.
     pub(crate) fn enter(&mut self, rows: Range<usize>) {
         if rows.start < self.next {
             self.seen.fill(0);
@@ -88,7 +88,7 @@ impl RowIndex {
         (self.range, self.is_ready) = (rows, false);
     }
 
-    /// The columns of a row, and its place in each.
+    /// Returns the columns of a row, with its position in each.
     #[inline]
     pub(crate) fn of(&mut self, row: usize) -> impl Iterator<Item = (u32, u32)> {
         if !self.is_ready && !self.are_alike {

@@ -3,31 +3,31 @@
 
 use super::ascii::is_word;
 
-/// How all times of a column are written.
+/// The format that all timestamps of a column share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimestampFormat {
     /// `T` or a space.
     pub(crate) middle: u8,
-    /// What stands before the digits of the second's fraction; 0 where there are none.
+    /// The separator before the fractional seconds, or 0 if there are none.
     pub(crate) point: u8,
-    /// How many digits these are; [`TRIMMED`] for up to nine of which the last is no zero.
+    /// The number of fractional digits, or [`TRIMMED`].
     pub(crate) digits: u8,
-    /// What follows: nothing, `Z`, or a distance from UTC. Zeros fill it up.
+    /// The time zone suffix, padded with zero bytes: empty, `Z`, or a UTC offset.
     zone: [u8; ZONE],
 }
 
-/// Stands for digits of a fraction without zeros at its end.
+/// Marks a fraction of up to nine digits without trailing zeros.
 pub(super) const TRIMMED: u8 = 10;
-/// Up to the seconds.
+/// Length of a timestamp without fraction and time zone.
 const LEN: usize = 19;
-/// The longest zone, as in `+01:00`.
+/// Maximum length of a time zone, as in `+01:00`.
 const ZONE: usize = 6;
 const DAY: i64 = 86_400;
 const SECOND: i64 = 1_000_000_000;
-/// Years of four digits.
+/// The range of Unix seconds with four-digit years.
 const SECONDS: std::ops::Range<i64> = -62_167_219_200..253_402_300_800;
 
-/// The time at the start of some bytes, if one is there, as a length in bytes.
+/// Returns the length of the timestamp at the start of `bytes`, if there is one.
 pub(crate) fn len(bytes: &[u8]) -> Option<usize> {
     const SHAPE: &[u8; LEN] = b"0000-00-00T00:00:00";
     let start = bytes.first_chunk::<LEN>()?;
@@ -54,7 +54,7 @@ pub(crate) fn len(bytes: &[u8]) -> Option<usize> {
 }
 
 impl TimestampFormat {
-    /// `None` where it is no such form.
+    /// Creates a format, or returns `None` if the arguments are invalid.
     pub(crate) fn new(middle: u8, point: u8, digits: u8, zone: &str) -> Option<Self> {
         let mut form = Self { middle, point, digits, zone: [0; ZONE] };
         form.zone.get_mut(..zone.len())?.copy_from_slice(zone.as_bytes());
@@ -67,7 +67,7 @@ impl TimestampFormat {
         &self.zone[..len]
     }
 
-    /// How a time is written, which [`len`] found.
+    /// Returns the format of `text` if all of it is one timestamp.
     pub(crate) fn of(text: &str) -> Option<Self> {
         if len(text.as_bytes()) != Some(text.len()) {
             return None;
@@ -80,7 +80,7 @@ impl TimestampFormat {
         Self::new(text.as_bytes()[10], point, digits as u8, zone)
     }
 
-    /// The form that all of some times have.
+    /// Returns a candidate format for all of `texts`. [`TimestampFormat::read`] checks that each one fits.
     pub(crate) fn common(texts: &[&str]) -> Option<Self> {
         let mut common = Self::of(texts.first()?)?;
         for text in texts {
@@ -93,18 +93,18 @@ impl TimestampFormat {
         Some(common)
     }
 
-    /// Whether a time in this form can be written in another one.
+    /// Returns whether a timestamp in this format can be written in `other`.
     fn fits(&self, other: &Self) -> bool {
         let is_trimmed = other.digits == TRIMMED && (self.point == 0 || self.point == other.point);
         self == other || (is_trimmed && self.middle == other.middle && self.zone == other.zone)
     }
 
-    /// Nanoseconds of its smallest step.
+    /// Returns the format's resolution in nanoseconds.
     pub(crate) fn step(&self) -> i64 {
         10i64.pow(9 - u32::from(self.digits.min(9)))
     }
 
-    /// How many steps since 1970 a time says; `None` where it is not written in this form.
+    /// Parses a timestamp into steps since 1970, or returns `None` if it does not have this format.
     pub(crate) fn read(&self, text: &str) -> Option<i64> {
         let form = TimestampFormat::of(text)?;
         let digits = usize::from(form.digits);
@@ -121,7 +121,7 @@ impl TimestampFormat {
             return None;
         }
         let days = days(year, month, day);
-        // A day that its month does not have is another one.
+        // A day that does not exist in its month converts back to a different date.
         if date(days) != (year, month, day) {
             return None;
         }
@@ -131,7 +131,7 @@ impl TimestampFormat {
         seconds.checked_mul(SECOND / self.step())?.checked_add(fraction)
     }
 
-    /// Appends a time of so many steps; `None` where it has no year of four digits.
+    /// Appends the timestamp for `steps`, or returns `None` if its year does not have four digits.
     pub(crate) fn write(&self, steps: i64, out: &mut Vec<u8>) -> Option<()> {
         let step = self.step();
         let per_second = SECOND / step;
@@ -177,14 +177,15 @@ impl TimestampFormat {
     }
 }
 
-/// Days since 1970 of a date. Years begin in March here, so that a leap day is the last of its year.
+/// Converts a date to days since 1970. The calculation starts years in March, so that a leap day is the last day of its
+/// year.
 fn days(year: i64, month: i64, day: i64) -> i64 {
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
     era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + (month * 153 + 2) / 5 + day - 719_469
 }
 
-/// The date so many days after 1970 began.
+/// Converts days since 1970 to year, month and day.
 fn date(days: i64) -> (i64, i64, i64) {
     let (era, day) = ((days + 719_468).div_euclid(146_097), (days + 719_468).rem_euclid(146_097));
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;

@@ -11,7 +11,7 @@ impl<'a> Metadata<'a> {
     /// Opens the metadata of the block with this header.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when it is damaged or of another block.
+    /// [`Error::Corrupt`] if the metadata is corrupt or belongs to another block.
     pub fn read(header: &Header, texts: &'a [u8]) -> Result<Self, Error> {
         let input = &mut Reader::new(texts);
         input.bytes()?;

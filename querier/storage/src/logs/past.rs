@@ -86,21 +86,21 @@ impl GenerationReader<'_> {
     }
 }
 
-/// Deletes for the rules of a tenant that go for all of its log records before a time.
+/// Returns tombstones for the tenant's retention rules that have expired all matching records before `end_ms`.
 pub(super) fn past_logs(
     core: &StoreCore,
     tenant: &Tenant,
     end_ms: i64,
     now_ms: i64,
 ) -> Result<Vec<Arc<Tombstone>>, Error> {
-    // Queries may have begun earlier, or by a clock that is behind this one.
+    // Allow a margin for queries that started earlier or use a slower clock.
     let now_ms = now_ms.saturating_sub(core.config.window_ms);
     let mut past = core.config.retention.past_logs(tenant, now_ms);
     past.retain(|rule| rule.before_ms >= end_ms);
     deletes(tenant, &past)
 }
 
-/// Whether a shard's generations, which end before a time, have streams of which something is past.
+/// Returns whether a shard's generations, which end before `end_ms`, have streams with expired records.
 pub(crate) fn has_past_logs(
     core: &StoreCore,
     part: &ShardSources,

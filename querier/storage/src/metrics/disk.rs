@@ -115,8 +115,7 @@ impl<'a> GenerationReader<'a> {
         rows.map(Chosen::Rows)
     }
 
-    /// The places of the series that satisfy all matchers, as [`GenerationReader::select`] finds them, from the cache where they are
-    /// there.
+    /// Returns the positions of the series that satisfy all matchers. This is a cached [`GenerationReader::select`].
     pub(crate) fn places(&self, matchers: &[Matcher]) -> Result<Arc<RoaringBitmap>, Error> {
         self.cache.places(self.chosen(Kind::Places, matchers), || self.select(matchers))
     }

@@ -176,7 +176,7 @@ pub(super) fn fence_lost(
     manifest.retain(|_, of_window| !of_window.is_empty());
 }
 
-/// Whether one of these shards may be answered from a file: it is not fenced, and has something in it that counts.
+/// Returns whether any unfenced shard has a live generation that may be in the file.
 fn serves(file: &Broken, handles: &[Arc<ShardHandle>]) -> bool {
     handles.iter().any(|handle| {
         let state = handle.state.read();
@@ -184,13 +184,13 @@ fn serves(file: &Broken, handles: &[Arc<ShardHandle>]) -> bool {
     })
 }
 
-/// Whether anything of a shard's generation, or its manifest entry, may have been in a file.
+/// Returns whether the file's key range overlaps a shard's generation or its manifest entry.
 fn may_have(file: &Broken, shard: ShardId, of: Generation) -> bool {
     let listed = keys::manifest_entry(of, shard);
     overlaps(file, &keys::shard(of, shard)) || (file.first <= listed && listed <= file.last)
 }
 
-/// Whether anything with a prefix may have been in a file.
+/// Returns whether the file's key range overlaps a prefix.
 fn overlaps(file: &Broken, prefix: &[u8]) -> bool {
     prefix <= file.last.as_slice() && keys::after(prefix) > file.first
 }

@@ -169,9 +169,9 @@ impl LostFiles {
     }
 }
 
-/// Whether a shard's generation went along with files of the first level. What RocksDB writes out of its memory
-/// says only what is removed, and reaches far: where such a file is gone, most of what lies between its keys is
-/// still there. So that is read, as far as there is `room` for its records.
+/// Returns whether a generation was lost with level 0 files. RocksDB's own flushes hold only deletions and span wide key
+/// ranges, so most data in a lost file's range is still intact. The generation is therefore verified by reading it, if its
+/// record count fits the budget in `room`.
 pub(crate) fn went_along(
     core: &StoreCore,
     lost: &LostFiles,
@@ -180,7 +180,7 @@ pub(crate) fn went_along(
     room: &mut u64,
 ) -> bool {
     let of = listed.generation(window_ms);
-    // A manifest entry that had been removed is seen again, of what may have been lost before.
+    // A deleted manifest entry can reappear for a generation that was lost earlier.
     if !lost.touches(shard, of) && !lost.doubts(&keys::manifest_entry(of, shard)) {
         return false;
     }
@@ -190,8 +190,8 @@ pub(crate) fn went_along(
     !check::is_whole(&core.rocks, core.config.window_ms, shard, (window_ms, listed))
 }
 
-/// Removes the manifest entries of what is fenced, which the manifest copy has: only what has none is fenced with
-/// the next start.
+/// Deletes the manifest entries of fenced generations, which the ledger still lists. The next start fences only generations
+/// without a manifest entry.
 pub(crate) fn remove_lost_manifest_entries(core: &StoreCore) -> Result<(), Error> {
     let mut batch = core.rocks.batch();
     for handle in core.shards.all() {
@@ -202,7 +202,7 @@ pub(crate) fn remove_lost_manifest_entries(core: &StoreCore) -> Result<(), Error
     if batch.is_empty() { Ok(()) } else { Ok(core.rocks.write(batch, true)?) }
 }
 
-/// Ends what [`LostFiles::unlist`] has begun, once everything is fenced and the manifest copy has it.
+/// Completes [`LostFiles::unlist`]. Call this after all lost data is fenced and the ledger is written.
 pub(crate) fn settle(core: &StoreCore, lost: &LostFiles) -> Result<(), Error> {
     if !lost.is_empty() {
         remove_lost_manifest_entries(core)?;

@@ -1,9 +1,8 @@
-//! Rows that cannot be read: their family is rewritten without the files that are in the way. RocksDB keeps a damaged
-//! file, so that a copy could never be put in place beside it.
+//! Repairs the `state` column family by rewriting it without its corrupt files. RocksDB never drops a corrupt file, which
+//! would prevent installing a new copy of a shard in its key range.
 //!
-//! Rows of shards that are fenced may be left out, as the manifest copy names those shards and has their epochs:
-//! without rows they stay fenced. Nothing is guessed of any other shard: as long as rows of one cannot be read, all
-//! stays as it is.
+//! The rows of fenced shards can be omitted: the ledger lists those shards with their epochs, so they stay fenced. If the
+//! rows of any other shard are unreadable, nothing is changed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,7 +15,6 @@ use crate::error::Error;
 use crate::store_core::StoreCore;
 use crate::window::keys::{self, Row};
 
-/// What becomes of a shard's rows.
 enum RowRecovery {
     Copied,
     LeftOut,
@@ -25,8 +23,7 @@ enum RowRecovery {
 /// Rewrites the `state` column family. The caller holds the flush and row locks and has just written the ledger.
 ///
 /// # Errors
-/// [`Error::Corrupt`] where rows of a shard that is not fenced cannot be read; the disk's failure. Nothing has changed
-/// then.
+/// [`Error::Corrupt`] if the rows of an unfenced shard are unreadable, or an I/O error. Nothing is changed in either case.
 pub(super) fn rewrite_rows(core: &StoreCore) -> Result<(), Error> {
     let mut copied = Vec::new();
     let mut left_out = 0_usize;
@@ -54,7 +51,7 @@ pub(super) fn rewrite_rows(core: &StoreCore) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether a shard's rows can be had.
+/// Decides whether a shard's rows are copied or omitted.
 fn row_recovery(core: &StoreCore, shard: ShardId, is_fenced: bool) -> Result<RowRecovery, Error> {
     let prefix = keys::state(shard);
     let mut has_own = false;
@@ -82,7 +79,7 @@ fn copy_rows(core: &StoreCore, shard: ShardId, fresh: &mut Fresh<'_>) -> Result<
     })
 }
 
-/// Shards that are not here and have something on disk, which must not be taken for that of a new copy of a shard.
+/// Returns the removed shards that still have data on disk, which must not be mistaken for the data of a new copy.
 fn void_shards(core: &StoreCore) -> Result<BTreeSet<ShardId>, Error> {
     let mut known: BTreeSet<Vec<u8>> = BTreeSet::new();
     for handle in core.handles() {
@@ -96,12 +93,12 @@ fn void_shards(core: &StoreCore) -> Result<BTreeSet<ShardId>, Error> {
     }
     let mut found: BTreeSet<ShardId> = match core.read_manifest(&known) {
         Ok(manifest) => manifest.live.into_keys().collect(),
-        // Nothing is known of any window: then there is none that counts.
+        // No generation is known, so the unreadable entries cannot belong to a live one.
         Err(error) if error.is_damage() && known.is_empty() => BTreeSet::new(),
         Err(error) => return Err(error),
     };
     let mut cursor = core.rocks.cursor(keys::STATE, &[], &[0xff; 8])?;
-    // It ends where it cannot go on; manifest entries say the rest.
+    // The scan stops at unreadable data. The manifest entries cover the remaining shards.
     while let Some(id) = cursor.item().and_then(|(key, _)| key.first_chunk::<4>()).copied() {
         let shard = ShardId(u32::from_be_bytes(id));
         found.insert(shard);
@@ -111,12 +108,12 @@ fn void_shards(core: &StoreCore) -> Result<BTreeSet<ShardId>, Error> {
     Ok(found)
 }
 
-/// Keeps the files of the family aside, as far as they are there: what is left out may be wanted yet.
+/// Preserves the column family's remaining files in `lost`, in case the omitted rows are needed later.
 fn keep_files(core: &StoreCore, lost: &Path) {
     for (path, _) in core.rocks.paths(keys::STATE).unwrap_or_default() {
         keep_aside(&path, lost);
     }
 }
 
-/// What to do where memory has what the disk has not.
+/// The remedy for rows that are intact in memory but lost on disk.
 const RESTART: &str = "though memory has them: restart this data node, which fences the shard and has it copied again from another replica";

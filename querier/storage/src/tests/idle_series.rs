@@ -25,7 +25,7 @@ fn idle_series_are_forgotten_and_come_back_under_a_new_id() {
     assert_eq!(node.select(&[Matcher::equal("instance", "7")])[0].1.floats, [1.0, 2.0]);
 }
 
-/// A store with series `old` of a window that is written out, and `new` of one so many windows later.
+/// Returns a store with the series `old` in a flushed window and the series `new` in a window that is `windows` later.
 fn renewed(windows: i64, memory_limit_bytes: u64) -> Node {
     let node = Node::with(|config| config.memory_limit_bytes = memory_limit_bytes);
     let write = |name: &str, t_ms| {
@@ -42,7 +42,7 @@ fn renewed(windows: i64, memory_limit_bytes: u64) -> Node {
 fn series_that_the_data_has_left_behind_are_forgotten_before_the_clock_says_so() {
     for (windows, left) in [(0, 101), (1, 101), (2, 51), (5, 51)] {
         let node = renewed(windows, u64::MAX);
-        // A minute later by the clock.
+        // Advance the clock by one minute.
         node.store().maintain(NOW + 60_000).unwrap();
         node.append(0, batch(vec![series("next", 1, &[(T0, 1.0)])]), NOW + 60_000);
         assert_eq!(node.store().series_in(ShardId(0)), left, "{windows} windows");
@@ -54,7 +54,7 @@ fn series_that_the_data_has_left_behind_are_forgotten_before_the_clock_says_so()
 fn a_series_that_came_back_is_not_forgotten() {
     let node = renewed(5, u64::MAX);
     node.store().maintain(NOW + 60_000).unwrap();
-    // Found idle, but in use again when its turn comes.
+    // The series was found idle, but is written again before its eviction.
     node.append(0, batch(vec![series("old", 7, &[(T0, 2.0)])]), NOW + 60_000);
     node.append(0, batch(vec![series("next", 1, &[(T0, 1.0)])]), NOW + 60_000);
     assert_eq!(node.store().series_in(ShardId(0)), 52);
@@ -75,7 +75,7 @@ fn short_memory_forgets_series_that_are_written_out_and_not_in_use() {
     assert_eq!(after(300_000), 1);
 }
 
-/// Series alone fill memory, so that nothing is taken: once they are idle, the primary forgets them all the same.
+/// The primary evicts idle series even if they fill memory and all writes are rejected.
 #[test]
 fn room_is_made_where_series_that_nobody_uses_fill_memory() {
     let node = Node::with(|config| config.memory_limit_bytes = 1 << 20);

@@ -26,9 +26,9 @@ fn windows_past_retention_are_dropped_whole() {
 
 #[test]
 fn memory_is_bounded_by_early_flushes_and_then_by_refusing() {
-    // Too little to be spilled, which would make room too.
+    // The memtables are too small to be spilled, which would also free memory.
     let node = Node::with(|config| config.memory_limit_bytes = 512 << 10);
-    // Values without a pattern, since a constant would take next to no memory.
+    // Use irregular values, because a constant compresses to almost nothing.
     let value = |round: i64, n: u32| (f64::from(n) + round as f64 * 0.7).sin();
     let wide =
         |round: i64| batch((0..500).map(|n| series("a", n, &[(T0 + round, value(round, n))])).collect());

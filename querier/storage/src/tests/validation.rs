@@ -47,8 +47,7 @@ fn a_batch_that_contradicts_itself_changes_nothing() {
     let store = node.store();
     let mut bytes = batch(vec![series("good", 1, &[(T0, 1.0)])]).encode();
     let bad = batch(vec![series("bad", 1, &[(T0, 1.0)])]).encode();
-    // Both series in one batch, the second one under a fingerprint that its labels do not have: behind the version, the
-    // kind of the item and the flags.
+    // Put both series in one batch and give the second a wrong fingerprint, which follows the version, item kind and flags.
     bytes.pop();
     let at = bytes.len() + 2;
     bytes.extend_from_slice(&bad[1..]);
@@ -58,7 +57,7 @@ fn a_batch_that_contradicts_itself_changes_nothing() {
     let error = store.validate(ShardId(0), &Tenant::default(), view, NOW).unwrap_err();
     assert!(matches!(&error, Error::Invalid(why) if why.contains("fingerprint")), "{error}");
     assert_eq!((store.stats().series, node.all().len()), (0, 0));
-    // The labels of a known series are not looked at: its fingerprint says which one is meant.
+    // The labels of a known series are ignored, because its fingerprint identifies it.
     node.write(0, batch(vec![series("good", 1, &[(T0, 1.0)])]));
     assert_eq!(floats(&node.all()[&labels("good", 1)]), [(T0, 1.0)]);
 }

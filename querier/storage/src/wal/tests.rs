@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::*;
 use lossy_files::LossyFiles;
 
-/// Remembers what was applied.
+/// Records the applied entries.
 #[derive(Clone, Default)]
 struct RecordingApplier(Arc<Mutex<Vec<Entry>>>);
 

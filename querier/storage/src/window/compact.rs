@@ -1,11 +1,11 @@
-//! Merging windows that are over into longer ones, so that a query over much time reads few indexes and few blocks.
+//! Compacts finished windows into longer ones, so that a long-range query reads few indexes and blocks.
 //!
-//! A merge reads the generations of some neighbouring windows, writes one generation that goes over all of them, and
-//! makes it count with one manifest entry for each shard, which says what it replaces. What was replaced goes when
-//! nobody reads it any more; opening the store removes what a crash has left of it. Writing goes on meanwhile: data
-//! that comes late is a generation behind the merged one, and joins it with a later merge.
+//! A compaction reads the generations of adjacent windows and writes one generation that covers them all. It commits with
+//! one manifest entry per shard, which lists the replaced generations. These are removed after their last reader has
+//! finished, or at startup after a crash. Writes continue during a compaction: late data becomes a newer generation, which a
+//! later compaction includes.
 //!
-//! What is written of each signal is in `compact` of its own folder.
+//! Each signal's directory has a `compact` module that writes its data.
 
 mod build;
 mod files;
@@ -34,7 +34,7 @@ use obsolete::ObsoleteGenerations;
 pub(crate) use plan::ShardSources;
 use plan::{CorruptRanges, Plan};
 
-/// Told of bytes that a merge has written, it waits as it likes, and answers whether the merge goes on.
+/// Throttling callback. It receives the bytes that a compaction has written, may sleep, and returns `false` to cancel.
 pub(crate) type Pace<'p> = &'p dyn Fn(u64) -> bool;
 
 /// Compacts windows, purges deleted data, and removes the generations that this replaces.
@@ -114,7 +114,7 @@ impl Compactor {
                     self.bytes.fetch_add(bytes, Ordering::Relaxed);
                 }
                 Ok(None) => {}
-                // What is damaged stays as it is, and the rest is merged.
+                // Skip the corrupt range and compact the rest.
                 Err(error) if error.is_damage() => {
                     tracing::error!(%error, from = moment(plan.start_ms), "windows are damaged and not merged");
                     self.corrupt_ranges.lock().insert((plan.class, plan.start_ms, plan.windows));
@@ -127,7 +127,7 @@ impl Compactor {
         self.waiting.store(0, Ordering::Relaxed);
         retire_tombstones(&self.core, now_ms)?;
         if forced {
-            // RocksDB's log goes once every family's part of it is in sorted files.
+            // RocksDB deletes its own WAL after every column family is flushed.
             keys::FAMILIES.iter().try_for_each(|family| self.core.rocks.flush(family.name))?;
         }
         damaged.map_or(Ok(report), Err)
@@ -154,9 +154,9 @@ impl Compactor {
         Ok(report)
     }
 
-    /// Answers the bytes written, or `None` where the shards have changed meanwhile.
+    /// Runs one compaction. Returns the bytes written, or `None` if the shards have changed since planning.
     fn merge_one(&self, plan: &Plan, pace: Pace<'_>) -> Result<Option<u64>, Error> {
-        // Under a number behind those of its sources; what is written out from now on comes behind it.
+        // The generation number is higher than those of the sources and lower than those of later flushes.
         let number = {
             let _no_flush = self.core.locks.flush();
             if !self.is_current(plan) || !self.is_first(plan) {
@@ -165,7 +165,7 @@ impl Compactor {
             self.core.next_generation(plan.start_ms)
         };
         let of = Generation { class: plan.class, window_ms: plan.start_ms, number };
-        // Keeps what is read from being removed.
+        // Prevents the removal of the sources.
         let _reading = self.obsolete.guard();
         let built = Builder::new(&self.core, &self.writes_dense, plan, of, pace)?.build()?;
         let _no_flush = self.core.locks.flush();
@@ -175,7 +175,7 @@ impl Compactor {
         self.adopt(plan, built).map(Some)
     }
 
-    /// Whether the shards still have all of what a plan reads.
+    /// Returns whether the shards still have all sources of a plan.
     fn is_current(&self, plan: &Plan) -> bool {
         plan.parts.iter().all(|part| {
             let same =
@@ -188,7 +188,8 @@ impl Compactor {
         })
     }
 
-    /// Whether nothing came to the window that a merge begins with since it was planned: the merge would come behind it.
+    /// Returns whether no generation was added to the plan's first window since planning. The output would wrongly sort
+    /// after such a generation.
     fn is_first(&self, plan: &Plan) -> bool {
         plan.parts.iter().all(|part| {
             let state = part.handle.state.read();
@@ -199,7 +200,7 @@ impl Compactor {
         })
     }
 
-    /// Makes a merge count. While nothing is flushed or installed.
+    /// Commits a compaction. The caller holds the flush lock.
     fn adopt(&self, plan: &Plan, built: Built<'_>) -> Result<u64, Error> {
         let Built { index, data, manifest, duplicates, deleted } = built;
         let bytes = index.ingest()? + data.ingest()?;
@@ -228,7 +229,7 @@ impl Compactor {
 
     /// Deletes obsolete generations that have no readers left.
     pub(crate) fn remove_obsolete(&self) -> Result<(), Error> {
-        // A shard that is being installed has data before it is seen.
+        // Exclude snapshot installation, which writes a shard's data before the shard is visible.
         let _no_install = self.core.locks.flush();
         if self.core.locks.is_pinned() {
             return Ok(());
@@ -236,7 +237,7 @@ impl Compactor {
         while let Some(replaced) = self.obsolete.pop() {
             let mut parts: BTreeMap<Generation, Vec<ShardId>> = BTreeMap::new();
             for (of, handle) in replaced {
-                // A shard that was dropped since is erased, and may have come back with data of its own.
+                // A shard that was dropped is already erased, and may have been recreated with new data.
                 if self.core.find(handle.id).is_some_and(|found| Arc::ptr_eq(&found, &handle)) {
                     parts.entry(of).or_default().push(handle.id);
                 }

@@ -1,4 +1,4 @@
-//! Forgetting deletes that hide nothing any more.
+//! Removes tombstones that no longer hide any data.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use crate::store_core::StoreCore;
 use crate::window::keys;
 
 impl Shard {
-    /// Whether a delete may still hide something: all from before it is on disk once the log's begin is behind it, and
-    /// then every generation of its time must have it carried out.
+    /// Returns whether a tombstone may still hide data. All older data is on disk after the WAL base has passed the
+    /// tombstone. From then on, it is needed until it has been applied to every generation in its time range.
     ///
-    /// Generations that are `lost` may come back with a file that is restored.
+    /// The `lost` generations also count, because restoring a file can bring them back.
     fn needs(&self, tombstone: &Tombstone, window_len_ms: i64, lost: &[(i64, ManifestEntry)]) -> bool {
         let hides = |window_ms: i64, listed: &ManifestEntry| {
             let span_ms = window_len_ms.saturating_mul(i64::from(listed.windows));
@@ -27,8 +27,8 @@ impl Shard {
     }
 }
 
-/// Forgets the deletes that hide nothing any more, and pins of which the time is sampled or past retention. Whoever reads
-/// has taken note of them before.
+/// Removes tombstones that hide nothing, and pins whose time range is sampled or past retention. Running readers already
+/// hold their own references.
 pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Error> {
     let _no_flush = core.locks.flush();
     let _in_order = core.rows.lock();
@@ -46,7 +46,7 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
             };
             let first_ms = shard.first_window();
             for one in shard.tombstones.iter().filter(|one| !needed(one)) {
-                // The last one says from when on traces are still to be sampled, as long as there may be older ones.
+                // Keep the last sampling tombstone while older traces may exist: it records where sampling resumes.
                 let has_older = first_ms.is_some_and(|first_ms| first_ms <= one.deletion.end_ms);
                 match has_older && shard.tombstones.is_last_sample(one) {
                     false => retired.push(one.seq),

@@ -15,7 +15,7 @@ fn everything_acknowledged_survives_a_power_cut() {
                 acknowledged.push(entry(shard, seq));
             }
         }
-        // Submitted, and perhaps on its way when the power goes.
+        // These entries are submitted and may be in flight at the power loss.
         let _in_flight: Vec<_> = (101..120).map(|seq| log.append(vec![entry(0, seq)])).collect();
         let after = files.power_cut(keep);
         drop(log);
@@ -100,7 +100,7 @@ fn a_cut_outlives_the_first_of_the_entries_that_it_undoes() {
     log.append_and_wait(vec![entry(0, 2), entry(1, 10)]).unwrap();
     log.control(Kind::Cut, ShardId(0), Position { seq: Seq(0), epoch: Epoch(2) }).unwrap();
     log.append_and_wait(vec![Entry { epoch: Epoch(2), ..entry(0, 1) }]).unwrap();
-    // The undone entry 1 needs no segment any more; the undone entry 2 lies in one that shard 1 needs.
+    // The truncated entry 1 no longer pins a segment. The truncated entry 2 is in a segment that shard 1 needs.
     let done = |shard| Some(Seq(if shard == ShardId(1) { 9 } else { 0 }));
     assert!(log.trim(0, &done, &|_| None).unwrap().removed > 0);
     drop(log);

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::error::Error;
 use crate::wal::files::{Files, LogFile};
 
-/// Files in memory; a power cut takes away bytes that were not synced and names whose directory was not synced.
+/// In-memory files. A power loss discards unsynced bytes and files whose directory was not synced.
 #[derive(Clone, Default)]
 pub(crate) struct LossyFiles {
     pub(super) disk: Arc<Mutex<Disk>>,
@@ -18,10 +18,10 @@ pub(crate) struct LossyFiles {
 #[derive(Default)]
 pub(super) struct Disk {
     pub(super) files: BTreeMap<PathBuf, Contents>,
-    /// Names that are durable.
+    /// The paths whose directory entries are durable.
     named: BTreeSet<PathBuf>,
     off: bool,
-    /// How long a file can get.
+    /// The maximum file size in bytes.
     pub(super) room: Option<usize>,
     /// Every fsync fails as on Linux: the dirty bytes stay readable, but are never written.
     pub(super) fails_sync: bool,
@@ -43,7 +43,7 @@ impl Contents {
 }
 
 impl LossyFiles {
-    /// What is left after the power went: of each file's unsynced bytes the first `keep`.
+    /// Returns the state after a power loss, in which each file keeps the first `keep` of its unsynced bytes.
     pub(crate) fn power_cut(&self, keep: usize) -> Self {
         let mut disk = self.disk.lock();
         disk.off = true;
@@ -58,7 +58,7 @@ impl LossyFiles {
         Self { disk: Arc::new(Mutex::new(Disk { files, named, ..Disk::default() })) }
     }
 
-    /// Changes a byte of the only file, or of the first one.
+    /// Corrupts a byte of the first file.
     pub(crate) fn flip(&self, at: usize) {
         let mut disk = self.disk.lock();
         let contents = disk.files.values_mut().next().unwrap();

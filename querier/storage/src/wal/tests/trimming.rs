@@ -50,7 +50,7 @@ fn no_segment_is_removed_twice_by_two_who_trim_at_once() {
     (1..=40).for_each(|seq| log.append_and_wait(vec![entry(0, seq)]).unwrap());
     let closed = log.shared.closed_segments().len();
     let done = |_| Some(Seq(40));
-    // The other one is done while this one still asks.
+    // A second trim runs to completion inside the first trim's callback.
     let other = |shard| {
         assert_eq!(log.trim(0, &done, &|_| None).unwrap().removed, closed);
         done(shard)

@@ -12,34 +12,34 @@ use crate::store_core::StoreCore;
 use crate::window::keys::{self, Generation};
 use crate::window::manifest::generations_of;
 
-/// What was replaced and waits for its readers.
+/// Queue of replaced generations that may still have readers.
 #[derive(Default)]
 pub(crate) struct ObsoleteGenerations {
-    /// What readers hold that begin now.
+    /// The guard that new readers receive.
     current: Mutex<Arc<()>>,
     waiting: Mutex<VecDeque<Batch>>,
 }
 
-/// What was replaced together.
+/// The generations that one compaction replaced.
 struct Batch {
-    /// Held by those that began before.
+    /// Held by the readers that started before the replacement.
     guard: Arc<()>,
     parts: Vec<(Generation, Arc<ShardHandle>)>,
 }
 
 impl ObsoleteGenerations {
-    /// To be held by whoever reads, from before it looks which generations there are.
+    /// Returns a read guard. Acquire it before reading a shard's manifest.
     pub(crate) fn guard(&self) -> Arc<()> {
         Arc::clone(&self.current.lock())
     }
 
-    /// Takes generations that no reader finds from now on.
+    /// Queues generations that are no longer in any manifest that a new reader can see.
     pub(crate) fn push(&self, parts: Vec<(Generation, Arc<ShardHandle>)>) {
         let guard = std::mem::take(&mut *self.current.lock());
         self.waiting.lock().push_back(Batch { guard, parts });
     }
 
-    /// What nobody can be reading and was replaced first: a reader may read all that was replaced after it began.
+    /// Removes the oldest batch if it has no readers. Order matters: a reader can read any batch replaced after it started.
     pub(super) fn pop(&self) -> Option<Vec<(Generation, Arc<ShardHandle>)>> {
         let mut waiting = self.waiting.lock();
         let is_free = waiting.front().is_some_and(|batch| Arc::strong_count(&batch.guard) == 1);
@@ -56,8 +56,8 @@ pub(super) fn used_generations(core: &StoreCore) -> HashSet<Generation> {
     used
 }
 
-/// Removes what shards have in generations: whole files where no shard has anything else in them. The manifest
-/// entries go first, as an index without manifest entries is removed when the store is opened.
+/// Deletes the shards' data in the given generations, as whole files if a generation is not in `used`. Manifest entries are
+/// deleted first, because startup removes an index that has no manifest entry.
 pub(crate) fn remove_parts(
     core: &StoreCore,
     parts: &BTreeMap<Generation, Vec<ShardId>>,

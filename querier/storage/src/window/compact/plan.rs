@@ -1,4 +1,4 @@
-//! Which windows are merged, and when.
+//! Chooses the windows to compact.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -14,35 +14,35 @@ use crate::store_core::StoreCore;
 use crate::window::keys;
 use crate::window::source::GenerationSource;
 
-/// Generations of a shard that are merged at once at most; what is left over comes with the next merge.
+/// Maximum source generations per shard. The next compaction handles the rest.
 const MAX_SOURCES: usize = 256;
-/// Late generations beside a merged one are taken in when there are so many of them …
+/// A compacted window is compacted again if it has this many late generations.
 const LATE_GENERATIONS: usize = 8;
-/// … or when they have at least this part of its samples.
+/// It is also compacted again if its late generations have at least its record count divided by this value.
 const LATE_PART: u64 = 8;
 
-/// Generations: start of the window and manifest entry, in the order of the log.
+/// The window start and manifest entry of each source generation, in WAL order.
 pub(super) type Sources = Vec<(i64, ManifestEntry)>;
 
 /// Class, start time and window count of each compaction that found corruption. It is not retried until a restart.
 pub(super) type CorruptRanges = Mutex<HashSet<(u8, i64, u16)>>;
 
-/// What a merge reads of a shard.
+/// The input of a compaction from one shard.
 pub(crate) struct ShardSources {
     pub(crate) handle: Arc<ShardHandle>,
     pub(crate) sources: Sources,
-    /// What was deleted by entries before the base: none of it goes into the merge.
+    /// Tombstones up to the shard's WAL base. The compaction omits the data that they hide.
     pub(crate) deletes: Vec<Arc<Tombstone>>,
 }
 
 impl ShardSources {
-    /// The entry up to which deletes are carried out in the merge.
+    /// Returns the last WAL entry whose tombstone the compaction applies.
     pub(super) fn deleted(&self) -> Seq {
         let before = self.sources.iter().map(|(_, listed)| listed.deleted);
         before.chain(self.deletes.last().map(|one| one.seq)).max().unwrap_or_default()
     }
 
-    /// Whoever has something in the sources.
+    /// Returns the tenants that have data in the sources.
     pub(crate) fn tenants(&self, source: &dyn GenerationSource) -> Result<BTreeSet<Tenant>, Error> {
         let mut tenants = BTreeSet::new();
         for (window_ms, listed) in &self.sources {
@@ -60,36 +60,36 @@ impl ShardSources {
     }
 }
 
-/// A merge.
+/// A planned compaction.
 pub(crate) struct Plan {
     /// The number of the retention class.
     pub(super) class: u8,
-    /// Where it starts, in milliseconds.
+    /// The start of the first window, in milliseconds.
     pub(crate) start_ms: i64,
-    /// Over how many windows it goes.
+    /// The number of windows covered.
     pub(crate) windows: u16,
     pub(super) parts: Vec<ShardSources>,
-    /// The clock by which log records are past.
+    /// The time against which log retention rules are evaluated.
     pub(crate) now_ms: i64,
 }
 
 impl Plan {
-    /// Where it ends, in milliseconds.
+    /// Returns the end of the last window, in milliseconds.
     pub(crate) fn end_ms(&self, window_len_ms: i64) -> i64 {
         self.start_ms.saturating_add(window_len_ms.saturating_mul(i64::from(self.windows)))
     }
 
-    /// Where a window stands among the merged ones.
+    /// Returns the index of a window within the compacted range.
     pub(crate) fn place(&self, window_ms: i64, window_len_ms: i64) -> usize {
         usize::try_from((window_ms - self.start_ms) / window_len_ms.max(1)).unwrap_or(0)
     }
 }
 
-/// What is to be merged at this time, longest first, then oldest first. Forced, that is everything that can be, but
-/// not over more time than is over.
+/// Returns the compactions that are due, longest first, then oldest first. If `forced`, returns every possible compaction,
+/// but a range that has not ended is compacted only at the shortest length.
 pub(super) fn merge_plans(core: &StoreCore, corrupt: &CorruptRanges, now_ms: i64, forced: bool) -> Vec<Plan> {
     let mut plans = Vec::new();
-    // Of a time that a longer merge takes, a shorter one would be done in vain.
+    // Skip shorter compactions within the range of a longer one.
     let mut taken: Vec<(u8, i64, i64)> = Vec::new();
     let mut lengths = core.config.merge_windows.clone();
     lengths.sort_unstable_by(|a, b| b.cmp(a));
@@ -97,7 +97,7 @@ pub(super) fn merge_plans(core: &StoreCore, corrupt: &CorruptRanges, now_ms: i64
         let span_ms = core.config.window_ms.saturating_mul(i64::from(windows));
         let is_last = nth + 1 == lengths.len();
         for ((class, start_ms), parts) in by_span(core, windows, span_ms) {
-            // Windows are dropped whole.
+            // Retention drops whole generations, so their length must be small relative to the retention period.
             if core.classes.keep_ms(class).is_some_and(|keep_ms| span_ms > keep_ms / 4) {
                 continue;
             }
@@ -116,7 +116,8 @@ pub(super) fn merge_plans(core: &StoreCore, corrupt: &CorruptRanges, now_ms: i64
     plans
 }
 
-/// What each shard has more than once in spans of so many windows of a class, and nothing longer.
+/// Groups generations by retention class and range of `windows` windows. A shard is included if it has several generations
+/// in the range and none that is longer.
 fn by_span(core: &StoreCore, windows: u16, span_ms: i64) -> BTreeMap<(u8, i64), Vec<ShardSources>> {
     let mut spans: BTreeMap<(u8, i64), Vec<ShardSources>> = BTreeMap::new();
     for handle in core.handles() {
@@ -131,7 +132,7 @@ fn by_span(core: &StoreCore, windows: u16, span_ms: i64) -> BTreeMap<(u8, i64), 
                 for listed in manifest {
                     let of = of_shard.entry((listed.class, start_ms));
                     let (sources, fits) = of.or_insert_with(|| (Vec::new(), true));
-                    // Until the log's begin is behind them, a replay must know what each window has.
+                    // Until the WAL base has passed a generation, a replay needs each window's own manifest entry.
                     *fits &= listed.windows <= windows && listed.through <= shard.base.seq;
                     sources.push((*window_ms, *listed));
                 }
@@ -139,7 +140,7 @@ fn by_span(core: &StoreCore, windows: u16, span_ms: i64) -> BTreeMap<(u8, i64), 
             shard.tombstones.through(shard.base.seq)
         };
         for (place, (mut sources, fits)) in of_shard {
-            // A merge would fail over what is damaged, and would seem to hold what is lost.
+            // A compaction would fail on corrupt data, and its output would appear to include lost data.
             let (_, start_ms) = place;
             let is_whole = !core.damages.touches(handle.id, start_ms, start_ms.saturating_add(span_ms));
             if fits && is_whole && sources.len() > 1 {
@@ -152,7 +153,7 @@ fn by_span(core: &StoreCore, windows: u16, span_ms: i64) -> BTreeMap<(u8, i64), 
     spans
 }
 
-/// Whether a merge saves more than it costs.
+/// Returns whether a compaction saves more than it costs.
 fn is_worth_it(parts: &[ShardSources], windows: u16) -> bool {
     let (mut merged, mut late, mut most) = (0, 0, 0);
     for part in parts {
@@ -168,7 +169,7 @@ fn is_worth_it(parts: &[ShardSources], windows: u16) -> bool {
     most >= LATE_GENERATIONS || (most > 0 && late * LATE_PART >= merged)
 }
 
-/// All entries up to this one are in some generations, as far as they touch their windows.
+/// Returns the WAL entry up to which the sources contain all data of their windows.
 pub(super) fn through(sources: &[(i64, ManifestEntry)]) -> Seq {
     sources.iter().map(|(_, listed)| listed.through).max().unwrap_or_default()
 }

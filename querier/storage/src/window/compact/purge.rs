@@ -18,7 +18,7 @@ use crate::window::disk::GenerationReader;
 use crate::window::flush::{MAX_WINDOWS, decode_manifest_entry, encode_manifest_entry};
 use crate::window::keys;
 
-/// What has to be rewritten. Where deletes hide nothing in fact, the manifest entries are told so at once.
+/// Returns the generations to rewrite. If tombstones match no data, marks them as applied in the manifest entries instead.
 pub(super) fn clean_plans(core: &StoreCore, now_ms: i64) -> Result<Vec<Plan>, Error> {
     let mut plans: BTreeMap<(u8, i64, u16), Vec<ShardSources>> = BTreeMap::new();
     for handle in core.handles() {
@@ -44,8 +44,8 @@ pub(super) fn clean_plans(core: &StoreCore, now_ms: i64) -> Result<Vec<Plan>, Er
     Ok(plans.into_iter().map(plan).collect())
 }
 
-/// A shard's generations by class, start and number of windows that they go over, as far as deletes or rules for log
-/// records may hide something there.
+/// Returns the generations of a shard that tombstones or log retention rules may affect, grouped by retention class, start
+/// time and window count.
 fn to_clean(core: &StoreCore, handle: &Arc<ShardHandle>) -> Vec<((u8, i64, u16), ShardSources)> {
     let shard = handle.state.read();
     let base = shard.base.seq;
@@ -54,7 +54,7 @@ fn to_clean(core: &StoreCore, handle: &Arc<ShardHandle>) -> Vec<((u8, i64, u16),
     if deletes.is_empty() && !has_rules || shard.damage.is_some() {
         return Vec::new();
     }
-    // Late generations lie within a merged one: what overlaps is written together.
+    // Late generations overlap a compacted one. Overlapping generations are rewritten together.
     let mut spans: BTreeMap<u8, Vec<(i64, i64, Sources)>> = BTreeMap::new();
     for (window_ms, manifest) in &shard.manifest {
         for listed in manifest {
@@ -72,13 +72,13 @@ fn to_clean(core: &StoreCore, handle: &Arc<ShardHandle>) -> Vec<((u8, i64, u16),
     let window_ms = core.config.window_ms.max(1);
     let part = |class: u8, (start_ms, end_ms, sources): (i64, i64, Sources)| {
         let windows = u16::try_from((end_ms - start_ms) / window_ms).ok()?;
-        // As for any merge: a replay must know what each window has.
+        // Until the WAL base has passed a generation, a replay needs each window's own manifest entry.
         let is_settled = sources.iter().all(|(_, listed)| listed.through <= base);
         let is_hidden = |of: &(i64, ManifestEntry)| {
             applicable_tombstones(core, &deletes, of).next().is_some()
                 || has_rules && of.1.records[Signal::Logs] > 0
         };
-        // What is rewritten would fail over damage, and would seem to hold what is lost.
+        // A rewrite would fail on corrupt data, and its output would appear to include lost data.
         let is_whole = !core.damages.touches(handle.id, start_ms, end_ms);
         let may =
             is_settled && is_whole && u64::from(windows) <= MAX_WINDOWS && sources.iter().any(is_hidden);
@@ -93,7 +93,7 @@ fn generation_end_ms(core: &StoreCore, window_ms: i64, listed: &ManifestEntry) -
     window_ms.saturating_add(core.config.window_ms.saturating_mul(i64::from(listed.windows)))
 }
 
-/// The deletes that may hide something of a generation.
+/// Returns the tombstones that may hide data of a generation.
 fn applicable_tombstones<'a>(
     core: &StoreCore,
     deletes: &'a [Arc<Tombstone>],
@@ -104,7 +104,7 @@ fn applicable_tombstones<'a>(
     deletes.iter().filter(move |one| one.hides(after, from_ms, until_ms))
 }
 
-/// Whether any of the generations has a series or a stream of which something is deleted.
+/// Returns whether a tombstone matches a series, a stream or traces in any source generation.
 fn hides_anything(core: &StoreCore, part: &ShardSources) -> Result<bool, Error> {
     let (cache, bytes) = (ReadCache::new(0, 0), AtomicU64::new(0));
     for of in &part.sources {
@@ -133,9 +133,9 @@ fn hides_anything(core: &StoreCore, part: &ShardSources) -> Result<bool, Error> 
     Ok(false)
 }
 
-/// Notes in the manifest entries that deletes are carried out, where they hide nothing.
+/// Marks tombstones that match no data as applied in the manifest entries.
 fn carried_out(core: &StoreCore, part: &ShardSources) -> Result<(), Error> {
-    // Nothing else changes manifest entries meanwhile.
+    // The flush lock excludes other changes to manifest entries.
     let _no_flush = core.locks.flush();
     let (mut batch, mut changed) = (core.rocks.batch(), Vec::new());
     for (window_ms, old) in &part.sources {
@@ -155,7 +155,7 @@ fn carried_out(core: &StoreCore, part: &ShardSources) -> Result<(), Error> {
     let mut shard = part.handle.state.write();
     for (window_ms, listed) in changed {
         let manifest = shard.manifest.entry(window_ms).or_default();
-        // All classes that were written out together have the same number.
+        // Compare the class too: all classes of one flush share a generation number.
         let of = listed.generation(window_ms);
         manifest
             .iter_mut()
