@@ -1,7 +1,7 @@
 //! The proxy's front ends: the HTTP and gRPC APIs of Prometheus, Loki, Tempo and Jaeger.
 //!
-//! A handler in [`api`] parses a request, calls an entry point of `tricord_proxy_engine` and renders the result. Large results are
-//! rendered while they are sent. Admission, planning, scatter and merge belong to the engine.
+//! A handler in [`api`] parses a request, calls an entry point of `tricord_proxy_engine` and renders the result. Large results
+//! are rendered while they are sent. Admission, planning, scatter and merge belong to the engine.
 
 pub mod analysis;
 pub mod api;

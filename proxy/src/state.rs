@@ -12,23 +12,23 @@ use crate::config::Config;
 use crate::metrics::{Metrics, QueryLabels};
 use crate::status::ClusterStatus;
 
-/// How many may follow logs at once. Each asks data nodes once in a second, in turn with other queries.
+/// Maximum number of clients that tail logs. Each polls the data nodes once per second, through the admission queue.
 const MAX_TAILS: usize = 1000;
 
-/// What the proxy needs of the process around it.
+/// The process-wide services on which the proxy depends.
 #[derive(Clone)]
 pub struct Deps {
-    /// The cluster's map and the clients for its data nodes.
+    /// The shard map and the data node clients.
     pub cluster: Cluster,
-    /// Where it registers its metrics.
+    /// The registry for the proxy's metrics.
     pub metrics: tricord_runtime::Metrics,
-    /// The process' memory bound, of which queries and their answers may take a part.
+    /// The process's memory budget, of which queries and their results may use a share.
     pub memory: tricord_runtime::MemoryBudget,
-    /// The process' CPU scheduler, which all roles share.
+    /// The process's CPU scheduler, which all roles share.
     pub scheduler: tricord_runtime::FairScheduler,
 }
 
-/// The query proxy; clones are the same proxy.
+/// The query proxy. Clones share their state.
 #[derive(Clone)]
 pub struct Proxy(Arc<Inner>);
 
@@ -38,7 +38,7 @@ struct Inner {
     metrics: Metrics,
     status: ClusterStatus,
     started_ms: i64,
-    /// Room for those who follow logs.
+    /// One permit per client that tails logs.
     tails: Arc<Semaphore>,
     /// Reports whether the data node in this process has replayed its WAL. Unset if the process has no data node.
     replay_check: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
@@ -46,10 +46,10 @@ struct Inner {
 }
 
 impl Proxy {
-    /// A proxy over a cluster.
+    /// Creates a proxy and its query engine.
     ///
     /// # Errors
-    /// [`Error::BadData`] where a setting makes no sense.
+    /// [`Error::BadData`] if a setting is invalid.
     pub fn new(config: Config, deps: Deps) -> Result<Self, Error> {
         let engine =
             Engine::new(config.engine_settings()?, deps.cluster.clone(), &deps.metrics, &deps.memory);
@@ -65,10 +65,10 @@ impl Proxy {
         })))
     }
 
-    /// Whether queries can be answered: what they wait for, where not.
+    /// Checks whether the proxy can serve queries.
     ///
     /// # Errors
-    /// The reason, for people.
+    /// Describes what the proxy is waiting for.
     pub fn ready(&self) -> Result<(), String> {
         match self.scatter().cluster().map().shards.is_empty() {
             true => {
@@ -87,7 +87,7 @@ impl Proxy {
         self.0.replay_check.get().is_some_and(|is_replayed| !is_replayed())
     }
 
-    /// Sends fragments to data nodes.
+    /// Returns the component that sends fragments to data nodes.
     #[must_use]
     pub fn scatter(&self) -> &Scatter {
         self.engine().scatter()
@@ -111,7 +111,7 @@ impl Proxy {
         &self.0.config
     }
 
-    /// Refuses what is off unless it is enabled, in Prometheus' words.
+    /// Fails unless the admin API is enabled. The message begins like that of Prometheus.
     pub(crate) fn check_admin(&self) -> Result<(), Error> {
         if self.config().enable_admin_api {
             return Ok(());
@@ -120,7 +120,7 @@ impl Proxy {
         Err(Error::Unavailable(text.to_owned()))
     }
 
-    /// What metadata says of the cluster.
+    /// Returns the cache of the cluster status that the metadata group reports.
     pub(crate) fn cluster_status(&self) -> &ClusterStatus {
         &self.0.status
     }
@@ -129,10 +129,10 @@ impl Proxy {
         self.0.started_ms
     }
 
-    /// Room for one more who follows logs, until it is dropped.
+    /// Returns a permit that a client holds while it tails logs.
     ///
     /// # Errors
-    /// [`Error::Overloaded`] where there is none.
+    /// [`Error::Overloaded`] if [`MAX_TAILS`] clients are already tailing.
     pub(crate) fn acquire_tail_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
         self.0.tails.clone().try_acquire_owned().map_err(|_| Error::Overloaded {
             message: format!("{MAX_TAILS} clients follow logs already: come back later"),
@@ -140,7 +140,7 @@ impl Proxy {
         })
     }
 
-    /// Counts a query that ends now.
+    /// Records the outcome and duration of a query that ends now.
     pub(crate) fn count(&self, kind: &'static str, outcome: &'static str, started: Instant) {
         self.metrics().queries.get_or_create(&QueryLabels { kind, outcome }).inc();
         self.metrics().query_seconds.observe(started.elapsed().as_secs_f64());

@@ -8,18 +8,18 @@ use prost::Message;
 use tricord_model::SpanRecord;
 use tricord_proxy_engine::Error;
 
-/// Spans that share a resource. All messages are as they were received.
+/// Spans that share a resource. All messages keep the encoding in which they were received.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ResourceGroup {
     /// `opentelemetry.proto.resource.v1.Resource`
     pub(crate) resource: Bytes,
     /// Its `schema_url`.
     pub(crate) schema_url: String,
-    /// Its spans by their scopes.
+    /// The spans, grouped by scope.
     pub(crate) scopes: Vec<ScopeGroup>,
 }
 
-/// Spans that share a scope too.
+/// Spans that share a resource and a scope.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ScopeGroup {
     /// `opentelemetry.proto.common.v1.InstrumentationScope`
@@ -30,7 +30,7 @@ pub(crate) struct ScopeGroup {
     pub(crate) spans: Vec<Bytes>,
 }
 
-/// Spans as OTLP groups them: by resource, then by scope, in the order of their first span. Nothing is copied or decoded.
+/// Groups spans by resource and then by scope, in the order of each group's first span. Does not copy or decode messages.
 #[must_use]
 pub(crate) fn grouped(records: &[SpanRecord]) -> Vec<ResourceGroup> {
     let mut out: Vec<ResourceGroup> = Vec::new();
@@ -53,10 +53,10 @@ pub(crate) fn grouped(records: &[SpanRecord]) -> Vec<ResourceGroup> {
     out
 }
 
-/// Spans as OTLP groups them, decoded: a large trace takes many times as much memory so, see [`grouped`].
+/// As [`grouped`], but decodes the messages, which takes many times more memory for a large trace.
 ///
 /// # Errors
-/// [`Error::Internal`] where stored bytes are no OTLP.
+/// [`Error::Internal`] if a stored message is not valid OTLP.
 #[cfg(test)]
 pub(crate) fn resource_spans(
     records: &[SpanRecord],
@@ -78,10 +78,10 @@ pub(crate) fn resource_spans(
     grouped(records).into_iter().map(resource_spans).collect()
 }
 
-/// Reads a stored message.
+/// Decodes a stored message.
 ///
 /// # Errors
-/// [`Error::Internal`] where its bytes are no OTLP.
+/// [`Error::Internal`] if `bytes` is not a valid OTLP message.
 pub(crate) fn decode<M: Message + Default>(bytes: &Bytes) -> Result<M, Error> {
     M::decode(bytes.clone()).map_err(|error| Error::Internal(format!("a stored span is malformed: {error}")))
 }

@@ -12,13 +12,13 @@ use tricord_runtime::GaugeGuard;
 use crate::error::Error;
 use crate::metrics::Metrics;
 
-/// Lets queries in, a bounded number at a time.
+/// Limits the number of concurrent queries and queues the rest.
 #[derive(Clone)]
 pub struct AdmissionLimit(Arc<Inner>);
 
 struct Inner {
-    /// How many run at once. While others hold more than their part, a tenant may have its own part beyond that: at most so many
-    /// again run then.
+    /// Maximum number of running queries. While other tenants exceed their fair share, a tenant may use its own share beyond
+    /// this limit, up to a total of twice the limit.
     max_running: usize,
     max_waiting: usize,
     turns: Mutex<AdmissionQueue>,
@@ -30,7 +30,7 @@ struct AdmissionQueue {
     running: usize,
     waiting: usize,
     tenants: HashMap<String, TenantQueue>,
-    /// Tenants with queries that wait; the next turn is the first one's.
+    /// Tenants with waiting queries, in round-robin order.
     order: VecDeque<String>,
 }
 
@@ -41,12 +41,12 @@ struct TenantQueue {
     at_once: usize,
 }
 
-/// A query that waits, and is sent its permit.
+/// A queued query, which receives its permit through the channel.
 struct Waiter {
     go: oneshot::Sender<Permit>,
 }
 
-/// A query's permit; ends when dropped.
+/// Allows one query to run. Dropping the permit admits the next query.
 pub struct Permit {
     _running: GaugeGuard,
     turn: RunningSlot,
@@ -58,29 +58,29 @@ impl std::fmt::Debug for Permit {
     }
 }
 
-/// A place among those that run.
+/// One unit of the running counts, released on drop.
 struct RunningSlot {
     of: Arc<Inner>,
     tenant: String,
-    /// Whoever ends it gives the place to the next one himself.
+    /// Whether the drop skips dispatching, because the owner dispatches the next waiter itself.
     is_quiet: bool,
 }
 
 impl AdmissionQueue {
-    /// What each tenant may have at least: an equal part of all.
+    /// Returns a tenant's fair share: `max` divided by the number of active tenants, and at least 1.
     fn part(&self, max: usize) -> usize {
         let others = self.tenants.values().filter(|of| of.running > 0 || !of.waiting.is_empty()).count();
         (max / others.max(1)).max(1)
     }
 
-    /// Whether a tenant may run one more.
+    /// Returns whether `tenant` may start another query.
     fn has_room(&self, tenant: &str, max: usize) -> bool {
         let Some(of) = self.tenants.get(tenant) else { return self.running < max * 2 };
         let is_free = self.running < max || (self.running < max * 2 && of.running < self.part(max));
         is_free && of.running < of.at_once
     }
 
-    /// The next query that may run: the first one of the tenant whose turn it is.
+    /// Dequeues the oldest query of the next tenant that may start a query, and counts it as running.
     fn next(&mut self, max: usize) -> Option<(String, Waiter)> {
         for _ in 0..self.order.len() {
             let tenant = self.order.pop_front()?;
@@ -110,13 +110,13 @@ impl AdmissionQueue {
 }
 
 impl Inner {
-    /// Gives permits to those who wait, as long as there are some.
+    /// Sends permits to waiting queries until no more may start.
     fn dispatch_waiters(self: &Arc<Self>) {
         loop {
             let next = self.turns.lock().next(self.max_running);
             let Some((tenant, waiter)) = next else { return };
             if let Err(mut unwanted) = waiter.go.send(self.permit(tenant)) {
-                // Whoever waited has gone just now: the next round gives the place to another one.
+                // The waiter was just canceled. The next iteration gives the slot to another waiter.
                 unwanted.turn.is_quiet = true;
             }
         }
@@ -153,15 +153,15 @@ impl AdmissionLimit {
         Self(Arc::new(Inner { max_running: running.max(1), max_waiting: waiting, turns, metrics }))
     }
 
-    /// Waits for a permit. `at_once` is how many queries of the tenant may run.
+    /// Waits for a permit. `at_once` is the maximum number of concurrent queries of `tenant`.
     ///
     /// # Errors
-    /// [`Error::Overloaded`] when too many wait already, [`Error::Timeout`] at the deadline.
+    /// [`Error::Overloaded`] if the queue is full, or [`Error::Timeout`] at the deadline.
     pub async fn enter(&self, tenant: &str, at_once: usize, deadline: Instant) -> Result<Permit, Error> {
         let Some(mut waiting) = self.queue(tenant, at_once)? else {
             return Ok(self.0.permit(tenant.to_owned()));
         };
-        // What it may have meanwhile.
+        // A slot may be free by now.
         self.0.dispatch_waiters();
         let _queued = GaugeGuard::new(&self.0.metrics.queued);
         let left = deadline.saturating_duration_since(Instant::now());
@@ -172,7 +172,7 @@ impl AdmissionLimit {
         }
     }
 
-    /// Takes a place among those that run, or else among those that wait.
+    /// Takes a running slot and returns `None`, or queues the query and returns the receiver of its permit.
     fn queue(&self, tenant: &str, at_once: usize) -> Result<Option<oneshot::Receiver<Permit>>, Error> {
         let Inner { max_running, max_waiting, turns, metrics } = &*self.0;
         let mut turns = turns.lock();
@@ -185,7 +185,7 @@ impl AdmissionLimit {
         }
         turns.forget_those_who_left();
         turns.tenants.entry(tenant.to_owned()).or_default().at_once = at_once.max(1);
-        // Who fills the queue leaves others their part of it.
+        // If one tenant fills the queue, other tenants can still use their fair share of it.
         let part = turns.part(*max_waiting);
         let own = turns.tenants.get(tenant).map_or(0, |of| of.waiting.len());
         if turns.waiting >= *max_waiting
@@ -212,7 +212,7 @@ impl AdmissionLimit {
 }
 
 impl AdmissionQueue {
-    /// Lets go of queries whose callers wait no more.
+    /// Removes canceled queries from the queue.
     fn forget_those_who_left(&mut self) {
         let Self { tenants, waiting, order, .. } = self;
         let mut left = 0;

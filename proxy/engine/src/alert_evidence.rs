@@ -16,14 +16,14 @@ use crate::traceql::TraceQueryExecutor;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
-/// A trace that was found.
+/// Summary of a trace that matches an evidence query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FoundTrace {
-    /// The id, in hex digits.
+    /// The trace id in hexadecimal.
     pub id: String,
-    /// From its first start to its last end, in milliseconds.
+    /// Time from the earliest span start to the latest span end.
     pub duration_ms: u64,
-    /// What a query selects of the first span that it finds, by names without their scope.
+    /// The attributes that the query selects from the first matching span, keyed by unscoped name.
     pub attributes: BTreeMap<String, String>,
 }
 
@@ -42,7 +42,7 @@ impl From<TraceSummary> for FoundTrace {
     }
 }
 
-/// The newest traces that a query in TraceQL finds in a time, given in milliseconds.
+/// Returns the newest `limit` traces that match a TraceQL query within `time_ms`.
 ///
 /// # Errors
 /// As [`rules::promql`](crate::rules::promql).
@@ -66,7 +66,7 @@ pub async fn newest_traces(
     Ok(found.items.into_iter().map(FoundTrace::from).collect())
 }
 
-/// The newest lines that a query in LogQL finds in a time, given in milliseconds.
+/// Returns the newest `limit` lines that match a LogQL query within `time_ms`.
 ///
 /// # Errors
 /// As [`rules::promql`](crate::rules::promql).

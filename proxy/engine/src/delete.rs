@@ -1,6 +1,6 @@
 //! Sends a delete, or a pin of traces, to the primaries of all shards and waits until each has acknowledged it.
 //!
-//! `Cluster::call_primaries` tries again until the time is over: deleting twice deletes once.
+//! `Cluster::call_primaries` retries until the deadline, which is safe because deletes are idempotent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::scatter::shard_numbers;
 
-/// A delete that takes longer is given up.
+/// Upper limit on the timeout of a delete.
 const MAX_DELETE_TIME: Duration = Duration::from_secs(30);
 
-/// Deletes from all shards.
+/// Applies `deletion` on all shards.
 ///
 /// # Errors
-/// With the shards that did not acknowledge it, and why; on the others it is done.
+/// Names the shards that did not acknowledge the delete, and the reasons. The other shards have applied it.
 pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &Deletion) -> Result<(), Error> {
     let cluster = engine.scatter().cluster();
     let deadline = Instant::now() + engine.settings().query_timeout.min(MAX_DELETE_TIME);
@@ -42,8 +42,8 @@ pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &Deletion) -> Re
     if failed.is_empty() { Ok(()) } else { Err(refused(&failed)) }
 }
 
-/// A delete as the primaries get it. Unlike a write it waits for a node that is full: it is small, and no client repeats it
-/// automatically.
+/// The delete request to the primaries. Unlike a write, it waits for an overloaded node, because it is small and clients do not
+/// retry it automatically.
 struct Delete<'a> {
     tenant: &'a Tenant,
     deletion: Bytes,
@@ -64,11 +64,11 @@ impl PrimaryRequest for Delete<'_> {
     }
 }
 
-/// Names the shards with their reasons, each reason once.
+/// Returns an error that lists the failed shards, grouped by reason.
 fn refused(failed: &BTreeMap<ShardId, WireError>) -> Error {
     let mut reasons: BTreeMap<&str, Vec<ShardId>> = BTreeMap::new();
     for (shard, error) in failed {
-        // What a data node says about a shard begins with it.
+        // Data nodes prefix errors with the shard. Remove the prefix so that equal reasons form one group.
         let why = error.message.strip_prefix(&format!("shard {shard}: ")).unwrap_or(&error.message);
         reasons.entry(why).or_default().push(*shard);
     }

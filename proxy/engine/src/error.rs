@@ -6,50 +6,50 @@ use tricord_logql::metric::EvalError as LogqlEvalError;
 use tricord_promql::eval::{ErrorKind as EvalKind, EvalError};
 use tricord_wire::ErrorKind as WireKind;
 
-/// The words of Prometheus for a query that passes the bound on samples.
+/// The Prometheus error message for a query that exceeds the sample limit.
 pub(crate) const TOO_MANY_SAMPLES: &str =
     "query processing would load too many samples into memory in query execution";
-/// What helps then.
+/// The advice that follows [`TOO_MANY_SAMPLES`].
 pub(crate) const TOO_MANY_SAMPLES_HINT: &str = "ask for fewer series, a shorter range or a longer step, or raise the proxy's max_samples (a tenant's own limit: max-query-samples)";
 
 /// A query or request that failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The request is wrong and stays wrong.
+    /// The request is invalid, so a retry cannot succeed.
     #[error("{0}")]
     BadData(String),
-    /// These series or limits do not allow the query.
+    /// The query cannot be evaluated on the selected series, or exceeds a limit.
     #[error("{0}")]
     Execution(String),
     /// The series on the two sides of a LogQL binary operator cannot be matched.
     #[error("{0}")]
     LogqlMatching(String),
-    /// Time ran out.
+    /// The query timed out.
     #[error("{0}")]
     Timeout(String),
-    /// Nobody wants the answer any more.
+    /// The query was canceled.
     #[error("{0}")]
     Canceled(String),
-    /// A part of the data cannot be reached now.
+    /// Some of the data is currently unreachable.
     #[error("{0}")]
     Unavailable(String),
-    /// Too many queries at once.
+    /// A concurrency or memory limit is currently exhausted.
     #[error("{message}")]
     Overloaded {
-        /// Which bound, and how to raise it.
+        /// Names the limit and how to raise it.
         message: String,
-        /// When to come back.
+        /// How long the client should wait before it retries.
         retry_after: Duration,
     },
-    /// No such thing.
+    /// The requested resource does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// A bug or damaged data.
+    /// A bug or corrupt data.
     #[error("{0}")]
     Internal(String),
 }
 
-/// The classes of errors, as `errorType` names them.
+/// The values of `errorType` in the Prometheus API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
     /// `bad_data`
@@ -69,7 +69,7 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
-    /// The word in the answer's `errorType`.
+    /// Returns the value of the `errorType` field.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -85,7 +85,7 @@ impl ErrorKind {
 }
 
 impl Error {
-    /// The class of the error.
+    /// Returns the kind of the error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
@@ -99,13 +99,13 @@ impl Error {
         }
     }
 
-    /// Whether the same request may succeed later.
+    /// Returns whether the same request may succeed later.
     #[must_use]
     pub fn retryable(&self) -> bool {
         matches!(self, Self::Timeout(_) | Self::Unavailable(_) | Self::Overloaded { .. })
     }
 
-    /// A parameter that cannot be used, in Prometheus' words.
+    /// Creates the error for an invalid parameter, worded as in Prometheus.
     #[must_use]
     pub fn parameter(name: &str, why: impl std::fmt::Display) -> Self {
         Self::BadData(format!("invalid parameter \"{name}\": {why}"))
@@ -156,7 +156,7 @@ impl From<tricord_wire::Error> for Error {
             WireKind::Limit => Self::Execution(text),
             WireKind::Timeout => Self::Timeout(text),
             WireKind::Cancelled => Self::Canceled(text),
-            // Only writes meet an unknown series, and the ingester answers it with labels.
+            // Only writes can fail with an unknown series, which the ingester handles by sending the labels.
             WireKind::Corrupt | WireKind::Internal | WireKind::UnknownSeries => Self::Internal(text),
         }
     }
@@ -172,7 +172,7 @@ pub(crate) fn too_many_samples(limit: u64) -> Error {
     Error::Execution(format!("{TOO_MANY_SAMPLES}: more than {limit}; {TOO_MANY_SAMPLES_HINT}"))
 }
 
-/// The error at a query's deadline.
+/// Returns the error for a query that has exceeded its deadline.
 pub(crate) fn timed_out() -> Error {
     let text = "query timed out in query execution: ask for less, or raise the request's timeout and the proxy's \
                 query_timeout (a tenant's own limit: max-query-time)";

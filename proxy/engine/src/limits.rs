@@ -9,14 +9,14 @@ use tricord_routing::ShardMap;
 use crate::settings::Settings;
 use crate::tenants::Tenants;
 
-/// The bounds of one tenant's queries.
+/// The query limits that apply to a tenant or a set of tenants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TenantQueryLimits {
-    /// What each may read and hold.
+    /// Limits on the samples, series and bytes of one query.
     pub(crate) limits: QueryLimits,
-    /// The longest time for one.
+    /// Maximum duration of one query.
     pub(crate) timeout: Duration,
-    /// How many run at once.
+    /// Maximum number of concurrent queries.
     pub(crate) max_concurrent: usize,
 }
 
@@ -33,7 +33,7 @@ impl TenantQueryLimits {
         tenants.all().iter().map(of_tenant).reduce(Self::and).unwrap_or(defaults)
     }
 
-    /// With what is said of a tenant; 0 says nothing.
+    /// Applies a tenant's overrides. An override of 0 is ignored.
     fn overridden(self, by: &LimitOverrides) -> Self {
         let said = |limit: Option<u64>| limit.filter(|limit| *limit > 0);
         let limits = QueryLimits {
@@ -49,7 +49,7 @@ impl TenantQueryLimits {
         }
     }
 
-    /// What both allow.
+    /// Returns the lower value of each limit.
     fn and(self, other: Self) -> Self {
         let limits = QueryLimits {
             max_samples: self.limits.max_samples.min(other.limits.max_samples),

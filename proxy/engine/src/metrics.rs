@@ -5,33 +5,33 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use tricord_runtime::latency_histogram;
 
-/// The engine's metrics; clones share their counts.
+/// The engine's metrics. Clones share their values.
 #[derive(Clone, Debug)]
 pub struct Metrics {
-    /// Queries running.
+    /// Running queries.
     pub running: Gauge,
-    /// Queries that wait for their turn.
+    /// Queries in the admission queue.
     pub queued: Gauge,
-    /// Queries refused because too many wait.
+    /// Queries rejected because the admission queue was full.
     pub refused: Counter,
-    /// Time of one fragment on one node as the proxy sees it, in seconds.
+    /// Latency of one fragment on one data node, measured in the proxy.
     pub fragment_seconds: Histogram,
     /// Bytes of partials received.
     pub partial_bytes: Counter,
-    /// Fragments sent again to another replica.
+    /// Fragments retried on another replica.
     pub retries: Counter,
     /// Fragments sent to a second replica because the first was slow.
     pub hedges: Counter,
-    /// Shards that were missing in answers.
+    /// Shards that were missing from results.
     pub missing_shards: Counter,
-    /// Shards of which answers may have lacked the newest writes.
+    /// Shards that were possibly stale in results.
     pub behind_shards: Counter,
     /// Raw samples that queries have read.
     pub samples: Counter,
 }
 
 impl Metrics {
-    /// Makes and registers the metrics, as `tricord_proxy_…`.
+    /// Creates the metrics and registers them with the prefix `tricord_proxy_`.
     #[must_use]
     pub fn new(registry: &tricord_runtime::Metrics) -> Self {
         let r = registry;

@@ -40,7 +40,7 @@ pub struct QueryRequest {
     pub text: Arc<str>,
     /// The evaluation times.
     pub grid: Grid,
-    /// How far instant selectors look back, in milliseconds; `None` takes the setting.
+    /// Lookback of instant selectors. `None` uses the configured default.
     pub lookback_ms: Option<i64>,
     /// Whether to count samples per step, for [`EvalStats::steps`].
     pub count_steps: bool,
@@ -58,7 +58,7 @@ pub struct PartReport {
 }
 
 impl PartReport {
-    /// What all nodes took at the steps of the part's grid, where it was counted.
+    /// Returns the samples per step, summed over all data nodes, or `None` if the fragment does not count them.
     fn steps(&self, part: &Subplan) -> Option<StepSamples> {
         let fragment = &part.fragment;
         let mut sum = fragment.count_steps.then(|| StepSamples::new(fragment.grid.steps()))?;
@@ -76,7 +76,7 @@ pub struct Timings {
     pub scattered: Duration,
     /// Merging the partials.
     pub merged: Duration,
-    /// Evaluating the rest here.
+    /// Evaluating the part of the expression that was not pushed down.
     pub evaluated: Duration,
 }
 
@@ -95,7 +95,7 @@ pub struct QueryResult {
     pub parts: Vec<PartReport>,
     /// The calls that fetched raw samples for selectors that were not pushed down.
     pub raw: Vec<CallReport>,
-    /// All fragments' costs together.
+    /// The total cost of all fragments.
     pub stats: FragmentStats,
     /// The cost of the final evaluation. Its steps are those of the whole query.
     pub evaluation: EvalStats,
@@ -108,10 +108,11 @@ pub struct QueryResult {
 /// Up to this many values are evaluated on the async threads, which is faster than handing them to the blocking pool.
 const LIGHT_CELLS: usize = 4096;
 
-/// How often the rest may ask for further samples: what `info` selects depends on what it has read.
+/// Maximum number of evaluation rounds. A round can need more raw samples than the previous one, because the selectors of
+/// `info` depend on the series that it has read.
 const MAX_ROUNDS: usize = 4;
 
-/// Sets the flag when the asker goes away.
+/// Cancels an evaluation in the blocking pool when the query's future is dropped.
 struct CancelOnDrop(Arc<AtomicBool>);
 
 impl Drop for CancelOnDrop {
@@ -217,7 +218,7 @@ async fn run(
     fetch(engine, &request.context, shards, ReplicaSelection::Even, body).await
 }
 
-/// The parts' columns, merged off the async threads.
+/// Merges the partials of each subplan, in the blocking pool if they are large.
 async fn merge_subplans(
     answer: &mut QueryResult,
     scattered: Vec<ScatterResult>,
@@ -264,7 +265,8 @@ async fn finish(
     Ok(())
 }
 
-/// Evaluates the rest, fetching raw samples for selectors that it names until it has all it asks for.
+/// Evaluates the part of the expression that was not pushed down. If its selectors need raw samples, fetches them and evaluates
+/// again.
 async fn evaluate_rest(
     engine: &Engine,
     request: &QueryRequest,
@@ -303,7 +305,7 @@ async fn evaluate_rest(
     Err(Error::Internal("the query's selectors kept changing while it was evaluated".to_owned()))
 }
 
-/// Raw samples of selectors.
+/// Fetches the raw samples of `wanted` into `fetched`.
 async fn fetch_raw(
     engine: &Engine,
     request: &QueryRequest,
@@ -311,7 +313,7 @@ async fn fetch_raw(
     fetched: &mut RawSampleCache,
     answer: &mut QueryResult,
 ) -> Result<(), Error> {
-    // A range selector by itself is answered with its series as they are.
+    // A bare range selector returns its series unchanged, so the data nodes can apply the series limit.
     let is_bare = matches!(&answer.plan.rest.without_parens().kind, ExprKind::MatrixSelector(matrix)
         if matrix.selector.mode == RangeMode::Default);
     let limit = if is_bare && request.limit > 0 { request.limit.saturating_add(1) } else { 0 };
@@ -338,7 +340,7 @@ async fn fetch_raw(
 }
 
 impl QueryResult {
-    /// Takes costs and missing shards of a scattered fragment.
+    /// Adds the cost of `scattered` to this result, and takes over its memory reservation and missing shards.
     fn take_costs(&mut self, scattered: &mut ScatterResult) {
         for call in &scattered.calls {
             self.stats.add(&call.stats);

@@ -12,17 +12,17 @@ use crate::error::Error;
 
 /// Partials up to this size are merged on the async threads, which is faster than handing them to the blocking pool.
 pub(crate) const LIGHT_PARTIAL_BYTES: u64 = 32 << 10;
-/// Answers of data nodes up to this size are not counted: lookups go on while memory is short.
+/// Responses up to this size need no reservation, so that small lookups still succeed under memory pressure.
 const UNCOUNTED_BYTES: u64 = 64 << 10;
-/// How long an answer waits for memory that others are about to give back, and how often it looks. It keeps its permit
-/// meanwhile, for which others wait.
+/// How long a response waits for other queries to release memory. The query keeps its permit during the wait, which delays
+/// queued queries.
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// What a series takes beside its values: labels, and the lists that it is made of.
+/// Estimated size of a series without its values: the labels and the vector headers.
 pub(crate) const SERIES_BYTES: u64 = 256;
-/// What a line takes beside its text.
+/// Estimated size of a log line without its text.
 pub(crate) const LINE_BYTES: u64 = 64;
-/// What a native histogram takes, about.
+/// Estimated size of a native histogram.
 const HISTOGRAM_BYTES: u64 = 512;
 
 /// A permit and a memory reservation, both optional and both released on drop.
@@ -39,13 +39,13 @@ impl QueryResources {
         Self { permit: Some(permit), memory: None }
     }
 
-    /// So many bytes, if there is room for them now.
+    /// Reserves `bytes` without waiting. Returns `None` if the budget is exhausted.
     pub(crate) fn at_once(bytes: u64, budget: &MemoryBudget) -> Option<Self> {
         let mut growing = GrowingReservation { bytes, ..GrowingReservation::new(budget) };
         growing.fits().then(|| growing.held())
     }
 
-    /// Adds what something else holds.
+    /// Takes over the memory reservation of `other`, and its permit if `self` has none.
     pub(crate) fn join(&mut self, other: Self) {
         self.permit = self.permit.take().or(other.permit);
         match (&mut self.memory, other.memory) {
@@ -54,20 +54,20 @@ impl QueryResources {
         }
     }
 
-    /// Whether the query still has its permit.
+    /// Returns whether the query still holds its permit.
     pub(crate) fn has_permit(&self) -> bool {
         self.permit.is_some()
     }
 
-    /// Lets the next query in, though this one still holds its memory.
+    /// Releases the permit so that the next query can run, and keeps the memory reservation.
     pub fn release_permit(&mut self) {
         self.permit = None;
     }
 
-    /// Counts what is held now, after something was computed or dropped.
+    /// Sets the size of the memory reservation to `bytes`.
     ///
     /// # Errors
-    /// [`Error::Overloaded`] where there is no room for more.
+    /// [`Error::Overloaded`] if the budget is exhausted, or [`Error::Execution`] if `bytes` exceeds the whole budget.
     pub fn resize(&mut self, bytes: u64, budget: &MemoryBudget) -> Result<(), Error> {
         let fits = match bytes {
             ..=UNCOUNTED_BYTES => {
@@ -80,7 +80,7 @@ impl QueryResources {
     }
 }
 
-/// Memory for what a data node answers, which is known bit by bit.
+/// A memory reservation that grows as the chunks of a data node's response arrive.
 pub(crate) struct GrowingReservation<'a> {
     budget: &'a MemoryBudget,
     memory: Option<Reservation>,
@@ -92,10 +92,10 @@ impl<'a> GrowingReservation<'a> {
         Self { budget, memory: None, bytes: 0 }
     }
 
-    /// Reserves more, and waits a little for it where others hold it.
+    /// Reserves `bytes` more. Waits up to [`MEMORY_WAIT`] if other queries hold the memory.
     ///
     /// # Errors
-    /// `Overloaded` where there is no room after that, `Limit` where there never is.
+    /// `Overloaded` if the wait times out, or `Limit` if the total exceeds the whole budget.
     pub(crate) async fn add(&mut self, bytes: u64) -> Result<(), WireError> {
         self.bytes = self.bytes.saturating_add(bytes);
         if self.fits() {
@@ -117,7 +117,7 @@ impl<'a> GrowingReservation<'a> {
         bytes <= UNCOUNTED_BYTES || self.memory.get_or_insert_with(|| self.budget.empty()).try_resize(bytes)
     }
 
-    /// Counts what is held once a part of the answer is decoded and its encoded form is gone; never more than was reserved.
+    /// Shrinks the reservation to `bytes` after a partial has been decoded and its encoded form dropped. Never grows it.
     pub(crate) fn settle(&mut self, bytes: u64) {
         self.bytes = self.bytes.min(bytes);
         if let Some(memory) = &mut self.memory {
@@ -125,7 +125,7 @@ impl<'a> GrowingReservation<'a> {
         }
     }
 
-    /// What is held in the end.
+    /// Converts the reservation into resources without a permit.
     pub(crate) fn held(self) -> QueryResources {
         QueryResources { permit: None, memory: self.memory }
     }
@@ -136,7 +136,7 @@ pub fn drop_aside(large: impl Send + 'static) {
     tokio::task::spawn_blocking(move || drop(large));
 }
 
-/// The error of a query that finds no room for so many bytes.
+/// Counts a failed reservation of `bytes` and returns its error.
 fn refuse(bytes: u64, budget: &MemoryBudget) -> WireError {
     budget.count_refusal();
     let limit_mib = budget.limit() >> 20;
@@ -155,11 +155,11 @@ fn refuse(bytes: u64, budget: &MemoryBudget) -> WireError {
     WireError::overloaded(text, Duration::from_secs(2))
 }
 
-/// About how many bytes a partial takes in memory, given how many its encoding has.
+/// Estimates the memory size of a partial whose encoding has `encoded` bytes.
 pub(crate) fn partial_bytes(partial: &Partial, encoded: u64) -> u64 {
     let items = match &partial.body {
         PartialBody::Columns(columns) => return columns_bytes(columns),
-        // Their messages stay in the encoding.
+        // The spans' messages point into the encoded buffer.
         PartialBody::Spans(spans) => spans.len(),
         PartialBody::Names(names) => names.len(),
         PartialBody::Series(series) => series.len(),
@@ -183,7 +183,7 @@ fn columns_bytes(columns: &[Column]) -> u64 {
     columns.iter().map(of).sum()
 }
 
-/// About how many bytes the value of a query takes in memory.
+/// Estimates the memory size of a query's value.
 pub(crate) fn value_bytes(value: &QueryValue) -> u64 {
     match value {
         QueryValue::Scalar(values) => values.len() as u64 * 8,

@@ -25,7 +25,7 @@ pub(crate) fn context(engine: &Engine, tenants: &[Tenant]) -> Result<QueryContex
     Ok(engine.context(Tenants::from_slice(tenants)?, tricord_runtime::now_ms()))
 }
 
-/// A value as a label has it: texts stand there without quotes.
+/// Formats a value as a label value, without quotes around strings.
 fn text_of(value: &Value<'_>) -> String {
     match value {
         Value::Text(text) => text.clone().into_owned(),
@@ -33,7 +33,7 @@ fn text_of(value: &Value<'_>) -> String {
     }
 }
 
-/// The value of an expression in PromQL. `text` is the expression as it was written, for errors.
+/// Evaluates a PromQL expression. `text` is its source text, for error messages.
 ///
 /// # Errors
 /// Fails if the query is invalid, exceeds a limit or times out, or if a shard is missing.
@@ -56,7 +56,7 @@ pub async fn promql(
     Ok(execute(engine, &request).await?.value)
 }
 
-/// The value of a metric query in LogQL.
+/// Evaluates a LogQL metric query.
 ///
 /// # Errors
 /// As [`promql`].
@@ -87,8 +87,8 @@ pub async fn logql(engine: &Engine, tenants: &[Tenant], text: &str, grid: Grid) 
     Ok(QueryValue::Vector(series.into_iter().map(column).collect()))
 }
 
-/// The value of a metric query in TraceQL. Each time stands for the spans of the step that ends there, also where the
-/// grid has one alone.
+/// Evaluates a TraceQL metric query. Each point covers the spans of the step that ends at its timestamp, even if the grid has
+/// only one point.
 ///
 /// # Errors
 /// As [`promql`].

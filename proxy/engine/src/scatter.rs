@@ -35,42 +35,42 @@ pub use assign::ReplicaSelection;
 pub(crate) use missing::shard_numbers;
 pub use missing::{MissingReason, MissingShard, missing_text, shard_ranges};
 
-/// Which shards a fragment runs over.
+/// The shards on which a fragment runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shards {
-    /// All of them.
+    /// All shards.
     All,
     /// Every n-th shard, starting with the first. Spans are sharded by trace id, so this is a uniform sample of traces.
     EveryNth(NonZeroUsize),
-    /// The one where the tenant's spans of a trace lie.
+    /// The shard that stores the tenant's spans of a trace.
     OfTrace(TraceId),
-    /// The one where the tenant's series of a target lie.
+    /// The shard that stores the tenant's series of a scrape target.
     OfTarget(Target),
 }
 
 /// A fragment to run.
 #[derive(Clone, Debug)]
 pub struct Job {
-    /// Whose data.
+    /// The tenant whose data is read.
     pub tenant: Tenant,
-    /// Where.
+    /// The shards to read.
     pub shards: Shards,
-    /// What.
+    /// The fragment that the data nodes execute.
     pub fragment: Fragment,
-    /// How it is spread over replicas.
+    /// How replicas are selected.
     pub spread: ReplicaSelection,
-    /// When the asker gives up.
+    /// The deadline of the query.
     pub deadline: Instant,
 }
 
-/// What one node did for a fragment.
+/// The cost of one call to a data node.
 #[derive(Clone, Debug)]
 pub struct CallReport {
     /// The node.
     pub node: NodeId,
-    /// The shards it answered for.
+    /// The shards that the response covers.
     pub shards: Vec<ShardId>,
-    /// What it says it has cost.
+    /// The statistics that the node reported.
     pub stats: FragmentStats,
     /// Time from request to last byte, in microseconds.
     pub micros: u64,
@@ -78,21 +78,21 @@ pub struct CallReport {
     pub bytes: u64,
 }
 
-/// The answers to a fragment.
+/// The responses of the data nodes to a fragment.
 #[derive(Debug, Default)]
 pub struct ScatterResult {
-    /// One per node that was asked, in no order that means anything.
+    /// One partial per successful call, in arbitrary order.
     pub partials: Vec<Partial>,
-    /// Shards for which no live replica answered, none with undamaged data, or none that is sure to have the newest writes.
+    /// Shards that have no live replica, are corrupt on all live replicas, or are possibly stale.
     pub missing: Vec<MissingShard>,
-    /// Who did what.
+    /// The cost of each successful call.
     pub calls: Vec<CallReport>,
-    /// The memory that the partials take.
+    /// The memory reservation of the partials.
     pub(crate) held: QueryResources,
 }
 
 impl ScatterResult {
-    /// Adds what was answered for another tenant.
+    /// Adds the result for another tenant.
     pub(crate) fn add(&mut self, other: Self) {
         self.partials.extend(other.partials);
         self.calls.extend(other.calls);
@@ -103,15 +103,15 @@ impl ScatterResult {
     }
 }
 
-/// Bounds of scattering.
+/// Concurrency limit and timeouts of [`Scatter`].
 #[derive(Clone, Copy, Debug)]
 pub struct ScatterConfig {
-    /// Requests to data nodes in flight, over all queries.
+    /// Maximum number of requests to data nodes in flight, over all queries.
     pub max_in_flight: usize,
     /// How long to look for a live replica before a shard counts as missing.
     pub retry_for: Duration,
-    /// How long a node may take at most before another replica is asked too: that is sooner where nearly all calls are
-    /// answered sooner. `None` never asks twice.
+    /// Maximum delay before a call is also sent to another replica. The delay is shorter if the recent p95 latency is lower.
+    /// `None` disables hedging.
     pub hedge_after: Option<Duration>,
 }
 
@@ -125,7 +125,7 @@ impl Default for ScatterConfig {
     }
 }
 
-/// How often the log says that answers are partial.
+/// Minimum interval between warnings about partial results.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sends fragments to data nodes.
@@ -135,7 +135,7 @@ pub struct Scatter {
     permits: Arc<Semaphore>,
     config: ScatterConfig,
     metrics: Metrics,
-    /// What partials may take.
+    /// The memory budget for partials.
     memory: MemoryBudget,
     turn: AtomicU64,
     hedges: hedge::HedgeBudget,
@@ -144,7 +144,7 @@ pub struct Scatter {
 }
 
 impl Scatter {
-    /// A scatterer over a cluster.
+    /// Creates a sender for the data nodes of `cluster`.
     #[must_use]
     pub fn new(cluster: Cluster, config: ScatterConfig, metrics: Metrics, memory: MemoryBudget) -> Self {
         let permits = Arc::new(Semaphore::new(config.max_in_flight));
@@ -162,7 +162,7 @@ impl Scatter {
         }
     }
 
-    /// The cluster it asks.
+    /// Returns the cluster client.
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
@@ -171,14 +171,14 @@ impl Scatter {
     /// Runs a fragment and collects its partials.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] before the cluster has shards, [`Error::Timeout`] at the deadline, and what data nodes
-    /// answer where another replica would answer the same. A shard without a live replica is no error: it is named in
+    /// [`Error::Unavailable`] if the cluster has no shards yet, [`Error::Timeout`] at the deadline, and any data node error
+    /// that a retry on another replica would not fix. A shard without a live replica is not an error; it is listed in
     /// [`ScatterResult::missing`].
     pub async fn run(&self, job: &Job) -> Result<ScatterResult, Error> {
         if let Some(done) = self.at_once(job) {
             return Ok(done);
         }
-        // Boxed: its size would be copied with every query, by each function that waits for this one.
+        // The future is large. Unboxed, it would be copied by every async function that awaits this one, for every query.
         let run = Box::pin(self.run_to_end(job));
         let left = job.deadline.saturating_duration_since(Instant::now());
         match tokio::time::timeout(left, run).await {
@@ -228,7 +228,7 @@ impl Scatter {
         Ok(done)
     }
 
-    /// Counts the shards that an answer lacks, and says now and then which.
+    /// Counts missing and possibly stale shards, and logs a rate-limited warning.
     fn tell_missing(&self, missing: &[MissingShard]) {
         let (absent, behind) = (MissingShard::numbers(missing), MissingShard::behind(missing));
         self.metrics.missing_shards.inc_by(absent.len() as u64);
@@ -246,7 +246,7 @@ impl Scatter {
         }
     }
 
-    /// The shards to ask, once the cluster has any.
+    /// Returns the shards of `job`. If the shard map is empty, waits up to `retry_for` for a newer map.
     async fn shards(&self, job: &Job) -> Result<Vec<ShardId>, Error> {
         let mut map = self.cluster.map();
         if map.shards.is_empty()
@@ -276,7 +276,7 @@ impl Scatter {
                 progress.alone |= refused.shards.len() > 1 && !progress.tried.is_empty();
                 true
             }
-            // One of them is damaged: which one shows when each is asked for alone.
+            // One of the shards is corrupt. Request each separately to identify it.
             WireKind::Corrupt if refused.shards.len() > 1 => {
                 progress.alone = true;
                 progress.waiting.extend(refused.shards);
@@ -287,13 +287,13 @@ impl Scatter {
                 progress.damaged.extend(&refused.shards);
                 true
             }
-            // NotFound: the node has left the map since.
+            // `NotFound` means that the node has since been removed from the shard map.
             WireKind::Unavailable | WireKind::NotFound | WireKind::Overloaded => true,
-            // A machine may be broken; a bug would be everywhere.
+            // Retry once, because the node may be faulty. A bug would fail on every replica.
             WireKind::Internal => {
                 !refused.shards.iter().any(|shard| progress.tried.iter().any(|(s, _)| s == shard))
             }
-            // The node's deadline is the query's own.
+            // The node uses the query's deadline, so the query has timed out.
             WireKind::Timeout => return Err(timed_out()),
             _ => false,
         };
@@ -307,7 +307,7 @@ impl Scatter {
     }
 }
 
-/// The shards that a job is for, of a map that has any.
+/// Returns the shards of `job`. `map` must have at least one shard.
 fn shards_of(job: &Job, map: &ShardMap) -> Vec<ShardId> {
     match &job.shards {
         Shards::All => map.shards.iter().map(|config| config.shard).collect(),
@@ -319,12 +319,13 @@ fn shards_of(job: &Job, map: &ShardMap) -> Vec<ShardId> {
     }
 }
 
-/// One request per node, or one per shard.
+/// Groups a node's shards into one request, or into one request per shard if `alone` is set.
 fn batches(shards: Vec<(ShardId, Epoch)>, alone: bool) -> Vec<Vec<(ShardId, Epoch)>> {
     if alone { shards.into_iter().map(|shard| vec![shard]).collect() } else { vec![shards] }
 }
 
-/// The shards that nobody answered for; a node that is alive and fails is an error rather than a missing shard.
+/// Returns the shards without a response. If the last error came from a live node that was overloaded or failed internally,
+/// returns that error instead.
 fn missing(progress: Progress) -> Result<Vec<MissingShard>, Error> {
     match progress.last_error {
         _ if progress.waiting.is_empty() => Ok(vec![]),

@@ -113,7 +113,7 @@ impl Fanout<'_> {
     }
 }
 
-/// Holds all tenants together to what a data node may use for one, in that one's words.
+/// Applies the per-node series and byte limits to the sum over all tenants. The errors match those of a single-tenant query.
 fn check(calls: &[CallReport], limits: QueryLimits) -> Result<(), Error> {
     let mut sums: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
     for call in calls {

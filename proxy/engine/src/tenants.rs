@@ -7,20 +7,20 @@ use tricord_model::Tenant;
 
 use crate::error::Error;
 
-/// How many tenants one request may read.
+/// Maximum number of tenants in one query.
 const MAX_TENANTS: usize = 16;
-/// What stands between the names of several.
+/// Separates tenant names in the `X-Scope-OrgID` header.
 const SEPARATOR: char = '|';
 
-/// The tenants of a request, mostly one: sorted, each once.
+/// The tenants of a query, sorted and deduplicated. Most queries have one tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tenants(Arc<[Tenant]>);
 
 impl Tenants {
-    /// These tenants.
+    /// Creates a set from `tenants`.
     ///
     /// # Errors
-    /// [`Error::BadData`] where there are none, or too many.
+    /// [`Error::BadData`] if `tenants` is empty or has too many entries.
     pub(crate) fn from_slice(tenants: &[Tenant]) -> Result<Self, Error> {
         let names: Vec<&str> = tenants.iter().map(Tenant::as_str).collect();
         Self::parse(&names.join("|"))
@@ -43,22 +43,22 @@ impl Tenants {
         }
     }
 
-    /// All of them.
+    /// Returns the tenants in sorted order.
     #[must_use]
     pub fn all(&self) -> &[Tenant] {
         &self.0
     }
 
-    /// Whether there is more than one.
+    /// Returns whether there is more than one tenant.
     #[must_use]
     pub fn are_several(&self) -> bool {
         self.0.len() > 1
     }
 
-    /// The one whose data is to be changed.
+    /// Returns the single tenant, for operations that modify data.
     ///
     /// # Errors
-    /// [`Error::BadData`] where there are several.
+    /// [`Error::BadData`] if there is more than one tenant.
     pub fn only(&self) -> Result<&Tenant, Error> {
         match &*self.0 {
             [tenant] => Ok(tenant),

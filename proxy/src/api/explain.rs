@@ -10,10 +10,10 @@ use tricord_proxy_engine::scatter::CallReport;
 
 use super::context::RequestContext;
 
-/// The type of a tree alone.
+/// Content type of a plan that is rendered as text.
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Whether the tree is wanted alone, as text.
+/// Returns whether `format` requests only the plan, as text.
 pub(super) fn wants_text(context: &RequestContext) -> Result<bool, Error> {
     match context.params.get("format") {
         "" | "json" => Ok(false),
@@ -22,7 +22,7 @@ pub(super) fn wants_text(context: &RequestContext) -> Result<bool, Error> {
     }
 }
 
-/// Whether the query is to be run; unless that is said, it is where one of some times is given.
+/// Returns whether to execute the query. Without `analyze`, it is executed if any parameter in `times` is set.
 pub(super) fn analyzes(context: &RequestContext, times: &[&str]) -> Result<bool, Error> {
     match context.params.get("analyze") {
         "" => Ok(times.iter().any(|name| !context.params.get(name).is_empty())),
@@ -32,7 +32,7 @@ pub(super) fn analyzes(context: &RequestContext, times: &[&str]) -> Result<bool,
     }
 }
 
-/// Adds `parts` and `totals` to an answer; `costs` tells what counts in the language.
+/// Adds `parts` and `totals` to `data`. `costs` renders the statistics that are relevant to the query language.
 pub(super) fn write_stats<R: Serialize>(
     measured: &ExecutionStats,
     tree: &Step<R>,

@@ -7,10 +7,10 @@ use tricord_proxy_engine::Error;
 
 use super::reply::respond;
 
-/// The answer for a path that nobody knows, as JSON: Grafana shows anything else as a parse error.
+/// Responds to an unknown path. The body is JSON because Grafana reports any other format as a parse error.
 pub async fn not_found(OriginalUri(uri): OriginalUri) -> Response {
     let path = uri.path();
-    // Whoever wants to write is at the wrong process, or has the path of another product.
+    // A write request has either reached the wrong process or uses another product's path.
     let meant = match path.trim_end_matches('/').rsplit('/').next() {
         Some("write" | "push" | "receive") => {
             " here: remote write goes to /api/v1/write of an ingester, or of a process with all roles"
@@ -20,13 +20,13 @@ pub async fn not_found(OriginalUri(uri): OriginalUri) -> Response {
     missing(format!("there is no {path}{meant}"))
 }
 
-/// The answer for something that is not there, and why.
+/// Returns a 404 response with the message `text`.
 #[must_use]
 pub fn missing(text: String) -> Response {
     respond(&Error::NotFound(text))
 }
 
-/// The answer for a known path and a method that it does not take.
+/// Responds to an unsupported method on a known path.
 pub(super) async fn wrong_method(method: Method, OriginalUri(uri): OriginalUri) -> Response {
     let text = format!("{} does not take {method}; the header Allow names what it takes", uri.path());
     let mut response = respond(&Error::BadData(text));

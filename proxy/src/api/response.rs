@@ -8,15 +8,15 @@ use tricord_proxy_engine::scatter::MissingShard;
 use super::reply::{name_left_out, name_missing, respond};
 use crate::outgoing::{self, Parts, whole};
 
-/// A successful answer without the envelope of Prometheus.
+/// A successful response without the Prometheus envelope.
 pub(super) struct ApiResponse {
     pub(super) content_type: &'static str,
     pub(super) body: Parts,
-    /// Shards that had no live replica, or are damaged.
+    /// Shards that are missing from the response, or possibly stale in it.
     pub(super) missing: Vec<MissingShard>,
-    /// Spans of large traces for which it has no room.
+    /// The number of spans omitted from truncated traces.
     pub(super) left_out: u64,
-    /// What the answer holds until it has gone out.
+    /// The permit and memory that are held until the response has been sent.
     held: QueryResources,
 }
 
@@ -31,18 +31,18 @@ impl ApiResponse {
         Self::parts("application/json", whole(value.to_string().into_bytes()))
     }
 
-    /// An answer that is written as it is sent.
+    /// Creates a response whose body is rendered while it is sent.
     pub(super) fn parts(content_type: &'static str, body: Parts) -> Self {
         Self { content_type, body, missing: vec![], left_out: 0, held: QueryResources::default() }
     }
 
-    /// Keeps what the queries hold until the answer has gone out.
+    /// Keeps the resources of `queries` until the response has been sent.
     pub(super) fn holding(mut self, queries: impl Into<QueryResources>) -> Self {
         self.held = queries.into();
         self
     }
 
-    /// Names how many spans of traces there is no room for.
+    /// Sets the number of spans omitted from truncated traces.
     pub(super) fn leaving_out(mut self, spans: u64) -> Self {
         self.left_out = spans;
         self

@@ -17,7 +17,7 @@ pub struct RuleRoutes {
     pub can_change: bool,
 }
 
-/// What is known of rules and alerts, relative to `/api/v1`.
+/// Returns the routes that list rules, alerts and Alertmanagers, relative to `/api/v1`.
 pub(super) fn state_of_rules(rules: Option<&RuleRoutes>) -> Router<Proxy> {
     match rules {
         Some(rules) => rules.state.clone().with_state(()),

@@ -11,7 +11,7 @@ use super::reply::Reply;
 use super::response::ApiResponse;
 use crate::state::Proxy;
 
-/// A successful response that may lack data.
+/// A successful response that may be incomplete.
 pub(super) trait MaybePartial {
     fn is_partial(&self) -> bool;
 }

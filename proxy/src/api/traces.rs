@@ -5,15 +5,15 @@ use tricord_model::TraceId;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::SERVICE_NAME;
 
-/// The most traces that one search may ask for.
+/// Maximum number of traces that one search may request.
 pub(super) const MAX_TRACES: u64 = 10_000;
-/// How spans without `service.name` are called, as Jaeger does.
+/// Jaeger's placeholder name for spans without `service.name`.
 pub(super) const NO_SERVICE: &str = "OTLPResourceNoServiceName";
 
-/// A trace id of up to 32 hex digits; shorter ones are padded with zeros on the left.
+/// Parses a trace id of up to 32 hex digits. Shorter ids are padded with leading zeros.
 ///
 /// # Errors
-/// [`Error::BadData`] for anything else, and for the id of zeros, which is none.
+/// [`Error::BadData`] if `text` has another format, or is the invalid all-zero id.
 pub(super) fn trace_id(text: &str) -> Result<TraceId, Error> {
     let wrong = || Error::BadData(format!("{text:?} is no trace id: give 16 or 32 hex digits"));
     if text.is_empty() || text.len() > 32 {
@@ -24,7 +24,7 @@ pub(super) fn trace_id(text: &str) -> Result<TraceId, Error> {
     if id == TraceId::default() { Err(wrong()) } else { Ok(id) }
 }
 
-/// The field that a service's name is in.
+/// Returns the field that holds the service name.
 pub(super) fn service_field() -> Field {
     Field::Resource(SERVICE_NAME.to_owned())
 }

@@ -13,7 +13,7 @@ use tricord_proxy_engine::{Error, rules};
 use tricord_ruler::{Failure, Queries, Store, Trace};
 use tricord_rules::{Expression, Language};
 
-/// Answers queries.
+/// Runs the ruler's queries in the proxy's query engine.
 pub(super) struct Answers(pub(super) Proxy);
 
 #[async_trait::async_trait]
@@ -59,7 +59,7 @@ impl Queries for Answers {
 
 fn failure(error: Error) -> Failure {
     match &error {
-        // What looks like a bug may be a node that just dies, and may not.
+        // An internal error may be transient, for example from a node that is crashing, or may be a bug.
         Error::Timeout(_) | Error::Internal(_) => Failure::Slow(error.to_string()),
         Error::Canceled(_) => Failure::Passing(error.to_string()),
         _ if error.retryable() => Failure::Passing(error.to_string()),
@@ -67,7 +67,7 @@ fn failure(error: Error) -> Failure {
     }
 }
 
-/// Takes results.
+/// Writes the ruler's samples through the ingester.
 pub(super) struct Results(pub(super) Arc<Ingester>);
 
 #[async_trait::async_trait]

@@ -37,7 +37,7 @@ pub struct LogQueryExecutor<'a> {
 struct GatheredPartials {
     partials: Vec<Partial>,
     calls: Vec<CallReport>,
-    /// Whether merging them may take long.
+    /// Whether the partials are large enough to merge in the blocking pool.
     is_heavy: bool,
 }
 
@@ -63,7 +63,7 @@ impl<'a> LogQueryExecutor<'a> {
         Ok(GatheredPartials { partials: scattered.partials, calls: scattered.calls, is_heavy })
     }
 
-    /// Takes note of what was done for the parts of a plan.
+    /// Records the calls of each subplan, for `explain`.
     fn note<'g>(&self, parts: impl IntoIterator<Item = &'g mut GatheredPartials>) {
         let mut recorder = self.recorder.lock();
         for (id, part) in parts.into_iter().enumerate() {
@@ -88,8 +88,9 @@ impl<'a> LogQueryExecutor<'a> {
         Ok(merged)
     }
 
-    /// Returns the first lines that are at least `interval_ns` apart; 0 keeps every line. Any number of lines may lie between
-    /// two results, so they are fetched in pages, each starting at the earliest time that the next result can have.
+    /// Returns the first lines that are at least `interval_ns` apart; 0 keeps every line. There can be any number of lines
+    /// between two results, so lines are fetched in pages. Each page starts at the first timestamp that the next result can
+    /// have.
     pub async fn spaced_lines(&self, mut query: LogLinesQuery, interval_ns: i64) -> Result<LogLines, Error> {
         if interval_ns == 0 {
             return self.lines(query).await;
@@ -105,7 +106,7 @@ impl<'a> LogQueryExecutor<'a> {
                 true => query.start_ns = last_ns.saturating_add(interval_ns),
                 false => query.end_ns = last_ns.saturating_sub(interval_ns).saturating_add(1),
             }
-            // Where lines are dense, only the first one of a page is taken.
+            // If lines are dense, only the first line of a page is kept, so size the next page by the yield of this page.
             query.limit = (taken * 2).min(limit - spaced.len().min(limit)).max(1) as u32;
         }
         let lines = spaced.first(limit);

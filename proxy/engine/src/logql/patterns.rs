@@ -14,9 +14,9 @@ use miner::Miner;
 
 pub use miner::Pattern;
 
-/// How many lines are looked at where not all of them can be counted by their pattern.
+/// Number of lines to sample if the data nodes cannot count all lines by pattern.
 const LINES: u32 = 10_000;
-/// The labels that tell a line's level, the surer one first.
+/// The labels that hold a line's level, the more reliable one first.
 const LEVELS: [&str; 2] = ["detected_level", "level"];
 
 /// Returns up to `limit` patterns, the most frequent first. If the data nodes cannot count all lines by pattern, the patterns
@@ -35,7 +35,8 @@ pub async fn find_patterns(
     Ok(tricord_runtime::blocking_when(miner.is_heavy(), move || miner.patterns(limit)).await)
 }
 
-/// The shapes of all lines, out of what data nodes count by pattern; none where these are too many, or nobody knows them.
+/// Mines the per-pattern line counts of the data nodes. Returns `None` if the counts exceed a query limit, or if no line has a
+/// stored pattern.
 async fn counted(
     logs: &LogQueryExecutor<'_>,
     log: &LogExpr,
@@ -45,7 +46,7 @@ async fn counted(
     let series = match logs.evaluate(plan::patterns(log, step_ns), plan::volume_steps(range, step_ns)).await {
         Ok(Value::Series(series)) => series,
         Ok(Value::Scalar(_)) => vec![],
-        // They pass a limit of queries.
+        // The counts exceed a query limit.
         Err(Error::Execution(_)) => return Ok(None),
         Err(error) => return Err(error),
     };
@@ -61,7 +62,7 @@ async fn counted(
         for series in series {
             let pattern = of(&series, PATTERN).unwrap_or_default();
             let level = of(&series, DETECTED_LEVEL).unwrap_or_default();
-            // A window has its end for a time, and a pattern its start.
+            // A point's timestamp is the end of its window, but a pattern sample uses the start.
             let samples = series.points.iter().map(|(end_ns, lines)| (end_ns - step_ns + 1, *lines as u64));
             miner.take(&level, &pattern, samples);
         }
@@ -70,7 +71,7 @@ async fn counted(
     Ok(Some(tricord_runtime::blocking_when(is_heavy, mining).await))
 }
 
-/// The shapes of the newest lines.
+/// Mines the newest [`LINES`] lines.
 async fn newest(
     logs: &LogQueryExecutor<'_>,
     log: &LogExpr,

@@ -92,12 +92,12 @@ impl VolumeRequest {
         Ok(self)
     }
 
-    /// Whether a label has a sum of its own.
+    /// Returns whether a `by_name` request reports the label `name`.
     fn includes(&self, name: &str) -> bool {
         !self.is_named || self.labels.iter().any(|label| label == name)
     }
 
-    /// The sums to which a stream adds.
+    /// Returns the groups to which the bytes of `stream` are added.
     fn groups(&self, stream: &LogStreamSummary) -> Vec<Pairs> {
         if !self.by_name {
             let of = |name: &String| Some((name.clone(), stream.labels.get(name)?.to_owned()));
@@ -115,7 +115,7 @@ fn series_of(value: Value) -> Vec<Series> {
     }
 }
 
-/// The series with most bytes, the greatest first; those of one size by their labels.
+/// Returns the `limit` series with the most bytes, largest first. Labels break ties.
 fn greatest(series: Vec<Series>, limit: usize) -> Vec<Series> {
     let total = |series: &Series| series.points.iter().map(|(_, bytes)| *bytes as u64).sum::<u64>();
     let mut series = series;

@@ -1,5 +1,5 @@
-//! Merging of lines, of series made of lines, and of streams. A line lies on one shard, so lines are put in order and never
-//! compared.
+//! Merges log lines, metric query states and streams. A line is stored on one shard, so lines are sorted but never
+//! deduplicated.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,11 @@ use tricord_model::Labels;
 use super::lists::mismatch;
 use crate::error::Error;
 
-/// The first lines of all shards: by time, then by stream, then as they arrived; backward it is all the other way round.
+/// Returns the first `limit` lines of all shards, ordered by time, stream and arrival. The order is reversed unless `forward`
+/// is set.
 ///
 /// # Errors
-/// [`Error::Internal`] when a partial is of another kind; so for all functions here.
+/// [`Error::Internal`] if a partial has the wrong kind.
 pub fn lines(partials: Vec<Partial>, limit: usize, forward: bool) -> Result<LogLines, Error> {
     let mut all = LogLines::default();
     for partial in partials {
@@ -25,7 +26,7 @@ pub fn lines(partials: Vec<Partial>, limit: usize, forward: bool) -> Result<LogL
     Ok(all)
 }
 
-/// Lines of which any two that follow each other are some time apart.
+/// Collects lines so that consecutive lines are at least an interval apart.
 #[derive(Debug)]
 pub struct IntervalSampler {
     interval_ns: i64,
@@ -33,13 +34,13 @@ pub struct IntervalSampler {
 }
 
 impl IntervalSampler {
-    /// None yet.
+    /// Creates an empty sampler.
     #[must_use]
     pub fn new(interval_ns: i64) -> Self {
         Self { interval_ns, kept: LogLines::default() }
     }
 
-    /// Takes those of the next lines that are far enough from the ones before; tells how many.
+    /// Keeps each line of `more` that is at least the interval from the last kept line. Returns the number of lines added.
     pub fn take(&mut self, mut more: LogLines) -> usize {
         let mut last = self.last_ns();
         more.lines.retain(|line| {
@@ -55,25 +56,25 @@ impl IntervalSampler {
         count
     }
 
-    /// The time of the last line.
+    /// Returns the timestamp of the last kept line.
     #[must_use]
     pub fn last_ns(&self) -> Option<i64> {
         self.kept.lines.last().map(|line| line.time_ns)
     }
 
-    /// How many there are.
+    /// Returns the number of kept lines.
     #[must_use]
     pub fn len(&self) -> usize {
         self.kept.lines.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether no line has been kept.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.kept.lines.is_empty()
     }
 
-    /// The first of them.
+    /// Returns the first `limit` kept lines.
     #[must_use]
     pub fn first(mut self, limit: usize) -> LogLines {
         self.kept.lines.truncate(limit);
@@ -81,7 +82,7 @@ impl IntervalSampler {
     }
 }
 
-/// The states of a range aggregation over all shards.
+/// Merges the states of a range aggregation from all shards.
 ///
 /// # Errors
 /// As [`lines`].
@@ -94,7 +95,7 @@ pub fn series(partials: Vec<Partial>) -> Result<Folded, Error> {
     Ok(all)
 }
 
-/// Streams, sorted by their labels.
+/// Returns the streams, sorted by labels, with their line and byte counts summed.
 ///
 /// # Errors
 /// As [`lines`].
@@ -112,7 +113,7 @@ pub fn streams(partials: Vec<Partial>) -> Result<Vec<LogStreamSummary>, Error> {
     Ok(all.into_iter().map(summary).collect())
 }
 
-/// What the streams of all shards have together.
+/// Sums the stream totals of all shards.
 ///
 /// # Errors
 /// As [`lines`].
@@ -125,7 +126,7 @@ pub fn totals(partials: Vec<Partial>) -> Result<LogTotals, Error> {
     Ok(all)
 }
 
-/// The series of each name, out of those of sets of names; only of those that are wanted.
+/// Converts one series per set of label names into one summed series per name. Skips names that fail `is_wanted`.
 #[must_use]
 pub fn by_name(series: Vec<Series>, is_wanted: impl Fn(&str) -> bool) -> Vec<Series> {
     let mut sums: BTreeMap<String, BTreeMap<i64, f64>> = BTreeMap::new();

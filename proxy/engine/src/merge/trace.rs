@@ -1,4 +1,5 @@
-//! Merging of spans, trace summaries and operations. A trace lies on one shard, so merging searches is ordering.
+//! Merges spans, trace summaries, span metrics and operations. A trace is stored on one shard, so merging search results only
+//! requires sorting them.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +11,16 @@ use tricord_traceql::metric::Folded;
 use super::lists::mismatch;
 use crate::error::Error;
 
-/// The spans of a trace, each once, by start. Two spans of one id are one only where all their bytes are the same.
+/// Returns the spans of a trace, sorted by start time. Spans with the same id are duplicates only if their span and resource
+/// bytes are also equal.
 ///
 /// # Errors
-/// [`Error::Internal`] when a partial is of another kind; so for all functions here.
+/// [`Error::Internal`] if a partial has the wrong kind.
 pub fn spans(partials: Vec<Partial>) -> Result<Vec<SpanRecord>, Error> {
     let mut all = Vec::new();
     for partial in partials {
         let PartialBody::Spans(spans) = partial.body else { return Err(mismatch("spans")) };
-        // A trace lies on one shard: mostly there is one list.
+        // A trace is stored on one shard, so there is usually only one list.
         if all.is_empty() {
             all = spans;
         } else {
@@ -29,7 +31,7 @@ pub fn spans(partials: Vec<Partial>) -> Result<Vec<SpanRecord>, Error> {
         let key = |span: &SpanRecord| (span.start_ns, span.span_id);
         key(a).cmp(&key(b)).then_with(|| (&a.span, &a.resource).cmp(&(&b.span, &b.resource)))
     };
-    // Sorting takes room for half of them, also where there is nothing to do.
+    // The sort allocates a buffer for half of the spans even if they are already sorted.
     if !all.is_sorted_by(|a, b| order(a, b).is_le()) {
         all.sort_by(order);
     }
@@ -37,7 +39,7 @@ pub fn spans(partials: Vec<Partial>) -> Result<Vec<SpanRecord>, Error> {
     Ok(all)
 }
 
-/// Traces, newest first, those of one start by their ids; at most `limit`.
+/// Returns the newest `limit` traces, newest first. Trace ids break ties.
 ///
 /// # Errors
 /// As [`spans`].
@@ -53,7 +55,7 @@ pub fn traces(partials: Vec<Partial>, limit: usize) -> Result<Vec<TraceSummary>,
     Ok(all)
 }
 
-/// The states of series made of spans.
+/// Merges the aggregation states of a TraceQL metric query.
 ///
 /// # Errors
 /// As [`spans`].
@@ -68,7 +70,7 @@ pub fn series(partials: Vec<Partial>) -> Result<Folded, Error> {
     Ok(all)
 }
 
-/// Operations, sorted, each once.
+/// Returns the operations, sorted and deduplicated.
 ///
 /// # Errors
 /// As [`spans`].

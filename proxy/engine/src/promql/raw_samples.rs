@@ -11,7 +11,7 @@ use tricord_promql::storage::{Selection, Storage, StorageError};
 
 use crate::error::{TOO_MANY_SAMPLES, TOO_MANY_SAMPLES_HINT};
 
-/// A selection that the evaluation made.
+/// The matchers and time range of a selection that the evaluator made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PendingSelection {
     pub(super) matchers: Vec<Matcher>,
@@ -21,7 +21,7 @@ pub(super) struct PendingSelection {
 
 type Series = Arc<Vec<(Labels, Points)>>;
 
-/// What was fetched so far, and what is missing.
+/// The samples fetched so far, and the selections that missed the cache.
 #[derive(Debug, Default)]
 pub(super) struct RawSampleCache {
     known: Vec<(PendingSelection, Series)>,
@@ -35,12 +35,12 @@ impl Clone for RawSampleCache {
 }
 
 impl RawSampleCache {
-    /// The selections that were missing since the last call.
+    /// Returns the selections that missed the cache since the last call.
     pub(super) fn take_wanted(&self) -> Vec<PendingSelection> {
         std::mem::take(&mut self.wanted.lock())
     }
 
-    /// Whether there are no samples at all.
+    /// Returns whether the cache contains no series.
     pub(super) fn is_empty(&self) -> bool {
         self.known.iter().all(|(_, series)| series.is_empty())
     }

@@ -5,25 +5,26 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use tricord_model::{Epoch, NodeId, ShardId};
 use tricord_routing::ShardMap;
 
-/// How a fragment's shards are spread over the nodes that could answer.
+/// How a fragment's shards are distributed over their replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaSelection {
-    /// Over all replicas, for work that is worth it.
+    /// Spreads the load over all replicas, for expensive fragments.
     Even,
-    /// Over few nodes, for lookups whose cost is the round trip.
+    /// Uses few nodes, for lookups whose cost is dominated by the round trip.
     Few,
 }
 
-/// The shards that each node is asked for, under which epochs.
+/// The shards assigned to each node, with their epochs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Assignment {
     pub(crate) by_node: BTreeMap<NodeId, Vec<(ShardId, Epoch)>>,
-    /// Shards without a replica that is left to ask.
+    /// Shards that have no untried replica.
     pub(crate) nobody: Vec<ShardId>,
 }
 
-/// Chooses one in-sync replica per shard, none of those in `tried`. Nodes that metadata counts as dead come last: it
-/// may be wrong, and asking costs little. `turn` rotates the choice among equals from query to query.
+/// Chooses one in-sync replica per shard, excluding the replicas in `tried`. Nodes that are marked dead rank last but remain
+/// candidates, because the map may be outdated and a call is cheap. `turn` rotates the choice among equal candidates from query
+/// to query.
 pub(crate) fn assign(
     map: &ShardMap,
     shards: &[ShardId],
@@ -67,7 +68,7 @@ pub(crate) fn assign(
     assignment
 }
 
-/// How many of the shards each node could answer for.
+/// Returns how many of `shards` each node could serve.
 fn coverage(
     map: &ShardMap,
     shards: &[ShardId],

@@ -13,31 +13,31 @@ use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 use super::{CallReport, Job, Scatter};
 use crate::resources::{GrowingReservation, QueryResources, partial_bytes};
 
-/// From this size on a partial is decoded off the async threads.
+/// Partials of at least this size are decoded in the blocking pool.
 const DECODE_ASIDE_BYTES: usize = 256 << 10;
 
-/// Room is made for so many spans at most before they have come.
+/// Maximum number of spans for which capacity is allocated before they arrive.
 const MAX_PREALLOCATED_SPANS: u64 = 1 << 20;
 
-/// What a node answered.
+/// A successful response of a data node.
 pub(super) struct NodeResponse {
     pub(super) partial: Partial,
     pub(super) report: CallReport,
-    /// The memory that it takes here.
+    /// The memory reservation of the partial.
     pub(super) held: QueryResources,
 }
 
-/// A node that did not answer.
+/// A failed call to a data node.
 pub(super) struct NodeFailure {
     pub(super) node: NodeId,
     pub(super) shards: Vec<ShardId>,
     pub(super) error: WireError,
-    /// Whether it was this proxy that could not take the answer: another node would change nothing.
+    /// Whether this proxy ran out of memory for the response, in which case a retry on another node would not help.
     pub(super) is_own: bool,
 }
 
 impl Scatter {
-    /// Asks one node for some shards, `may_be_behind` where the newest writes need not be in the answer.
+    /// Runs the fragment on `node` for `shards`. With `may_be_behind`, the response may omit the newest writes.
     pub(super) async fn call(
         &self,
         job: &Job,
@@ -80,7 +80,7 @@ impl Scatter {
         }
     }
 
-    /// Counts an answer of so many bytes, and takes out of it what it has cost.
+    /// Records the latency and size of a response, and moves the statistics from `partial` into the returned report.
     pub(super) fn report(
         &self,
         node: NodeId,
@@ -95,7 +95,7 @@ impl Scatter {
         CallReport { node, shards, stats: std::mem::take(&mut partial.stats), micros, bytes }
     }
 
-    /// Takes a node's answer. A node in this process gives the bytes as they lie there.
+    /// Sends the request and assembles the response. A node in this process passes its buffers without copying.
     async fn collect(
         &self,
         node: NodeId,
@@ -121,17 +121,17 @@ impl Scatter {
     }
 }
 
-/// An answer that comes piece by piece, and perhaps as several partials.
+/// Assembles a response from its chunks. A response may consist of several partials.
 struct ResponseAssembler<'a> {
     memory: GrowingReservation<'a>,
-    /// Pieces of a partial that has not ended.
+    /// The chunks of the current, incomplete partial.
     pieces: Vec<Bytes>,
-    /// All bytes that came.
+    /// Total bytes received.
     size: u64,
     partial: Option<Partial>,
-    /// What the partial takes.
+    /// Estimated memory size of the decoded partial, in bytes.
     held: u64,
-    /// Whether there was no room for it.
+    /// Whether a memory reservation failed.
     is_own: bool,
 }
 
@@ -160,7 +160,7 @@ impl<'a> ResponseAssembler<'a> {
         if chunk.ends_partial { self.decode().await } else { Ok(()) }
     }
 
-    /// Decodes a partial that has come, and adds it to those before it.
+    /// Decodes the buffered chunks and appends the partial to the previous ones.
     async fn decode(&mut self) -> Result<(), WireError> {
         let bytes = whole(std::mem::take(&mut self.pieces));
         let inflated = Partial::inflated_len(&bytes);
@@ -170,7 +170,7 @@ impl<'a> ResponseAssembler<'a> {
         self.memory.settle(self.held);
         match (&mut self.partial, more) {
             (none @ None, mut first) => {
-                // How many follow is known: a list that grows is there twice at times.
+                // Preallocate for the known span count, because a growing vector briefly exists twice.
                 if let (PartialBody::Spans(spans), false) = (&mut first.body, first.truncated) {
                     let all = first.stats.spans.min(MAX_PREALLOCATED_SPANS) as usize;
                     spans.reserve_exact(all.saturating_sub(spans.len()));
@@ -186,7 +186,7 @@ impl<'a> ResponseAssembler<'a> {
         Ok(())
     }
 
-    /// The partial, once nothing more comes. Older data nodes do not say where it ends.
+    /// Returns the partial after the stream has ended. Older data nodes do not mark the last chunk of a partial.
     async fn end(&mut self) -> Result<Partial, WireError> {
         if !self.pieces.is_empty() || self.partial.is_none() {
             self.decode().await?;
@@ -195,7 +195,7 @@ impl<'a> ResponseAssembler<'a> {
     }
 }
 
-/// Pieces as one. Each goes as soon as it is copied.
+/// Concatenates chunks, and frees each as soon as it has been copied.
 fn whole(mut pieces: Vec<Bytes>) -> Bytes {
     if pieces.len() <= 1 {
         return pieces.pop().unwrap_or_default();

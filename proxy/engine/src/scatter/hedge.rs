@@ -17,12 +17,12 @@ use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 use super::call::{NodeFailure, NodeResponse};
 use super::{Job, Scatter, assign};
 
-/// How many calls pay for one hedge: when everything is slow, asking twice would only make it slower.
+/// Number of calls that earn one hedge. If all nodes are slow, unlimited hedging would only add load.
 const CALLS_PER_HEDGE: i64 = 10;
-/// How many hedges can be saved up.
+/// Maximum number of hedges that the budget accumulates.
 const MAX_SAVED: i64 = 32;
 
-/// What may be spent on hedges.
+/// Token bucket that limits hedges to a fraction of all calls.
 pub(super) struct HedgeBudget(AtomicI64);
 
 impl Default for HedgeBudget {
@@ -47,23 +47,23 @@ impl HedgeBudget {
     }
 }
 
-/// Answers that are remembered.
+/// Number of recent latencies that are kept.
 const RECENT: usize = 128;
-/// So many are enough to judge by.
+/// Minimum number of latencies from which the p95 is computed.
 const MIN_LATENCY_SAMPLES: usize = 32;
-/// No answer is so late before this that asking twice would pay.
+/// Hedging earlier than this does not pay off.
 const MIN_HEDGE_DELAY: Duration = Duration::from_millis(20);
 
-/// How long the latest calls took.
+/// Tracks the p95 latency of recent calls.
 #[derive(Default)]
 pub(super) struct LatencyTracker {
     taken: Mutex<VecDeque<Duration>>,
-    /// What all but one in twenty of them took at most, in microseconds; 0 while too few are known.
+    /// The p95 latency in microseconds, or 0 while there are too few samples.
     p95_us: AtomicU64,
 }
 
 impl LatencyTracker {
-    /// Notes a call that was answered.
+    /// Records the latency of a successful call.
     pub(super) fn note(&self, took: Duration) {
         let mut taken = self.taken.lock();
         if taken.len() == RECENT {
@@ -80,8 +80,8 @@ impl LatencyTracker {
         self.p95_us.store(u64::try_from(p95.as_micros()).unwrap_or(u64::MAX).max(1), Ordering::Relaxed);
     }
 
-    /// After how long another replica is asked too: at the latest after `most`, and sooner where that is late already,
-    /// going by the calls before.
+    /// Returns the hedge delay: the p95 latency, limited to between [`MIN_HEDGE_DELAY`] and `most`. Returns `most` while the
+    /// p95 is unknown.
     fn late_after(&self, most: Duration) -> Duration {
         match self.p95_us.load(Ordering::Relaxed) {
             0 => most,
@@ -91,7 +91,8 @@ impl LatencyTracker {
 }
 
 impl Scatter {
-    /// Asks a node for some shards; the answers are its own, or those of other replicas for all of these shards.
+    /// Calls `node` for `shards`, with hedging. Returns the node's response, or responses of other replicas that cover all of
+    /// `shards`.
     pub(super) async fn ask(
         &self,
         job: &Job,
@@ -132,7 +133,8 @@ impl Scatter {
         }
     }
 
-    /// Asks other replicas for the same shards; nothing where that is not affordable or one of them fails.
+    /// Calls other replicas for the same shards. Returns `None` if a shard has no other replica, the hedge budget is exhausted,
+    /// or a call fails.
     async fn send_hedged(
         &self,
         job: &Job,
@@ -155,8 +157,8 @@ impl Scatter {
         try_join_all(calls).await.ok()
     }
 
-    /// Ends when the map no longer has the node among the live in-sync replicas of one of the shards: a node that is
-    /// stopped or cut off may never answer.
+    /// Completes when `node` is no longer a live in-sync replica of one of `shards`. A stopped or partitioned node may never
+    /// respond.
     async fn gone(&self, node: NodeId, shards: &[(ShardId, Epoch)], deadline: Instant) {
         let counts = |map: &ShardMap| {
             let alive = map.node(node).is_some_and(|info| info.alive);
@@ -165,7 +167,7 @@ impl Scatter {
                     .iter()
                     .all(|(s, _)| map.shard(*s).is_some_and(|config| config.in_sync.contains(&node)))
         };
-        // Who was asked although it does not count is the last resort.
+        // A node that was already dead or out of sync was chosen as the last resort, so do not abandon the call.
         if !counts(&self.cluster.map()) {
             return std::future::pending().await;
         }

@@ -14,12 +14,13 @@ use crate::resources::{QueryResources, partial_bytes};
 pub(super) type Local = (NodeId, Arc<dyn LocalNode>);
 
 impl Scatter {
-    /// Says that a data node is in this process. Only the first call counts.
+    /// Registers the data node in this process. Only the first call has an effect.
     pub fn set_local(&self, node: NodeId, service: Arc<dyn LocalNode>) {
         let _ = self.local.set((node, service));
     }
 
-    /// The answer of the node in this process, if that is the only one to ask and has it at once.
+    /// Runs `job` synchronously on the local data node. Returns `None` unless that node is the only in-sync replica of all the
+    /// job's shards and can respond immediately.
     pub(super) fn at_once(&self, job: &Job) -> Option<ScatterResult> {
         let ((node, service), map, started) = (self.local.get()?, self.cluster.map(), Instant::now());
         if map.shards.is_empty() || started >= job.deadline {

@@ -18,9 +18,9 @@ pub enum MissingReason {
 /// A shard that is missing from a result, or possibly stale in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MissingShard {
-    /// Why.
+    /// The reason.
     pub why: MissingReason,
-    /// Which one.
+    /// The affected shard.
     pub shard: ShardId,
 }
 
@@ -85,7 +85,7 @@ pub fn missing_text(missing: &[MissingShard]) -> String {
     format!("partial answer: {}", texts.join(", "))
 }
 
-/// Formats ascending shards with runs written as `0-63`, so that thousands of shards still make a short text.
+/// Formats ascending shards with runs written as `0-63`, so that thousands of shards still fit in a header.
 #[must_use]
 pub fn shard_ranges(shards: &[ShardId], separator: &str) -> String {
     let runs = shards.chunk_by(|one, next| one.0 + 1 == next.0);

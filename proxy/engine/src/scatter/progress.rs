@@ -10,32 +10,32 @@ use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
 use super::stale_reads;
 
-/// The waits between rounds in which nobody could answer for a shard.
+/// First delay between retry rounds. It doubles after each round, up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
 const MAX_BACKOFF: Duration = Duration::from_millis(400);
-/// A shard whose configuration changes is waited for so many times as long as one without a replica. Its replicas have an epoch
-/// to sync, and a new primary may have to wait for the lease of the former one. Half of the query's time is left for
-/// an answer that says what it lacks.
+/// A shard that is being reconfigured is retried this many times longer than a shard without a replica. Its replicas must sync
+/// the new epoch, and a new primary may have to wait for the previous primary's lease to expire. The wait is limited to half of
+/// the query's remaining time, which leaves time to return a partial result.
 const RECONFIGURATION_WAIT_FACTOR: u32 = 5;
 
-/// What is still to be answered.
+/// The retry state of one fragment.
 pub(super) struct Progress {
     pub(super) waiting: Vec<ShardId>,
     pub(super) tried: HashSet<(ShardId, NodeId)>,
-    /// After a batch was refused for one of its shards, each is asked for alone.
+    /// Whether each shard gets its own request. Set after a batch has failed because of one of its shards.
     pub(super) alone: bool,
-    /// Shards that a replica could not answer for since its data is damaged.
+    /// Shards for which a replica reported corrupt data.
     pub(super) damaged: HashSet<ShardId>,
-    /// Replicas that are there, and may not answer as usual.
+    /// Replicas that are reachable but responded with `NotServing`.
     pub(super) held_back: HashSet<(ShardId, NodeId)>,
-    /// Replicas whose last word was that they are under another epoch, or do not serve yet.
+    /// Replicas whose latest error was `StaleEpoch` or `NotServing`.
     changing: HashSet<(ShardId, NodeId)>,
-    /// Shards that nobody will answer for as usual.
+    /// Shards that can only be served by a stale read.
     pub(super) forlorn: Vec<ShardId>,
-    /// The latest reason why a shard was not answered.
+    /// The most recent error from a data node.
     pub(super) last_error: Option<WireError>,
     began: Instant,
-    /// When a shard was first found changing: its fragment may have run for long before that.
+    /// When a reconfiguration was first observed. This can be long after `began` if the fragment is slow.
     changing_since: Option<Instant>,
     backoff: ExponentialBackoff,
 }
@@ -61,7 +61,7 @@ impl Progress {
         }
     }
 
-    /// What is to be asked for now. Shards for which that is in vain are set aside.
+    /// Takes the shards to request next. Shards that can only be served by a stale read are moved to `forlorn`.
     pub(super) fn take_waiting(&mut self, map: &ShardMap) -> Vec<ShardId> {
         if self.held_back.is_empty() {
             return std::mem::take(&mut self.waiting);
@@ -73,7 +73,7 @@ impl Progress {
         waiting
     }
 
-    /// Has shards asked for elsewhere that a node has refused.
+    /// Queues `shards` for a retry on a replica other than `node`.
     pub(super) fn retry(&mut self, node: NodeId, shards: Vec<ShardId>, error: WireError) {
         for replica in shards.iter().map(|shard| (*shard, node)) {
             self.tried.insert(replica);
@@ -86,7 +86,7 @@ impl Progress {
         self.last_error = Some(error);
     }
 
-    /// After a round in which all replicas were asked: how long to wait before the next one, unless there is none.
+    /// Ends a round in which all replicas were tried. Returns the delay before the next round, or `None` to stop retrying.
     pub(super) fn next_round(
         &mut self,
         map: &ShardMap,
@@ -105,13 +105,13 @@ impl Progress {
         self.backoff.next()
     }
 
-    /// Whether all in-sync replicas of a shard are there, and only between two configurations.
+    /// Returns whether all in-sync replicas of `shard` are reachable but between two configurations.
     fn is_changing(&self, map: &ShardMap, shard: ShardId) -> bool {
         let in_sync = map.shard(shard).map_or(&[][..], |config| &config.in_sync);
         !in_sync.is_empty() && in_sync.iter().all(|node| self.changing.contains(&(shard, *node)))
     }
 
-    /// Whether nothing is left, or only what has failed in a way that waiting does not heal.
+    /// Returns whether no shard is waiting, or the remaining failures are permanent.
     fn is_hopeless(&self) -> bool {
         let is_broken = self.last_error.as_ref().is_some_and(|error| error.kind == WireKind::Internal);
         is_broken || self.waiting.iter().all(|shard| self.damaged.contains(shard))

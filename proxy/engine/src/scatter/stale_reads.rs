@@ -15,9 +15,8 @@ use super::progress::Progress;
 use super::{Job, Scatter, ScatterResult, batches};
 use crate::error::Error;
 
-/// Whether waiting for an ordinary answer is in vain by the map: fewer replicas are alive than a write needs, and those
-/// that are gone could still go on without the others. Who survives knows that it is one of them, and has said that it may
-/// not answer.
+/// Returns whether the shard map shows that waiting for a normal read is futile: fewer replicas are alive than a write needs,
+/// the unreachable replicas could be accepting writes without them, and every live replica has responded with `NotServing`.
 pub(super) fn is_forlorn(map: &ShardMap, shard: ShardId, held_back: &HashSet<(ShardId, NodeId)>) -> bool {
     let Some(config) = map.shard(shard) else { return false };
     let is_alive = |node: &&NodeId| map.node(**node).is_some_and(|info| info.alive);
@@ -28,11 +27,11 @@ pub(super) fn is_forlorn(map: &ShardMap, shard: ShardId, held_back: &HashSet<(Sh
 }
 
 impl Scatter {
-    /// Asks the replicas that held back for what they have. Shards for which one answers leave `progress`, and are named as
-    /// perhaps behind.
+    /// Sends stale reads to the replicas that responded with `NotServing`. Shards that get a response are removed from
+    /// `progress` and reported as possibly stale.
     ///
     /// # Errors
-    /// Where this proxy cannot take an answer.
+    /// Fails if this proxy cannot reserve memory for a response.
     pub(super) async fn ask_survivors(
         &self,
         job: &Job,
@@ -67,7 +66,7 @@ impl Scatter {
                         done.held.join(held);
                     }
                     Err(refused) if refused.is_own => return Err(refused.error.into()),
-                    // Which one of them it was shows when each is asked for alone.
+                    // Request each shard separately to identify the one that failed.
                     Err(refused) if refused.shards.len() > 1 => alone = true,
                     Err(refused) => {
                         tracing::debug!(node = refused.node.0, error = %refused.error, "a survivor refused");
@@ -84,7 +83,7 @@ impl Scatter {
     }
 }
 
-/// For each shard one of the replicas that held back, the primary rather than another one.
+/// Chooses a replica from `held_back` for each shard, preferring the primary.
 fn choose(
     map: &ShardMap,
     shards: &[ShardId],

@@ -30,7 +30,7 @@ const MEMORY_SHARE: u64 = 4;
 const DEFAULT_EXEMPLARS: u32 = 100;
 /// Approximate number of matching spans to choose exemplars from when roll-ups provide the counts.
 const EXEMPLAR_SAMPLE_SPANS: u64 = 10_000;
-/// `service.name`, which decides what a span belongs to.
+/// The resource attribute that names a span's service.
 pub const SERVICE_NAME: &str = "service.name";
 
 /// A list that may be incomplete.
@@ -92,7 +92,7 @@ pub struct TraceQueryExecutor<'a> {
     left_out: AtomicU64,
     /// Whether a requested trace was dropped by sampling.
     is_sampled_out: AtomicBool,
-    /// Whether series count spans for others that sampling has left out.
+    /// Whether any series was extrapolated to account for spans that sampling dropped.
     is_estimated: AtomicBool,
     recorder: Mutex<ExecutionRecorder>,
 }
@@ -139,7 +139,7 @@ impl<'a> TraceQueryExecutor<'a> {
     /// As [`TraceQueryExecutor::trace`], but the caller gets the memory reservation and can release it early.
     pub async fn trace_with_memory(&self, id: TraceId) -> Result<(Trace, QueryResources), Error> {
         let body = FragmentBody::TraceById(TraceById { trace_id: id.0, start_ns: 0, end_ns: 0 });
-        // What is made of it needs room beside it, and so do other answers.
+        // Leave memory for rendering the trace and for other queries.
         let (engine, mut context) = (self.session.engine, self.session.context.clone());
         context.limits.max_bytes = context.limits.max_bytes.min(engine.memory().limit() / MEMORY_SHARE);
         let scattered = fetch(engine, &context, Shards::OfTrace(id), ReplicaSelection::Few, body).await?;
@@ -187,7 +187,7 @@ impl<'a> TraceQueryExecutor<'a> {
         })
     }
 
-    /// Returns a notice if any series was extrapolated from sampled traces.
+    /// Returns a message for the client if any series was extrapolated from sampled traces.
     pub fn estimate(&self) -> Option<&'static str> {
         self.is_estimated.load(Ordering::Relaxed).then_some(
             "a part of this is estimated: spans of traces that sampling has kept count for those that it has left out",
@@ -199,7 +199,7 @@ impl<'a> TraceQueryExecutor<'a> {
         self.left_out.load(Ordering::Relaxed)
     }
 
-    /// Traces by conditions, newest first.
+    /// Returns the traces that match the conditions of `query`, newest first.
     pub async fn search(&self, query: SearchQuery) -> Result<PartialList<TraceSummary>, Error> {
         let limit = query.limit as usize;
         let scattered =
@@ -209,7 +209,7 @@ impl<'a> TraceQueryExecutor<'a> {
         Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
     }
 
-    /// Traces by TraceQL, newest first.
+    /// Returns the traces that match a TraceQL query, newest first.
     pub async fn traceql(&self, query: TraceqlSearch) -> Result<PartialList<TraceSummary>, Error> {
         let limit = query.limit as usize;
         let scattered =
@@ -289,7 +289,7 @@ impl<'a> TraceQueryExecutor<'a> {
         self.recorder.lock().take(started)
     }
 
-    /// The names of all services; empty where spans have none.
+    /// Returns the names of all services. The empty name represents spans without a service.
     pub async fn services(&self) -> Result<PartialList<String>, Error> {
         let values = TraceqlValues {
             attribute: format!("resource.{SERVICE_NAME}"),
@@ -303,7 +303,7 @@ impl<'a> TraceQueryExecutor<'a> {
         Ok(PartialList { items: names.collect(), missing: found.missing })
     }
 
-    /// Operations of one service or (empty) of all.
+    /// Returns the operations of `service`, or of all services if it is empty.
     pub async fn operations(&self, service: &str) -> Result<PartialList<Operation>, Error> {
         let body = FragmentBody::Operations { service: service.to_owned(), start_ns: 0, end_ns: u64::MAX };
         let scattered = self.session.run(Shards::All, ReplicaSelection::Even, body).await?;

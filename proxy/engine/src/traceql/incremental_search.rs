@@ -7,20 +7,20 @@ use tricord_fragment::trace::{TraceSummary, TraceqlSearch};
 
 use super::executor::Search;
 
-/// How long the first step is: data nodes look as far back for the begin of a trace anyway.
+/// Length of the first step. Data nodes already read this far back to find the start of a trace.
 const FIRST_NS: u64 = 3600 * 1_000_000_000;
-/// How many times as long as the one before each further step is.
+/// Factor by which each step is longer than the previous step.
 const GROWTH: u64 = 4;
 
 /// The state of a search that runs in steps.
 pub struct IncrementalSearch {
     search: Search,
-    /// Where each step begins, in nanoseconds, the latest first.
+    /// The start of each step in nanoseconds, latest first.
     starts: Vec<u64>,
     done: usize,
-    /// Traces that were found, and began before the last step.
+    /// Traces that are held back because they started before the latest completed step.
     early: Vec<TraceSummary>,
-    /// How many traces are still wanted.
+    /// Number of traces still needed to reach the limit.
     wanted: usize,
 }
 
@@ -29,13 +29,13 @@ impl IncrementalSearch {
     pub fn new(search: Search, now_ns: u64) -> Self {
         let (starts, wanted) = match &search {
             Search::Traceql(query) => (starts(query, now_ns), query.limit),
-            // It counts the spans of its own time alone.
+            // A legacy search counts only the spans within its own range, so it cannot be split.
             Search::Older(query) => (vec![query.start_ns], query.limit),
         };
         Self { search, starts, done: 0, early: vec![], wanted: wanted as usize }
     }
 
-    /// What the next step looks for; nothing where all is found.
+    /// Returns the search of the next step, or `None` if the search is complete.
     pub fn next_step(&self) -> Option<Search> {
         let start_ns = *self.starts.get(self.done).filter(|_| self.wanted > 0)?;
         let mut search = self.search.clone();
@@ -49,13 +49,13 @@ impl IncrementalSearch {
         Some(search)
     }
 
-    /// Takes what the step has found; answers the traces that no further step can change or displace, newest first.
+    /// Adds the results of the current step. Returns the traces that no later step can change or displace, newest first.
     pub fn take(&mut self, found: Vec<TraceSummary>) -> Vec<TraceSummary> {
         let start_ns = self.starts.get(self.done).copied().unwrap_or_default();
         self.done += 1;
         let is_last = self.done >= self.starts.len();
         self.early.extend(found);
-        // A trace that several steps have found: whoever saw more of it is right.
+        // If several steps found a trace, keep the summary with the most spans.
         self.early.sort_by_key(|trace| std::cmp::Reverse(trace.spans));
         let mut seen = HashSet::new();
         self.early.retain(|trace| seen.insert(trace.trace_id));
@@ -70,7 +70,7 @@ impl IncrementalSearch {
         ready
     }
 
-    /// How many steps are done, and how many there are.
+    /// Returns the number of completed steps and the total number of steps.
     pub fn progress(&self) -> (u32, u32) {
         let all = self.starts.len() as u32;
         (if self.wanted == 0 { all } else { self.done as u32 }, all)
@@ -82,7 +82,7 @@ fn starts(query: &TraceqlSearch, now_ns: u64) -> Vec<u64> {
     let (mut starts, mut length_ns) = (Vec::new(), FIRST_NS);
     loop {
         start_ns = start_ns.saturating_sub(length_ns);
-        // What is left goes into one step, unless it is long.
+        // Include a short remainder in this step.
         if start_ns.saturating_sub(query.start_ns) <= length_ns {
             starts.push(query.start_ns);
             return starts;

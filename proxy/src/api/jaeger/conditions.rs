@@ -17,7 +17,7 @@ use crate::api::traces::service_field;
 const DEFAULT_LIMIT: u64 = 100;
 /// The most traces in one answer.
 pub(super) const MAX_TRACES: u64 = 1500;
-/// How many traces are loaded at once.
+/// Maximum number of traces that one request loads concurrently.
 pub(super) const MAX_CONCURRENT_LOADS: usize = 16;
 /// The most tags that one search may ask for.
 const MAX_TAGS: usize = 64;

@@ -30,13 +30,13 @@ impl IntoResponse for Failure {
     }
 }
 
-/// Data in Jaeger's envelope; what an answer lacks is an error beside the data there.
+/// Wraps `data` in Jaeger's envelope. Missing shards are reported in its `errors` field.
 pub(super) fn enveloped(data: &[Value], limit: u64, missing: Vec<MissingShard>) -> ApiResponse {
     let text = Value::from(data).to_string().into_bytes();
     in_envelope(whole(text), data.len(), limit, missing)
 }
 
-/// Traces in Jaeger's envelope.
+/// As [`enveloped`], for traces that are rendered while they are sent.
 pub(super) fn enveloped_traces(traces: Vec<Trace>, limit: u64, missing: Vec<MissingShard>) -> ApiResponse {
     let total = traces.len();
     in_envelope(lists(traces.into_iter().map(Trace::into_parts).collect()), total, limit, missing)

@@ -22,7 +22,7 @@ use crate::api::traces::trace_id;
 use crate::state::Proxy;
 use crate::stored_spans::decode;
 
-/// Traces that the dependencies are counted over, the newest ones.
+/// Number of newest traces from which service dependencies are counted.
 const DEPENDENCY_TRACES: u32 = 500;
 
 /// `GET /api/traces?service=…` or `?traceID=…`
@@ -54,8 +54,8 @@ pub(super) async fn traces(
     Ok(proxy.observe("trace", answer).await?)
 }
 
-/// `GET /api/traces/{id}`. A range of time that comes along is a hint for storages that need one. It is not heeded here:
-/// Grafana sends it in milliseconds, while Jaeger's own clients have microseconds.
+/// `GET /api/traces/{id}`. The optional time range is only a hint for storage backends. It is ignored because Grafana sends it
+/// in milliseconds and Jaeger's own clients send it in microseconds.
 pub(super) async fn trace(
     State(proxy): State<Proxy>,
     Path(id): Path<String>,
@@ -74,7 +74,7 @@ pub(super) async fn trace(
     Ok(proxy.observe("trace", answer).await?)
 }
 
-/// A trace in Jaeger's form; `None` where there is none.
+/// Loads a trace and converts it to Jaeger's model. Returns `None` if the trace does not exist.
 async fn load(queries: &TraceQueryExecutor<'_>, id: TraceId) -> Result<Option<Trace>, Error> {
     let found = queries.trace(id).await?;
     if found.spans.is_empty() {
@@ -154,7 +154,7 @@ pub(super) async fn dependencies(
     Ok(proxy.observe("trace", answer).await?)
 }
 
-/// How often one service calls another, counted over the newest traces of a range of nanoseconds.
+/// Counts the calls between services in the newest traces of `range`, which is in nanoseconds.
 pub(super) async fn calls(
     queries: &TraceQueryExecutor<'_>,
     range: (u64, u64),

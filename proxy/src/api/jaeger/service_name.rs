@@ -10,7 +10,7 @@ pub(super) fn shown_service(name: &str) -> &str {
     if name.is_empty() { NO_SERVICE } else { name }
 }
 
-/// The service that a trace begins at; empty where its root is missing.
+/// Returns the service of a trace's root span, or an empty string if the root span is missing.
 pub(super) fn root_service(trace: &TraceSummary) -> &str {
     if trace.root_name.is_empty() { &trace.root_service } else { shown_service(&trace.root_service) }
 }
@@ -19,7 +19,7 @@ pub(super) fn asked_service(name: &str) -> &str {
     if name == NO_SERVICE { "" } else { name }
 }
 
-/// Services as they are shown.
+/// Returns the sorted service names, with the placeholder instead of the empty name.
 pub(super) fn service_names(names: &[String]) -> BTreeSet<&str> {
     names.iter().map(|name| shown_service(name)).collect()
 }

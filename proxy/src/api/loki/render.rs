@@ -12,12 +12,12 @@ use crate::outgoing::{Parts, chain, list, lists, whole};
 use crate::render::{write_pairs, write_point, write_string};
 
 const NANOS_PER_MS: i64 = 1_000_000;
-/// How a client asks for answers of another form: names with commas between them.
+/// Request header with comma-separated flags that select the response format.
 const ENCODING_FLAGS: &str = "x-loki-response-encoding-flags";
-/// Labels of a line by where they come from. Clients that do not ask for it break on it.
+/// Flag that groups a line's labels by origin. Clients that do not set it cannot parse that format.
 const CATEGORIZE: &str = "categorize-labels";
 
-/// In which form a client wants lines.
+/// The response format flags of a request.
 pub(super) struct EncodingFlags {
     flags: Vec<String>,
 }
@@ -29,12 +29,12 @@ impl EncodingFlags {
         Self { flags: flags.map(str::to_owned).collect() }
     }
 
-    /// Whether labels of lines stand beside them and not among those of the stream.
+    /// Returns whether per-line labels are reported with each line instead of among the stream labels.
     pub(super) fn categorizes(&self) -> bool {
         self.flags.iter().any(|flag| flag == CATEGORIZE)
     }
 
-    /// The flags as the client gave them, which the answer repeats.
+    /// Returns the flags as the client sent them, to be echoed in the response.
     pub(super) fn flags(&self) -> &[String] {
         &self.flags
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tricord_fragment::log::{LineLabels, LogLines};
 
-/// Lines that share the labels under which they are answered.
+/// Lines that have the same labels in the response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Stream {
     /// The labels, sorted by name.
@@ -17,15 +17,16 @@ pub(super) struct Stream {
 /// A line of a [`Stream`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct StreamLine {
-    /// Its time, in nanoseconds.
+    /// The timestamp.
     pub(super) time_ns: i64,
-    /// Its text.
+    /// The log line.
     pub(super) text: String,
-    /// Its own labels, where they are told apart from those of the stream.
+    /// The line's structured metadata and parsed labels, if they are reported separately from the stream labels.
     pub(super) own: Option<Arc<LineLabels>>,
 }
 
-/// Lines by their labels: by those of the stream alone where `categorize` leaves the others to the lines, else by all.
+/// Groups lines into streams, sorted by labels. With `categorize`, groups by the stream labels and keeps the other labels with
+/// each line. Otherwise, groups by all labels.
 #[must_use]
 pub(super) fn by_stream(lines: LogLines, categorize: bool) -> Vec<Stream> {
     let mut places: HashMap<Vec<(String, String)>, usize> = HashMap::new();
@@ -53,7 +54,7 @@ pub(super) fn by_stream(lines: LogLines, categorize: bool) -> Vec<Stream> {
     streams
 }
 
-/// All labels of a line. What the pipeline has set covers what was there before.
+/// Returns all labels of a line. Parsed labels override structured metadata, which overrides stream labels.
 fn merged_labels(set: LineLabels) -> Vec<(String, String)> {
     let all = set.stream.into_iter().chain(set.metadata).chain(set.parsed);
     all.collect::<BTreeMap<_, _>>().into_iter().collect()

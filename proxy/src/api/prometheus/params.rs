@@ -7,7 +7,7 @@ use tricord_proxy_engine::Error;
 use crate::api::context::RequestContext;
 use crate::api::params::{MAX_TIME_MS, MIN_TIME_MS};
 
-/// The matchers of all `match[]`; the error is the reason, in Prometheus' words.
+/// Parses all `match[]` selectors. Error messages are worded as in Prometheus.
 pub(super) fn match_sets(context: &RequestContext) -> Result<Vec<Vec<Matcher>>, String> {
     let read = |text: &str| -> Result<Vec<Matcher>, String> {
         let matchers = parse_selector(text).map_err(|error| error.to_string())?;
@@ -20,7 +20,7 @@ pub(super) fn match_sets(context: &RequestContext) -> Result<Vec<Vec<Matcher>>, 
     sets.map_err(|error| error.to_string())?
 }
 
-/// `start` and `end`, unbounded where not given, in milliseconds.
+/// Returns `start` and `end` in milliseconds. A missing parameter leaves that side unbounded.
 pub(super) fn time_range(context: &RequestContext) -> Result<(i64, i64), Error> {
     let start = context.params.time("start")?.unwrap_or(MIN_TIME_MS);
     let end = context.params.time("end")?.unwrap_or(MAX_TIME_MS);

@@ -5,7 +5,7 @@ use tricord_proxy_engine::Error;
 
 use crate::api::reply::respond_trace;
 
-/// An error as Tempo tells it: a line of text.
+/// An error as a line of plain text, as Tempo returns it.
 pub(super) struct Failure(pub(super) Error);
 
 impl From<Error> for Failure {
@@ -20,7 +20,7 @@ impl IntoResponse for Failure {
     }
 }
 
-/// The error of a query that cannot be read.
+/// Converts a TraceQL parse error.
 pub(super) fn wrong_query(error: tricord_traceql::ParseError) -> Error {
     Error::BadData(format!("invalid TraceQL query: {error}"))
 }

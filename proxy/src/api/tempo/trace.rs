@@ -41,7 +41,7 @@ async fn trace(
 ) -> Result<ApiResponse, Failure> {
     let answer = async {
         let id = trace_id(&id)?;
-        // A range says where Tempo looks first; a trace that is found is whole.
+        // The time range is validated but ignored. In Tempo it only narrows the lookup, and the whole trace is returned.
         time_range(context)?;
         let queries = proxy.span_queries(context).await?;
         let trace = queries.trace(id).await?;
