@@ -40,20 +40,22 @@ impl Arithmetic {
 }
 
 /// A comparison operator. If an operand is NaN, only `!=` holds.
+///
+/// LogQL's public syntax tree re-exports this type, so its variants and their order must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Comparison {
     /// `==`
     Equal,
     /// `!=`
     NotEqual,
-    /// `<`
-    Less,
-    /// `<=`
-    LessOrEqual,
     /// `>`
     Greater,
     /// `>=`
     GreaterOrEqual,
+    /// `<`
+    Less,
+    /// `<=`
+    LessOrEqual,
 }
 
 impl Comparison {
