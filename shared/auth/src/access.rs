@@ -11,11 +11,11 @@ use crate::error::{WebConfigError, malformed, wrong};
 use crate::oidc::{Oidc, OidcConfig};
 use crate::permissions::{ALL, Permissions};
 
-/// Who may do what, as its file says it.
+/// The contents of the access file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct AccessConfig {
-    /// By the names that the web configuration has.
+    /// Permissions by user name. The web configuration defines the users.
     users: BTreeMap<String, Permissions>,
     tokens: BTreeMap<String, Token>,
     oidc: Option<OidcConfig>,
@@ -24,13 +24,13 @@ struct AccessConfig {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Token {
-    /// Of each text that counts as this token: several, so that senders can change one after another.
+    /// SHA-256 hashes of the token's secrets. Several can be valid, so that clients can rotate one at a time.
     sha256: Vec<String>,
     tenants: BTreeSet<String>,
     rights: BTreeSet<Right>,
 }
 
-/// Who may do what.
+/// A validated access file.
 #[derive(Debug, Default)]
 pub struct Access {
     users: BTreeMap<String, Arc<Principal>>,
@@ -39,10 +39,10 @@ pub struct Access {
 }
 
 impl Access {
-    /// Reads a file.
+    /// Parses an access file.
     ///
     /// # Errors
-    /// [`WebConfigError`] where it has another form, or names what cannot be.
+    /// [`WebConfigError`] if the file is malformed or contains an invalid value.
     pub fn read(text: &str) -> Result<Self, WebConfigError> {
         let config: Option<AccessConfig> = tricord_yaml::from_str(text).map_err(|error| malformed(&error))?;
         let AccessConfig { users, tokens, oidc } = config.unwrap_or_default();
@@ -70,28 +70,26 @@ impl Access {
         Ok(access)
     }
 
-    /// The users that the file names.
+    /// Returns the names of the users in the file.
     #[must_use]
     pub fn user_names(&self) -> BTreeSet<String> {
         self.users.keys().cloned().collect()
     }
 
-    /// Who has a token.
+    /// Returns the principal that a bearer token identifies.
     pub(crate) fn token(&self, token: &str) -> Option<&Arc<Principal>> {
         self.tokens.get(token)
     }
 
-    /// Who has a name.
     pub(crate) fn user(&self, name: &str) -> Option<&Arc<Principal>> {
         self.users.get(name)
     }
 
-    /// Who gives out tokens that say themselves whose they are.
     pub(crate) fn oidc(&self) -> Option<&Oidc> {
         self.oidc.as_ref()
     }
 
-    /// Takes over when each was last here, and the keys that are known.
+    /// Carries over the last-use times and the cached OIDC keys from the previous access file.
     pub(crate) fn after(&mut self, former: &Self) {
         for (name, known) in &self.users {
             former.users.get(name).into_iter().for_each(|former| known.after(former));
@@ -102,7 +100,7 @@ impl Access {
         }
     }
 
-    /// Everybody whom the file names.
+    /// Returns the principals of all users and tokens in the file.
     pub(crate) fn known(&self) -> impl Iterator<Item = &Arc<Principal>> {
         self.users.values().chain(self.tokens.known())
     }
@@ -123,7 +121,7 @@ mod tests {
              all: {tenants: ['*'], rights: [read, admin]}",
         )
         .unwrap();
-        // Who asks for which tenant, and which one it becomes.
+        // Authorizes a user's request for `tenants` and returns the resulting tenant.
         let admit = |user: &str, path: &str, tenants: &[&str]| {
             let mut request = Request::get(path);
             for tenant in tenants {

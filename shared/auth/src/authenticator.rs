@@ -20,13 +20,13 @@ use crate::rules::WebRules;
 use crate::tls::{Roles, Tls};
 use crate::users::AuthResult;
 
-/// They say no more than that the process is there and ready, and those who ask for them have no password at hand.
+/// Paths that need no authentication. They reveal only liveness and readiness, and probes have no credentials.
 const OPEN_PATHS: [&str; 2] = ["/health/live", "/health/ready"];
 
-/// Has [`Authenticator::set_tokens`] called with the newest tokens; answers whether that was possible.
+/// Fetches the latest tokens and passes them to [`Authenticator::set_tokens`]. Returns whether it succeeded.
 pub type RefreshTokensFn = Box<dyn Fn() -> RefreshFuture<bool> + Send + Sync>;
 
-/// What is asked for elsewhere before somebody is refused.
+/// The remote sources that are consulted before an unknown credential is rejected.
 #[derive(Default)]
 struct CredentialSources {
     fetch: OnceLock<FetchKeysFn>,
@@ -45,22 +45,22 @@ impl fmt::Debug for CredentialSources {
 pub struct Authenticator {
     active: Arc<RwLock<ActiveConfig>>,
     sources: Arc<CredentialSources>,
-    /// Makes a path the one that its sender meant.
+    /// Normalizes the request path.
     tidy: Option<fn(&mut Uri)>,
-    /// For the port of other processes: which roles may call what.
+    /// On the internal RPC port, authorizes calls by the roles in the peer's certificate.
     peers: Option<AuthorizeFn>,
     refused: RejectionMetrics,
 }
 
-/// Whether those with some roles may call a method.
+/// Returns whether a peer with the given roles may call a method.
 type AuthorizeFn = fn(&[String], &str) -> bool;
 
 #[derive(Clone, Debug, Default)]
 struct ActiveConfig {
     rules: Arc<WebRules>,
-    /// Where nothing is said of it, all may do all.
+    /// Without an access file, every authenticated client has all permissions.
     access: Option<Arc<Access>>,
-    /// Tokens that the metadata group keeps, and the version of the map that had them.
+    /// The tokens from the metadata group. `version` is the version of the map that contained them.
     tokens: Arc<Tokens>,
     version: u64,
 }
@@ -73,8 +73,9 @@ impl Authenticator {
         Self { tidy: Some(tidy), ..Self::default() }
     }
 
-    /// For the port by which Tricord's processes call each other. While certificates are verified where they are given, those
-    /// may come without TLS that do not know of it yet. `may_call` judges those whose certificates name roles.
+    /// Creates an authenticator for the internal RPC port. `may_call` authorizes peers whose certificates
+    /// name roles. While client certificates are optional, plaintext connections are accepted from peers that
+    /// do not use TLS yet.
     #[must_use]
     pub fn for_peers(may_call: AuthorizeFn) -> Self {
         Self { peers: Some(may_call), ..Self::default() }
@@ -86,40 +87,40 @@ impl Authenticator {
         self.peers.is_some() && self.active.read().rules.tls.as_ref().is_none_or(Tls::is_optional)
     }
 
-    /// Counts who is refused among the metrics of a process. Copies that are made later do the same.
+    /// Registers the counter of rejected requests in `metrics`. Later clones share the counter.
     #[must_use]
     pub fn counted(self, metrics: &Metrics) -> Self {
         Self { refused: RejectionMetrics::new(metrics), ..self }
     }
 
-    /// The same for a port that takes paths as they are.
+    /// Returns a clone that does not normalize paths.
     #[must_use]
     pub fn plain(&self) -> Self {
         Self { tidy: None, ..self.clone() }
     }
 
-    /// Puts other rules in force. Connections that are open stay so, and their next requests are judged by these.
+    /// Replaces the rules. Open connections stay open, and the new rules apply to their next requests.
     pub fn set(&self, mut rules: WebRules) {
         let mut active = self.active.write();
         rules.users.after(&active.rules.users);
         active.rules = Arc::new(rules);
     }
 
-    /// Says what each of those may do who come in.
+    /// Replaces the access file.
     pub fn set_access(&self, mut access: Access) {
         let mut active = self.active.write();
         active.access.iter().for_each(|former| access.after(former));
         active.access = Some(Arc::new(access));
     }
 
-    /// Whether something is said of what they may do.
+    /// Returns whether an access file is configured.
     #[must_use]
     pub fn has_access(&self) -> bool {
         self.active.read().access.is_some()
     }
 
-    /// Adds the tokens that the metadata group keeps, as they are in a version of its map. They count where something is said of
-    /// access.
+    /// Replaces the tokens from the metadata group if the map `version` is newer. They take effect only if an
+    /// access file is configured.
     pub fn set_tokens(&self, version: u64, credentials: &Credentials) {
         let mut active = self.active.write();
         if version > active.version {
@@ -129,13 +130,13 @@ impl Authenticator {
         }
     }
 
-    /// Says how tokens are renewed before one that is not known is refused, and who gets the keys of identity providers. Only the
-    /// first call counts.
+    /// Sets the callbacks that refresh tokens before an unknown token is rejected and that fetch OIDC keys.
+    /// Only the first call has an effect.
     pub fn ask_elsewhere(&self, renew: RefreshTokensFn, fetch: FetchKeysFn) {
         let _ = (self.sources.renew.set(renew), self.sources.fetch.set(fetch));
     }
 
-    /// When those last came in who may, as far as they did since this process began.
+    /// Returns the last use of each credential that has been used since the process started.
     #[must_use]
     pub fn used(&self) -> Vec<LastUse> {
         let ActiveConfig { access, tokens, .. } = self.now();
@@ -147,13 +148,13 @@ impl Authenticator {
         self.active.read().clone()
     }
 
-    /// Whether clients reach the ports by TLS.
+    /// Returns whether TLS is configured.
     #[must_use]
     pub fn has_tls(&self) -> bool {
         self.active.read().rules.has_tls()
     }
 
-    /// Whether there are names with passwords.
+    /// Returns whether basic authentication is configured.
     #[must_use]
     pub fn has_passwords(&self) -> bool {
         !self.active.read().rules.users.is_empty()
@@ -194,7 +195,7 @@ impl Authenticator {
         answer
     }
 
-    /// Lets a request go on whose sender may do what it asks.
+    /// Authenticates and authorizes a request, and returns it if it may proceed.
     async fn admit(&self, now: &ActiveConfig, mut request: Request) -> Result<Request, AuthRejection> {
         if OPEN_PATHS.contains(&request.uri().path()) {
             return Ok(request);
@@ -217,7 +218,7 @@ impl Authenticator {
                 return known.admit(request);
             }
             if let Some(oidc) = access.oidc().filter(|_| oidc::is_signed(token)) {
-                // Boxed, as the next one: their size would be copied with every request.
+                // This future and the next are boxed, because otherwise every request would copy their state.
                 Box::pin(oidc.admit(token, self.sources.fetch.get(), &mut request)).await?;
                 return Ok(request);
             }
@@ -235,7 +236,7 @@ impl Authenticator {
         }
     }
 
-    /// Who has a token that nobody knew: it may have been made a moment ago.
+    /// Looks up an unknown token again after a refresh, because it may have just been created.
     async fn with_new_token(&self, token: &str) -> Result<Arc<Principal>, AuthRejection> {
         let known = || self.now().tokens.get(token).map(Arc::clone);
         if let Some(renew) = self.sources.renew.get() {
@@ -248,7 +249,7 @@ impl Authenticator {
     }
 }
 
-/// The token of a header.
+/// Returns the bearer token in an `Authorization` header.
 fn bearer(login: &HeaderValue) -> Option<&str> {
     let (scheme, token) = login.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())

@@ -13,7 +13,7 @@ use crate::rules::WebRules;
 use crate::tls::{Tls, TlsConfig};
 use crate::users::Users;
 
-/// A web configuration, as its file says it.
+/// The contents of a web configuration file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WebConfig {
@@ -38,27 +38,27 @@ struct RateLimit {
 }
 
 impl WebConfig {
-    /// Reads it.
+    /// Parses a web configuration file.
     ///
     /// # Errors
-    /// [`WebConfigError`] where it has another form.
+    /// [`WebConfigError`] if the file is malformed.
     pub fn read(text: &str) -> Result<Self, WebConfigError> {
-        // A file without anything is one that asks for nothing.
+        // An empty file is the default configuration.
         let config: Option<Self> = tricord_yaml::from_str(text).map_err(|error| malformed(&error))?;
         Ok(config.unwrap_or_default())
     }
 
-    /// The files that it names, relative to its own place.
+    /// Returns the paths that the configuration refers to, relative to its own directory.
     pub fn files(&self) -> BTreeSet<&Path> {
         let tls = self.tls_server_config.iter();
         let files = tls.flat_map(|tls| [&tls.cert_file, &tls.key_file, &tls.client_ca_file]);
         files.flatten().map(PathBuf::as_path).filter(|path| !path.as_os_str().is_empty()).collect()
     }
 
-    /// What it comes to, with the contents of its [`WebConfig::files`].
+    /// Validates the configuration and builds its rules. `files` holds the contents of [`WebConfig::files`].
     ///
     /// # Errors
-    /// [`WebConfigError`] for what cannot be served.
+    /// [`WebConfigError`] if a setting is invalid or unsupported.
     pub fn rules(&self, files: &BTreeMap<PathBuf, Vec<u8>>) -> Result<WebRules, WebConfigError> {
         let http = self.http_server_config.as_ref();
         let has_http2 = http.and_then(|http| http.http2).unwrap_or(true);
@@ -76,7 +76,7 @@ impl WebConfig {
 }
 
 impl RateLimit {
-    /// One request more each interval, and so many at once.
+    /// Returns a rate of one request per `interval` with the configured burst, or `None` if there is no limit.
     fn rate(&self) -> Result<Option<Rate>, WebConfigError> {
         let Some(text) = &self.interval else { return Ok(None) };
         let interval: HumanDuration = match text.as_str() {
@@ -94,7 +94,7 @@ impl RateLimit {
     }
 }
 
-/// Headers that may be set, each with the values that it may have; none for any.
+/// The configurable response headers and their allowed values. An empty list allows any value.
 const HEADERS: [(&str, &[&str]); 5] = [
     ("Strict-Transport-Security", &[]),
     ("X-Content-Type-Options", &["nosniff"]),
@@ -113,7 +113,7 @@ fn headers(
             let all = HEADERS.map(|(name, _)| name).join(", ");
             return wrong(format!("http_server_config: headers: {name:?} cannot be set, only {all}"));
         };
-        // Unset, as with Prometheus.
+        // An empty value leaves the header unset, as in Prometheus.
         if value.is_empty() {
             continue;
         }

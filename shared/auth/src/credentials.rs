@@ -13,25 +13,25 @@ use tricord_runtime::now_ms;
 use crate::permissions::Permissions;
 use crate::rejection::AuthRejection;
 
-/// Somebody by one of his secrets.
+/// A user, or one secret of a token, with its permissions.
 #[derive(Debug)]
 pub(crate) struct Principal {
     name: String,
-    /// The first digits of the secret's hash; empty for a password.
+    /// The first hex digits of the secret's hash. Empty for a password.
     secret: String,
     pub(crate) allowed: Permissions,
-    /// In seconds since 1970; 0 for never since this process began.
+    /// The last use in seconds since the Unix epoch, or 0 if there was none since the process started.
     used_s: AtomicI64,
 }
 
-/// When somebody last came in.
+/// The last use of a credential.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastUse {
-    /// His name, or that of the token.
+    /// The name of the user or token.
     pub name: String,
-    /// The first digits of the SHA-256 of the token; empty for a password.
+    /// The first hex digits of the token's SHA-256 hash. Empty for a password.
     pub secret: String,
-    /// In seconds since 1970.
+    /// The time of the last use, in seconds since the Unix epoch.
     pub last_s: i64,
 }
 
@@ -57,12 +57,12 @@ impl Principal {
     }
 }
 
-/// Tokens by their hashes.
+/// Principals by the SHA-256 hash of their token.
 #[derive(Debug, Default)]
 pub(crate) struct Tokens(HashMap<[u8; 32], Arc<Principal>>);
 
 impl Tokens {
-    /// Those that the metadata group keeps.
+    /// Builds the table from the credentials that the metadata group stores.
     pub(crate) fn of(credentials: &Credentials) -> Self {
         let mut tokens = Self::default();
         for (name, of) in credentials {
@@ -74,7 +74,7 @@ impl Tokens {
         tokens
     }
 
-    /// Adds one; answers whether its hash is one, and new.
+    /// Adds a token. Returns `false` if `hash` is malformed or already present.
     pub(crate) fn add(&mut self, name: &str, hash: &str, allowed: &Permissions) -> bool {
         let mut digest = [0; 32];
         if hex::decode_to_slice(hash, &mut digest).is_err() || self.0.contains_key(&digest) {
@@ -97,7 +97,7 @@ impl Tokens {
         self.0.values().map(|known| &known.allowed)
     }
 
-    /// Takes over when each was last used.
+    /// Carries over the last-use times from the previous table.
     pub(crate) fn after(&self, former: &Self) {
         for (hash, known) in &self.0 {
             former.0.get(hash).into_iter().for_each(|former| known.after(former));

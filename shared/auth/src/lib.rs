@@ -2,7 +2,7 @@
 //! tokens, OIDC and the certificates that cluster members present to each other.
 //!
 //! [`WebConfig`] reads Prometheus' web configuration file and [`Access`] reads the access file. The server
-//! passes each request through a [`Authenticator`], in which both can be replaced at run time.
+//! passes each request through an [`Authenticator`], in which both can be replaced at run time.
 
 mod access;
 mod authenticator;

@@ -25,15 +25,15 @@ use crate::rejection::AuthRejection;
 /// Differs from the module path so that existing `--log` filters keep matching.
 const LOG_TARGET: &str = "tricord_runtime::web::oidc";
 
-/// How long keys are used before they are asked for again.
+/// The age after which cached keys are refreshed.
 const JWKS_TTL: Duration = Duration::from_secs(300);
-/// By how much clocks may differ, in seconds.
+/// The tolerated clock skew, in seconds.
 const LEEWAY_S: u64 = 60;
 /// Minimum time between two log lines about rejected tokens.
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Claims that OAuth defines as space-separated lists. In any other claim a space is part of the value.
 const SPACE_SEPARATED_CLAIMS: [&str; 2] = ["scope", "scp"];
-/// Those with two keys, of which only one is secret.
+/// The accepted signature algorithms. All of them are asymmetric.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RS256,
     Algorithm::RS384,
@@ -46,37 +46,37 @@ const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::EdDSA,
 ];
 
-/// What the access file says of an identity provider.
+/// The `oidc` section of the access file.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct OidcConfig {
-    /// As tokens name it; its keys are found behind it.
+    /// The required `iss` claim, which is also the base URL for key discovery.
     issuer: String,
-    /// For whom tokens are.
+    /// The required `aud` claim.
     audience: String,
-    /// Where the keys are, if not where the issuer says it.
+    /// The JWKS URL, if it should not be discovered from the issuer.
     #[serde(default)]
     keys_url: Option<String>,
     grants: Vec<Grant>,
 }
 
-/// What those may do whose tokens have a claim.
+/// The permissions for tokens that have a given claim value.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Grant {
-    /// The claim's name, with dots for those within others.
+    /// The name of the claim. Dots select nested claims.
     claim: String,
-    /// What it must be, or have as an entry.
+    /// The value that the claim must equal or contain as an element.
     value: String,
     tenants: BTreeSet<String>,
     rights: BTreeSet<Right>,
 }
 
-/// An identity provider.
+/// The token validator for one identity provider.
 #[derive(Debug)]
 pub(crate) struct Oidc {
     config: Arc<OidcConfig>,
-    /// What each grant allows, in their order.
+    /// The permissions of each grant, in the order of the grants.
     allowed: Vec<Permissions>,
     keys: Arc<Keys>,
     rejection_log: LogLimiter,
@@ -88,23 +88,24 @@ struct Keys {
     renewal: Refresher,
 }
 
-/// Gets the keys of an identity provider, as JSON.
+/// Fetches the key set (JWKS) of an identity provider as JSON.
 pub type FetchKeysFn = Arc<dyn Fn(KeySource) -> RefreshFuture<Result<String, String>> + Send + Sync>;
 
-/// Where an identity provider's keys are.
+/// The location of an identity provider's keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeySource {
-    /// The issuer: `/.well-known/openid-configuration` behind it tells where the keys are.
+    /// The issuer URL. Its `/.well-known/openid-configuration` document contains the URL of the keys.
     pub issuer: String,
-    /// The address of the keys, where it is known.
+    /// The URL of the keys, if it is configured.
     pub keys_url: Option<String>,
 }
 
 impl KeySource {
-    /// Refuses addresses where keys could be changed on their way: whoever did so could come in as anybody.
+    /// Checks that `address` uses HTTPS, or HTTP to a loopback host. An attacker who could replace the keys
+    /// in transit could impersonate any user.
     ///
     /// # Errors
-    /// The reason, for people.
+    /// A message that explains why the address is rejected.
     pub fn check(address: &str) -> Result<(), String> {
         let shown = redact_url(address);
         let uri: Uri = address.parse().map_err(|error| format!("{shown:?} is no address: {error}"))?;
@@ -135,7 +136,7 @@ impl Oidc {
         self.allowed.iter()
     }
 
-    /// Takes over the keys of the same issuer.
+    /// Carries over the cached keys if the issuer and the key URL are unchanged.
     pub(crate) fn after(&mut self, former: &Self) {
         let of = |oidc: &Self| (oidc.config.issuer.clone(), oidc.config.keys_url.clone());
         if of(self) == of(former) {
@@ -143,7 +144,7 @@ impl Oidc {
         }
     }
 
-    /// Lets a request go on whose sender has a token of the issuer.
+    /// Validates `token` and checks that one of its grants permits the request.
     pub(crate) async fn admit(
         &self,
         token: &str,
@@ -153,7 +154,7 @@ impl Oidc {
         let claims = self.claims(token, fetch).await?;
         let grants = self.config.grants.iter().zip(&self.allowed).filter(|(grant, _)| grant.fits(&claims));
         let mut refused = None;
-        // What one grant allows must not be done to the tenants of another.
+        // Each grant is checked separately, so that the rights of one never apply to the tenants of another.
         for (_, allowed) in grants {
             match allowed.admit(request) {
                 Ok(()) => return Ok(()),
@@ -173,7 +174,7 @@ impl Oidc {
         }
     }
 
-    /// What a token says, if it is right.
+    /// Validates a token and returns its claims.
     async fn claims(&self, token: &str, fetch: Option<&FetchKeysFn>) -> Result<Value, AuthRejection> {
         let reject = |reason: &str| {
             self.log_rejection(reason);
@@ -196,7 +197,7 @@ impl Oidc {
         decoded.map(|token| token.claims).map_err(|error| reject(rejection_reason(error.kind())))
     }
 
-    /// The issuer's keys, asked for anew where the wanted one is not there: it may have been made just now.
+    /// Returns the issuer's keys. Refreshes them first if the key `id` is missing, because it may be new.
     async fn keys_with(
         &self,
         id: Option<&str>,
@@ -207,7 +208,7 @@ impl Oidc {
         if let Some((at, keys)) = known().filter(|(_, keys)| find(keys, id).is_some()) {
             if let Some(fetch) = fetch.filter(|_| at.elapsed() > JWKS_TTL) {
                 let (own, fetch) = (self.clone_parts(), Arc::clone(fetch));
-                // The old ones do meanwhile, and also where the issuer is away.
+                // The cached keys stay in use during the refresh, and also if the issuer is unreachable.
                 spawn_background(async move {
                     renew(&own, now, || false, &fetch).await;
                 });
@@ -241,7 +242,7 @@ fn rejection_reason(error: &ErrorKind) -> &'static str {
     }
 }
 
-/// Asks for the keys, unless somebody has done so since, or the wanted one is there.
+/// Fetches the keys, unless they were fetched after `since` or `is_there` finds the required key.
 async fn renew(
     (config, keys): &(Arc<OidcConfig>, Arc<Keys>),
     since: Instant,
@@ -266,7 +267,7 @@ async fn renew(
     keys.renewal.since(since, is_there, ask).await
 }
 
-/// The keys of an answer. Providers may have others among them that are for something else, of kinds that are not known here.
+/// Parses a JWKS response. Skips keys of unknown types, which providers may publish for other purposes.
 fn read(text: &str) -> Result<JwkSet, String> {
     #[derive(Deserialize)]
     struct Set {
@@ -277,7 +278,7 @@ fn read(text: &str) -> Result<JwkSet, String> {
     Ok(JwkSet { keys: set.keys.into_iter().filter_map(|key| serde_json::from_value(key).ok()).collect() })
 }
 
-/// The key with an id; the only one where tokens name none.
+/// Returns the key with the given ID. A token without a key ID matches only if the set has exactly one key.
 fn find<'a>(keys: &'a JwkSet, id: Option<&str>) -> Option<&'a jsonwebtoken::jwk::Jwk> {
     match (id, keys.keys.as_slice()) {
         (Some(id), _) => keys.find(id),
@@ -288,7 +289,7 @@ fn find<'a>(keys: &'a JwkSet, id: Option<&str>) -> Option<&'a jsonwebtoken::jwk:
 
 impl Grant {
     fn fits(&self, claims: &Value) -> bool {
-        // A name may have dots itself, as those with addresses do.
+        // The name itself may contain dots, for example if it is a URL.
         let direct = claims.get(&self.claim);
         let within = || self.claim.split('.').try_fold(claims, |inner, name| inner.get(name));
         match direct.or_else(within) {
@@ -302,7 +303,7 @@ impl Grant {
     }
 }
 
-/// Whether a token is one that says itself whose it is.
+/// Returns whether a token has the format of a JWT.
 pub(crate) fn is_signed(token: &str) -> bool {
     token.starts_with("ey") && token.bytes().filter(|byte| *byte == b'.').count() == 2
 }
@@ -474,7 +475,7 @@ mod tests {
         assert!(matches!(ask(&first).await, Err(AuthRejection::Unverifiable)));
         is_away.store(false, Ordering::SeqCst);
         assert!(ask(&first).await.is_ok());
-        // The issuer changes its key: the next token says so by its id.
+        // The issuer rotates its key, and the next token has the new key ID.
         is_new.store(true, Ordering::SeqCst);
         assert!(ask(&second).await.is_ok());
         assert!(asked.load(Ordering::SeqCst) <= 3);

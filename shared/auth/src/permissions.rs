@@ -7,10 +7,10 @@ use axum::http::{HeaderMap, HeaderValue, Method};
 use serde::Deserialize;
 use tricord_model::{Right, Tenant};
 
-/// Stands for all tenants.
+/// The wildcard that matches all tenants.
 pub(crate) const ALL: &str = "*";
 
-/// What somebody may do.
+/// The tenants and rights of a principal.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Permissions {
@@ -18,13 +18,12 @@ pub(crate) struct Permissions {
     rights: BTreeSet<Right>,
 }
 
-/// What a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequiredPermission {
     Of(Right),
-    /// It concerns whoever has come in.
+    /// Any authenticated client may send the request.
     Any,
-    /// It tells something of all tenants.
+    /// The request concerns all tenants, so it requires the admin right for `*`.
     Cluster,
 }
 
@@ -37,8 +36,8 @@ impl Permissions {
         self.tenants.contains(ALL) || self.tenants.contains(tenant)
     }
 
-    /// Lets a request go on for a tenant that its sender may use; who has a single one need not name it. Several at once can
-    /// only be read.
+    /// Checks the right that the request requires and the tenant that it names. A principal with a single
+    /// tenant may omit the tenant header, which is then added. Only reads may name several tenants.
     pub(crate) fn admit(&self, request: &mut Request) -> Result<(), String> {
         let needed = needed(request.method(), request.uri().path());
         match needed {
@@ -73,7 +72,7 @@ impl Permissions {
     }
 }
 
-/// The tenant that a request names.
+/// Returns the value of the tenant header. Fails if the header is repeated or is not plain text.
 fn named(headers: &HeaderMap) -> Result<Option<String>, String> {
     let mut all = headers.get_all(Tenant::HEADER).iter();
     match (all.next(), all.next()) {
@@ -86,7 +85,7 @@ fn named(headers: &HeaderMap) -> Result<Option<String>, String> {
     }
 }
 
-/// What a request needs. Whatever is neither sent nor managed is asked for.
+/// Returns the permission that a route requires. A route that is not listed is a read.
 fn needed(method: &Method, path: &str) -> RequiredPermission {
     let mut parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     if parts.first() == Some(&"prometheus") {
@@ -98,12 +97,12 @@ fn needed(method: &Method, path: &str) -> RequiredPermission {
         ["api", "v1", "admin", "tsdb", "delete_series"] | ["api", "v1", "traces", "pin"] => {
             RequiredPermission::Of(Right::Admin)
         }
-        // The others concern all that there is.
+        // The other admin routes affect the whole cluster.
         ["api", "v1", "admin", ..] => RequiredPermission::Cluster,
-        // Senders ask for these.
+        // Clients that only write also call these routes.
         ["ready"] | ["loki", "ready"] | ["sampling"] => RequiredPermission::Any,
         [.., "delete"] if !is_read => RequiredPermission::Of(Right::Admin),
-        // Groups of rules, for the clients of Mimir's ruler and of Loki's.
+        // Changes to rule groups through the Mimir and Loki ruler APIs.
         ["config", "v1", "rules", ..] | ["loki", "api", "v1", "rules", ..] | ["api", "prom", "rules", ..]
             if !is_read =>
         {

@@ -8,15 +8,15 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-/// The least time between two questions: whoever sends wrong tokens must not have many asked.
+/// The minimum interval between refreshes, so that invalid tokens cannot flood the source with requests.
 const PAUSE: Duration = Duration::from_millis(200);
-/// How long nobody is asked who has just failed to answer.
+/// How long refreshes are skipped after a failure.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The future that a refresh callback returns.
 pub(crate) type RefreshFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// When was last asked.
+/// Serializes the refreshes from one source.
 #[derive(Debug)]
 pub(crate) struct Refresher {
     asked: Mutex<LastRefresh>,
@@ -32,13 +32,15 @@ impl Default for Refresher {
 
 #[derive(Debug, Default)]
 struct LastRefresh {
-    /// When the last question began that was answered.
+    /// The start time of the last successful refresh.
     answered: Option<Instant>,
     failed: Option<Instant>,
 }
 
 impl Refresher {
-    /// Whether something is known as it was at a time, or later, or what is wanted of it is there. One asks for all who wait.
+    /// Runs `ask`, unless a successful refresh started at or after `time` or `is_there` returns `true`. One
+    /// refresh serves all waiting callers. Returns `false` if the refresh fails or a recent failure prevents
+    /// it.
     pub(crate) async fn since(
         &self,
         time: Instant,
@@ -65,14 +67,14 @@ impl Refresher {
     }
 }
 
-/// Runs a question that nobody waits for.
+/// Runs a refresh that no request waits for.
 pub(crate) fn spawn_background(work: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(work);
 }
 
 #[cfg(test)]
 impl Refresher {
-    /// One that asks again at once.
+    /// Creates a refresher that never delays a refresh.
     pub(crate) fn without_backoff() -> Self {
         Self { pause: Duration::ZERO, failed_for: Duration::ZERO, ..Self::default() }
     }

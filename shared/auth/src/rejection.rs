@@ -15,7 +15,7 @@ struct ReasonLabel {
     reason: &'static str,
 }
 
-/// How many requests were refused, by reason.
+/// Counter of rejected requests by reason.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RejectionMetrics(Family<ReasonLabel, Counter>);
 
@@ -30,22 +30,22 @@ impl RejectionMetrics {
     }
 }
 
-/// Why a request goes no further.
+/// The reason why a request is rejected.
 #[derive(Debug)]
 pub(crate) enum AuthRejection {
-    /// Senders drop what is refused like this.
+    /// The credentials are missing or invalid. Clients drop their data.
     Unknown,
-    /// And like this; it says why.
+    /// The principal is not authorized, for the given reason. Clients drop their data.
     Forbidden(String),
-    /// They come again with it.
+    /// Too many password checks are pending. Clients retry.
     Busy,
-    /// And with this: whoever knows them is away.
+    /// The source of tokens or keys is unreachable. Clients retry.
     Unverifiable,
     TooMany(Duration),
 }
 
 impl AuthRejection {
-    /// What metrics call it.
+    /// Returns the value of the `reason` label.
     fn reason(&self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
@@ -91,7 +91,7 @@ impl AuthRejection {
         let status = match &self {
             Self::Unknown => tonic::Status::unauthenticated(text),
             Self::Forbidden(_) => tonic::Status::permission_denied(text),
-            // Collectors come again after this code, and not after others that would fit as well.
+            // Collectors retry after `UNAVAILABLE`, but not after the other codes that would fit.
             Self::Busy | Self::Unverifiable | Self::TooMany(_) => tonic::Status::unavailable(text),
         };
         status.into_http::<Body>()

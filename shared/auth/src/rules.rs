@@ -23,34 +23,35 @@ pub struct WebRules {
 }
 
 impl WebRules {
-    /// Whether connections are encrypted.
+    /// Returns whether TLS is configured.
     #[must_use]
     pub fn has_tls(&self) -> bool {
         self.tls.is_some()
     }
 
-    /// Whether whoever comes must say who he is, by a password or by a certificate.
+    /// Returns whether clients must authenticate with a password or a certificate.
     #[must_use]
     pub fn asks_who(&self) -> bool {
         !self.users.is_empty() || self.tls.as_ref().is_some_and(Tls::verifies_clients)
     }
 
-    /// Who has a password.
+    /// Returns the names of the basic authentication users.
     #[must_use]
     pub fn user_names(&self) -> BTreeSet<String> {
         self.users.names().cloned().collect()
     }
 
-    /// How other processes are called that have a certificate of the authority for clients.
+    /// Returns the TLS client configuration for calls to peers whose certificates are signed by the client CA.
     #[must_use]
     pub fn peer(&self) -> Option<PeerTls> {
         self.tls.as_ref()?.peer().cloned()
     }
 
-    /// The same for calls between processes: all need a certificate that the others take.
+    /// Validates the rules for the internal RPC port, on which every process needs a certificate that its peers accept.
     ///
     /// # Errors
-    /// [`WebConfigError`] where there is something else, or the certificate would be refused.
+    /// [`WebConfigError`] if users or a rate limit are configured, client certificates are not verified, or
+    /// peers would reject this process's certificate.
     pub fn for_peers(self) -> Result<Self, WebConfigError> {
         if !self.users.is_empty() || self.rate.is_some() {
             return wrong(
@@ -68,7 +69,7 @@ impl WebRules {
         Ok(self)
     }
 
-    /// When the certificate ends, in seconds since 1970.
+    /// Returns the expiry of the server certificate, in seconds since the Unix epoch.
     #[must_use]
     pub fn certificate_end_s(&self) -> Option<i64> {
         self.tls.as_ref().and_then(Tls::end_s)

@@ -28,7 +28,7 @@ pub(crate) type Key = PrivateKeyDer<'static>;
 #[derive(Clone)]
 pub struct Tls {
     acceptor: TlsAcceptor,
-    /// For ports that need HTTP/2, whatever is said of that.
+    /// The acceptor for gRPC ports. It offers HTTP/2 even if the configuration disables it.
     grpc: TlsAcceptor,
     asked: ClientAuthType,
     end_s: Option<i64>,
@@ -37,7 +37,7 @@ pub struct Tls {
 
 impl std::fmt::Debug for Tls {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Keys stay where they are.
+        // Omits the key material.
         out.debug_struct("Tls").field("asked", &self.asked).finish_non_exhaustive()
     }
 }
@@ -109,17 +109,17 @@ impl Tls {
         if is_grpc { &self.grpc } else { &self.acceptor }
     }
 
-    /// How others are called that have a certificate of the same authority.
+    /// Returns the client configuration for calls to peers whose certificates come from the same CA.
     pub(crate) fn peer(&self) -> Option<&PeerTls> {
         self.peer.as_ref()
     }
 
-    /// Whether clients may come without a certificate.
+    /// Returns whether client certificates are verified but optional.
     pub(crate) fn is_optional(&self) -> bool {
         self.asked == ClientAuthType::VerifiedIfGiven
     }
 
-    /// Whether all clients have a certificate that was verified.
+    /// Returns whether every client must present a verified certificate.
     pub(crate) fn verifies_clients(&self) -> bool {
         self.asked == ClientAuthType::Verified
     }
@@ -142,7 +142,7 @@ fn certificates_of_clients(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, W
     certificates("client_ca", pem)
 }
 
-/// When a certificate ends.
+/// Returns the certificate's expiry, in seconds since the Unix epoch.
 fn end_s(certificate: &CertificateDer<'static>) -> Option<i64> {
     let (_, read) = X509Certificate::from_der(certificate).ok()?;
     Some(read.validity().not_after.timestamp())
@@ -168,7 +168,8 @@ fn versions(config: &TlsConfig) -> Result<Vec<&'static SupportedProtocolVersion>
     Ok(all.into_iter().filter(|(at, _)| (min..=max).contains(at)).map(|(_, version)| version).collect())
 }
 
-/// Suites as Go names them, whose names Prometheus takes, and which of them are here. Those of TLS 1.3 cannot be chosen.
+/// Cipher suites by their Go names, which Prometheus uses. `None` marks an unsupported suite. TLS 1.3 suites
+/// are not configurable.
 const SUITES: [(&str, Option<SupportedCipherSuite>); 26] = [
     ("TLS_AES_128_GCM_SHA256", Some(ring::cipher_suite::TLS13_AES_128_GCM_SHA256)),
     ("TLS_AES_256_GCM_SHA384", Some(ring::cipher_suite::TLS13_AES_256_GCM_SHA384)),
@@ -222,7 +223,7 @@ const SUITES: [(&str, Option<SupportedCipherSuite>); 26] = [
     ("TLS_RSA_WITH_AES_256_GCM_SHA384", None),
 ];
 
-/// Curves under the names that Prometheus takes.
+/// Curves by the names that Prometheus uses. `None` marks an unsupported curve.
 const CURVES: [(&str, Option<NamedGroup>); 4] = [
     ("X25519", Some(NamedGroup::X25519)),
     ("CurveP256", Some(NamedGroup::secp256r1)),
@@ -230,7 +231,7 @@ const CURVES: [(&str, Option<NamedGroup>); 4] = [
     ("CurveP521", None),
 ];
 
-/// What of a list is here, which may have some that are not; all names must be known.
+/// Resolves `names` and skips the unsupported entries. Fails if a name is unknown or no entry is supported.
 fn chosen<T: Copy>(
     key: &str,
     names: &[String],
@@ -249,7 +250,7 @@ fn chosen<T: Copy>(
     Ok(all)
 }
 
-/// What encrypts, here and towards other servers.
+/// Returns the cryptography provider for listeners and outgoing connections.
 #[must_use]
 #[expect(
     deprecated,
@@ -259,7 +260,7 @@ pub fn crypto() -> CryptoProvider {
     ring::default_provider()
 }
 
-/// Ciphers and curves that may be used.
+/// Returns a provider that is restricted to the configured cipher suites and curves.
 fn provider(config: &TlsConfig) -> Result<CryptoProvider, WebConfigError> {
     let mut provider = crypto();
     let is_new = |suite: &SupportedCipherSuite| suite.tls13().is_some();

@@ -17,32 +17,33 @@ use tricord_runtime::blocking;
 
 use crate::error::{WebConfigError, wrong};
 
-/// More wait for no turn: it would take them longer than senders wait.
+/// The maximum number of pending comparisons. A longer queue would exceed the timeouts of clients.
 const MAX_WAITING: usize = 100;
-/// When so many answers are remembered those to wrong passwords go.
+/// The cache size at which the results for wrong passwords are evicted.
 const MAX_CACHED_PASSWORDS: usize = 1000;
 
-/// Who may come in. Without anybody all may.
+/// The basic authentication users. If there are none, every request is accepted.
 #[derive(Default)]
 pub(crate) struct Users {
     hashes: BTreeMap<String, String>,
     answers: Arc<PasswordCache>,
 }
 
-/// Passwords that were compared or are being so, by a hash of all that decides: the answers hold for later files too.
+/// Cache of finished and pending password comparisons. The key is a digest of all inputs, so entries stay
+/// valid after the configuration is reloaded.
 #[derive(Default)]
 struct PasswordCache {
     known: Mutex<HashMap<[u8; 32], Arc<OnceCell<bool>>>>,
     turn: Arc<Turn<()>>,
 }
 
-/// What is known of who comes.
+/// The result of basic authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AuthResult {
-    /// By this name; nobody is asked for one where there are no users.
+    /// Contains the user name, or `None` if no users are configured.
     Authenticated(Option<String>),
     Unknown,
-    /// Nobody could look.
+    /// Too many comparisons are pending to check the password.
     Busy,
 }
 
@@ -53,7 +54,7 @@ impl fmt::Debug for Users {
 }
 
 impl Users {
-    /// Those with these hashes.
+    /// Validates a map from user names to bcrypt hashes.
     pub(crate) fn new(hashes: BTreeMap<String, String>) -> Result<Self, WebConfigError> {
         for (name, hash) in &hashes {
             if name.is_empty() || name.contains(':') {
@@ -79,18 +80,18 @@ impl Users {
         self.hashes.is_empty()
     }
 
-    /// Whether what a request says of its sender is right.
+    /// Verifies the credentials in an `Authorization` header.
     pub(crate) async fn judge(&self, said: Option<&HeaderValue>) -> AuthResult {
         if self.is_empty() {
             return AuthResult::Authenticated(None);
         }
         let Some((name, password)) = said.and_then(read) else { return AuthResult::Unknown };
-        // Who is unknown must not be told apart by the time that it takes.
+        // An unknown user is checked against another user's hash, so that timing does not reveal which users exist.
         let hash = self.hashes.get(&name).or_else(|| self.hashes.values().next());
         let (is_known, Some(hash)) = (self.hashes.contains_key(&name), hash.cloned()) else {
             return AuthResult::Unknown;
         };
-        // Each unknown name takes as long as a known one.
+        // Each unknown name has its own cache entry, so that it takes as long as a known name.
         let whose = if is_known { "" } else { &name };
         let Some(answer) = self.answers.place(digest(whose, &hash, &password)) else {
             return AuthResult::Busy;
@@ -98,7 +99,7 @@ impl Users {
         let turn = Arc::clone(&self.answers.turn);
         let compare = async move || {
             let turn = turn.lock_owned().await;
-            // The turn lasts as long as the comparison, also when whoever asked has gone.
+            // The lock is held until the comparison ends, even if the request is cancelled.
             let compare = move || {
                 let _turn = turn;
                 bcrypt::verify(&password, &hash).unwrap_or(false)
@@ -109,14 +110,15 @@ impl Users {
         if is_right && is_known { AuthResult::Authenticated(Some(name)) } else { AuthResult::Unknown }
     }
 
-    /// Takes over what another file's users have learnt.
+    /// Carries over the password cache from the previous configuration.
     pub(crate) fn after(&mut self, former: &Self) {
         self.answers = Arc::clone(&former.answers);
     }
 }
 
 impl PasswordCache {
-    /// Where the answer is, or will be; nothing where too many are being looked for.
+    /// Returns the cache entry for a digest and creates it if necessary. Returns `None` if too many
+    /// comparisons are pending.
     fn place(&self, said: [u8; 32]) -> Option<Arc<OnceCell<bool>>> {
         let mut known = self.known.lock();
         if let Some(answer) = known.get(&said) {
@@ -134,7 +136,7 @@ impl PasswordCache {
     }
 }
 
-/// A name and a password, as HTTP has them.
+/// Parses the user name and password in a basic `Authorization` header.
 fn read(header: &HeaderValue) -> Option<(String, Vec<u8>)> {
     let (scheme, encoded) = header.to_str().ok()?.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") {
@@ -145,7 +147,7 @@ fn read(header: &HeaderValue) -> Option<(String, Vec<u8>)> {
     Some((String::from_utf8(decoded[..colon].to_vec()).ok()?, decoded[colon + 1..].to_vec()))
 }
 
-/// Passwords are not kept.
+/// Returns the cache key. It is a digest, so that the cache stores no passwords.
 fn digest(name: &str, hash: &str, password: &[u8]) -> [u8; 32] {
     let mut hasher = Sha256::new();
     for part in [name, hash] {

@@ -1,24 +1,24 @@
 //! Errors in decoding fragments and partials.
 
-/// Why a fragment or partial could not be read.
+/// An error in decoding a fragment or partial.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The bytes are not what this build writes, nor what an older one wrote.
+    /// The bytes are not a valid encoding of this version or an older one.
     #[error("cannot read a {what}: {why}")]
     Encoding {
-        /// fragment or partial.
+        /// Either `fragment` or `partial`.
         what: &'static str,
-        /// What was found.
+        /// The reason why decoding failed.
         why: String,
     },
-    /// A newer build sent it.
+    /// The sender uses a newer version.
     #[error("{what} has version {found}, this build knows versions up to {known}: upgrade this node")]
     Version {
-        /// fragment or partial.
+        /// Either `fragment` or `partial`.
         what: &'static str,
         /// The sender's version.
         found: u8,
-        /// The newest one known here.
+        /// The latest version that this node supports.
         known: u8,
     },
 }

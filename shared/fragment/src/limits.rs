@@ -91,7 +91,7 @@ impl FragmentStats {
     }
 }
 
-/// Whether a field need not be sent: all builds take its default where it is missing.
+/// Returns whether a field can be omitted. Every release uses the default for a missing field.
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

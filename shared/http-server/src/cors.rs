@@ -6,27 +6,29 @@ use axum::Router;
 use axum::http::{HeaderName, HeaderValue, Method, header};
 use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
 
-/// How long a browser may remember what it was allowed; browsers have bounds of their own.
+/// How long a browser may cache a preflight response. Browsers also apply their own limits.
 const MAX_AGE: Duration = Duration::from_secs(7200);
 
-/// Whose pages may read answers, and how they ask.
+/// A CORS policy.
 #[derive(Clone, Copy, Debug)]
 pub struct Cors<'a> {
-    /// Origins as `https://app.example`; `*` stands for any text, alone for every origin. Without one, nothing is allowed.
+    /// The allowed origins, such as `https://app.example`. `*` matches any substring, so a lone `*` allows
+    /// every origin. An empty list allows none.
     pub origins: &'a [String],
-    /// Whether browsers may send cookies and the like along, as `sendBeacon` always does.
+    /// Whether browsers may send credentials such as cookies, which `sendBeacon` always does.
     pub credentials: bool,
 }
 
 impl Cors<'_> {
-    /// The header `Vary` of the layer, for answers that do not pass it: caches must know that a page would get another one.
+    /// The layer's `Vary` header, for responses that bypass the layer. Caches need it, because a cross-origin
+    /// request would get a different response.
     pub const VARY: HeaderValue =
         HeaderValue::from_static("origin, access-control-request-method, access-control-request-headers");
 
-    /// Whether each origin can be one.
+    /// Validates the origins.
     ///
     /// # Errors
-    /// With the one that cannot.
+    /// A message that names the invalid origin.
     pub fn check(&self) -> Result<(), String> {
         let is_one = |origin: &str| {
             let is_part_of_scheme = |c: char| c.is_ascii_alphanumeric() || "+-.*".contains(c);
@@ -43,7 +45,7 @@ impl Cors<'_> {
         }
     }
 
-    /// The router, with answers that such pages may read. Where no origin is allowed it is as it was.
+    /// Applies the policy to `router`. Returns it unchanged if no origin is allowed.
     pub fn on(&self, router: Router) -> Router {
         match self.layer() {
             Some(layer) => router.layer(layer),
@@ -51,7 +53,7 @@ impl Cors<'_> {
         }
     }
 
-    /// What [`Cors::on`] puts around routes, if anything.
+    /// Returns the layer that [`Cors::on`] applies, or `None` if no origin is allowed.
     #[must_use]
     pub fn layer(&self) -> Option<CorsLayer> {
         if self.origins.is_empty() {
@@ -79,7 +81,7 @@ impl Cors<'_> {
     }
 }
 
-/// Whether a text is as a pattern has it, where `*` stands for any part. Schemes and hosts have no case.
+/// Matches `text` against a pattern in which `*` is a wildcard. Schemes and hosts are case-insensitive.
 fn matches(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.to_ascii_lowercase(), text.to_ascii_lowercase());
     let mut parts = pattern.split('*');

@@ -1,11 +1,11 @@
 //! Errors of listening and serving.
 
-/// What kind of failure it is.
+/// The category of an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// A setting is wrong; the same start fails again.
+    /// A setting is invalid, so a restart with the same settings fails again.
     Setting,
-    /// The machine refused something.
+    /// The operating system reported an error.
     Machine,
 }
 
@@ -19,10 +19,10 @@ pub enum Error {
         flag: &'static str,
         /// The address as given.
         address: String,
-        /// Why it cannot be used.
+        /// The reason why the address is invalid.
         reason: String,
     },
-    /// Another process listens there.
+    /// Another process is listening on the port.
     #[error(
         "cannot listen on {address}: the port is taken by another process; stop that process (perhaps another tricord) \
          or choose another port with {flag} HOST:PORT"
@@ -33,14 +33,14 @@ pub enum Error {
         /// The address as given.
         address: String,
     },
-    /// The system refused the address for another reason.
+    /// Binding failed for another reason.
     #[error("cannot listen on {address} ({flag}): {source}")]
     Listen {
         /// The flag that named the address.
         flag: &'static str,
         /// The address as given.
         address: String,
-        /// The system's reason.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// A listener failed while serving.
@@ -49,7 +49,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// What kind of failure it is.
+    /// Returns the category of the error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {

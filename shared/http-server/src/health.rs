@@ -17,15 +17,15 @@ type Check = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
 #[derive(Clone, Default)]
 pub struct Health(Arc<RwLock<Vec<(String, Check)>>>);
 
-/// What the checks say.
+/// The results of all readiness checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Readiness {
-    /// Each check's name with what it waits for, or `None` when it is content.
+    /// The name of each check, with the reason why it fails or `None` if it passes.
     pub checks: Vec<(String, Option<String>)>,
 }
 
 impl Readiness {
-    /// Whether every check is content.
+    /// Returns whether every check passes.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.checks.iter().all(|(_, waits_for)| waits_for.is_none())
@@ -33,13 +33,13 @@ impl Readiness {
 }
 
 impl Health {
-    /// No checks: ready at once.
+    /// Creates an instance without checks, which is ready immediately.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a check. It is called at each probe, so it must be quick; its error says what is waited for.
+    /// Adds a check. It runs on every probe, so it must be fast. Its error describes what the process is waiting for.
     pub fn check(
         &self,
         name: impl Into<String>,
@@ -48,14 +48,15 @@ impl Health {
         self.0.write().push((name.into(), Box::new(check)));
     }
 
-    /// Asks every check.
+    /// Runs all checks.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
         let checks = self.0.read();
         Readiness { checks: checks.iter().map(|(name, check)| (name.clone(), check().err())).collect() }
     }
 
-    /// The router for `/health/live`, `/health/ready` (503 with what is not ready) and `/metrics`.
+    /// Returns the router for `/health/live`, `/health/ready` and `/metrics`. If a check fails,
+    /// `/health/ready` responds with 503 and the reason.
     pub fn router(&self, metrics: &Metrics) -> Router {
         let (health, metrics) = (self.clone(), metrics.clone());
         Router::new()
@@ -76,7 +77,7 @@ fn ready(readiness: &Readiness) -> Response {
     (status, axum::Json(json!({ "ready": is_ready, "checks": checks }))).into_response()
 }
 
-/// OpenMetrics for those who ask for it, the older text format for others.
+/// Responds with OpenMetrics if the client accepts it, and with the Prometheus text format otherwise.
 fn exposition(metrics: &Metrics, headers: &HeaderMap) -> Response {
     let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let (content_type, text) = if accepted.contains("application/openmetrics-text") {
@@ -87,8 +88,7 @@ fn exposition(metrics: &Metrics, headers: &HeaderMap) -> Response {
     ([(header::CONTENT_TYPE, content_type)], text).into_response()
 }
 
-/// The older text format of an OpenMetrics exposition: metadata there names the samples themselves, and some types do
-/// not exist.
+/// Converts OpenMetrics to the Prometheus text format, which has fewer types and whose metadata uses the sample names.
 fn classic(text: &str) -> String {
     let mut suffixes = HashMap::new();
     for line in text.lines() {

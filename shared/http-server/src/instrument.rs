@@ -38,7 +38,7 @@ pub fn traced(router: Router, metrics: &Metrics) -> Router {
     router.layer(layer_fn(move |route| InstrumentedRoute { route, latencies: latencies.clone() }))
 }
 
-/// Label values must be few: methods beyond these are written together.
+/// Returns the `method` label. Other methods share one value, which limits cardinality.
 fn method_label(method: &axum::http::Method) -> &'static str {
     match method.as_str() {
         "GET" => "GET",
@@ -51,7 +51,7 @@ fn method_label(method: &axum::http::Method) -> &'static str {
     }
 }
 
-/// The request's span, and the labels that are known before its answer.
+/// Returns the request's span and its method and route labels.
 fn request_span(request: &Request) -> (Span, &'static str, String) {
     let header = |name: &str| request.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or_default();
     let method = method_label(request.method());
@@ -95,7 +95,7 @@ impl Service<Request> for InstrumentedRoute {
         Box::pin(async move {
             let response = answer.await?;
             let status = response.status();
-            // Nothing is logged after this: it is for Tricord's own traces alone.
+            // Nothing is logged after this point, so only self-monitoring traces need these fields.
             if is_collecting_spans() {
                 span.record("http.response.status_code", u64::from(status.as_u16()));
                 if status.is_server_error() {

@@ -36,26 +36,26 @@ pub use wrong_protocol::{grpc_only, grpc_unimplemented, is_grpc};
 /// Differs from the module path so that existing `--log` filters keep matching.
 const LOG_TARGET: &str = "tricord_runtime::server";
 
-/// Bounds of one listener.
+/// The limits and timeouts of one listener.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerLimits {
-    /// Connections open at once; further ones wait in the kernel's queue. Of the last eighth of places those give way that have
-    /// been idle for `header_timeout`.
+    /// The maximum number of open connections. Further connections wait in the kernel's queue. When at most
+    /// an eighth of the slots are free, connections that have been idle for `header_timeout` are closed.
     pub connections: usize,
-    /// How long a client may take to send its request's head, from its first byte.
+    /// The timeout for receiving a request head, measured from its first byte.
     pub header_timeout: Duration,
-    /// How long an HTTP/1 connection may lie idle between two requests. Whoever sends closes it first then, and never
-    /// writes into a connection that is just being closed.
+    /// The idle timeout between HTTP/1 requests. It is long enough that the client closes the connection
+    /// first, and so never writes to a connection that is being closed.
     pub idle_timeout: Duration,
-    /// How long the next part of a request's body may take, but for gRPC, whose streams may rest.
+    /// The timeout for each part of a request body. It does not apply to gRPC, whose streams may be idle.
     pub body_timeout: Duration,
-    /// How long a client may take nothing of what is sent to it before its connection is ended.
+    /// How long a write may make no progress before the connection is closed.
     pub write_timeout: Duration,
-    /// How long requests in flight may take after a shutdown before they are cut.
+    /// How long requests in flight may run after a shutdown before they are aborted.
     pub drain_timeout: Duration,
-    /// Streams at once on one HTTP/2 connection.
+    /// The maximum number of concurrent streams on one HTTP/2 connection.
     pub streams: u32,
-    /// Whether clients cannot do without HTTP/2.
+    /// Whether the listener serves gRPC, which requires HTTP/2.
     pub is_grpc: bool,
 }
 
@@ -64,7 +64,7 @@ impl Default for ServerLimits {
         Self {
             connections: 10_000,
             header_timeout: Duration::from_secs(10),
-            // Longer than the ten minutes of the most patient load balancers.
+            // Exceeds the longest idle timeout of load balancers, which is 10 minutes.
             idle_timeout: Duration::from_secs(660),
             body_timeout: Duration::from_secs(120),
             write_timeout: Duration::from_secs(120),
@@ -75,10 +75,10 @@ impl Default for ServerLimits {
     }
 }
 
-/// Listens on `HOST:PORT`; `flag` is the setting that named it, for the error text. Port 0 takes any free port.
+/// Listens on `HOST:PORT`. Port 0 selects any free port. `flag` names the setting in error messages.
 ///
 /// # Errors
-/// When the address cannot be parsed or resolved, or when the system refuses it.
+/// If the address cannot be parsed, resolved or bound.
 pub async fn bind(address: &str, flag: &'static str) -> Result<TcpListener, Error> {
     let refused = |source: io::Error| match source.kind() {
         io::ErrorKind::AddrInUse => Error::PortTaken { flag, address: address.to_owned() },
@@ -99,7 +99,7 @@ pub async fn bind(address: &str, flag: &'static str) -> Result<TcpListener, Erro
 /// Serves a router with the default limits until shutdown, then drains.
 ///
 /// # Errors
-/// When the listener breaks.
+/// If the listener fails.
 pub async fn serve_http(
     listener: TcpListener,
     router: Router,
@@ -109,10 +109,10 @@ pub async fn serve_http(
     serve_with(listener, router, shutdown, ServerLimits::default(), web).await
 }
 
-/// As [`serve_http`], with the router that `routes` gives when a request comes. It should have its state already.
+/// Like [`serve_http`], but calls `routes` for each request. The returned router should already have its state.
 ///
 /// # Errors
-/// When the listener breaks.
+/// If the listener fails.
 pub async fn serve_changing(
     listener: TcpListener,
     routes: impl Fn() -> Router + Send + Sync + 'static,
@@ -125,7 +125,7 @@ pub async fn serve_changing(
 /// Serves tonic services with the default limits until shutdown, then drains.
 ///
 /// # Errors
-/// When the listener breaks.
+/// If the listener fails.
 pub async fn serve_grpc(
     listener: TcpListener,
     routes: tonic::service::Routes,
@@ -133,16 +133,16 @@ pub async fn serve_grpc(
     web: Authenticator,
 ) -> Result<(), Error> {
     let router = routes.into_axum_router().fallback(wrong_protocol::no_service);
-    // Streams that follow the shard map never end by themselves: a peer that goes away must not wait for them.
+    // Streams that watch the shard map never end, so a shutdown must not wait for them.
     let limits =
         ServerLimits { drain_timeout: Duration::from_secs(5), is_grpc: true, ..ServerLimits::default() };
     serve_with(listener, router, shutdown, limits, web).await
 }
 
-/// Serves a router under the given limits until shutdown, then drains. Clients come in as `web` says.
+/// Serves a router with the given limits until shutdown, then drains. `web` authenticates the requests.
 ///
 /// # Errors
-/// When the listener breaks.
+/// If the listener fails.
 pub async fn serve_with(
     listener: TcpListener,
     router: Router,
@@ -173,7 +173,8 @@ async fn serve_routes(
         let (stream, permit) = match accepted {
             Ok(accepted) => accepted,
             Err(error) if is_passing(&error) => {
-                // Out of file descriptors, mostly: wait for connections to close instead of spinning.
+                // The usual cause is running out of file descriptors. Wait for connections to close instead
+                // of spinning.
                 tracing::warn!(target: LOG_TARGET, %error, "cannot accept a connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
@@ -217,7 +218,7 @@ async fn serve_routes(
     Ok(())
 }
 
-/// What all connections of a listener have in common.
+/// The state that all connections of a listener share.
 struct ListenerState {
     answering: ConnectionService,
     builder: Arc<auto::Builder<TokioExecutor>>,
@@ -227,7 +228,7 @@ struct ListenerState {
 }
 
 impl ListenerState {
-    /// Lets requests know which roles their sender has.
+    /// Attaches the peer's roles to the requests of this connection.
     fn called_by(self, roles: Option<Roles>) -> Self {
         Self { answering: ConnectionService { roles, ..self.answering }, ..self }
     }
@@ -251,7 +252,7 @@ impl ListenerState {
                     "a request's head did not end: its connection is closed"
                 ),
                 TimeoutKind::Idle => {
-                    // A request that comes at this moment is still answered.
+                    // A graceful shutdown still serves a request that is just arriving.
                     connection.as_mut().graceful_shutdown();
                     connection.await
                 }
@@ -269,14 +270,14 @@ impl ListenerState {
 
 fn connection_builder(limits: ServerLimits) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    // hyper's own timeout of heads also runs while there is no request: `idle_timeout` has both.
+    // hyper's header timeout also runs on idle connections, so the `idle_timeout` module implements both timeouts.
     builder.http1().timer(TokioTimer::new()).header_read_timeout(None);
     builder
         .http2()
         .timer(TokioTimer::new())
         .max_concurrent_streams(limits.streams)
-        // A proxy that gives up a query cancels its requests all at once. By default 20 of them in one read end the
-        // connection, and with it the requests of everybody else on it.
+        // A proxy that abandons a query cancels all of its requests together. By default, 20 resets in one
+        // read close the connection and fail all other requests on it.
         .max_pending_accept_reset_streams(limits.streams as usize)
         .initial_stream_window_size(1 << 20)
         .initial_connection_window_size(8 << 20)
@@ -286,7 +287,7 @@ fn connection_builder(limits: ServerLimits) -> auto::Builder<TokioExecutor> {
     builder
 }
 
-/// What the kernel may hold of an answer that the network does not take yet, in bytes.
+/// The maximum number of unsent response bytes in the kernel.
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES: u32 = 256 << 10;
 
@@ -296,15 +297,15 @@ async fn accept(
 ) -> io::Result<(TcpStream, tokio::sync::OwnedSemaphorePermit)> {
     let permit = room.clone().acquire_owned().await.map_err(io::Error::other)?;
     let (stream, _) = listener.accept().await?;
-    // Small answers must not wait for an acknowledgement; a socket that refuses the option is served anyway.
+    // Small responses must not wait for an ACK. The connection is served even if the option cannot be set.
     let _ = stream.set_nodelay(true);
-    // What a slow client has not taken yet stays here, where it is counted, and not in the kernel's memory.
+    // Keeps the data for a slow client in this process, where it is accounted for, instead of in kernel memory.
     #[cfg(target_os = "linux")]
     let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES);
     Ok((stream, permit))
 }
 
-/// Tells people that a client expects TLS: it only sees something that it does not understand.
+/// Logs that a client attempted TLS on a plaintext port. The client only sees an unintelligible response.
 fn speaks_tls() {
     static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60)));
     if let Some(others) = LOG_LIMITER.should_log() {
@@ -316,7 +317,7 @@ fn speaks_tls() {
     }
 }
 
-/// Whether accepting may work again soon: a client that went away, or no file descriptors left.
+/// Returns whether an accept error is transient: the client disconnected, or file descriptors ran out.
 fn is_passing(error: &io::Error) -> bool {
     use io::ErrorKind as K;
     matches!(error.kind(), K::ConnectionAborted | K::ConnectionReset | K::Interrupted | K::WouldBlock)

@@ -8,11 +8,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// A connection that fails once a write has waited for so long without a single byte being taken.
+/// A stream whose writes fail after making no progress for `patience`.
 pub(crate) struct WriteTimeoutStream<S> {
     stream: S,
     patience: Duration,
-    /// Runs while a write waits.
+    /// The timer that runs while a write is pending.
     waiting: Option<Pin<Box<Sleep>>>,
 }
 
@@ -83,7 +83,7 @@ mod tests {
         near.write_all(&[1; 16]).await.unwrap();
         let error = near.write_all(&[2; 16]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        // Once something is taken, the time starts again.
+        // Any progress restarts the timeout.
         let mut taken = [0; 16];
         far.read_exact(&mut taken).await.unwrap();
         near.write_all(&[3; 16]).await.unwrap();

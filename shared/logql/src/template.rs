@@ -30,45 +30,45 @@ type Function = dialect::Function<Loki>;
 static FUNCTIONS: [&[Function]; 5] =
     [strings::TABLE, pattern::TABLE, number::TABLE, units::TABLE, dates::TABLE];
 
-/// What a template may ask for while it is rendered.
+/// The data that a template can read while it is rendered.
 pub trait Scope {
-    /// A label's value; none where the line has no such label.
+    /// Returns the value of a label, or `None` if the line has no such label.
     fn label(&self, name: &str) -> Option<&str>;
     /// Visits all labels, sorted by name.
     fn labels(&self, visit: &mut dyn FnMut(&str, &str));
-    /// The line, for `__line__`.
+    /// Returns the line, for `__line__`.
     fn line(&self) -> &str;
-    /// The line's time, for `__timestamp__`, in nanoseconds.
+    /// Returns the line's timestamp in nanoseconds, for `__timestamp__`.
     fn time_ns(&self) -> i64;
-    /// The query's own time, for `now`, in nanoseconds.
+    /// Returns the time of the query in nanoseconds, for `now`.
     fn now_ns(&self) -> i64;
 }
 
-/// A template that was read.
+/// A parsed template.
 #[derive(Clone, Debug)]
 pub struct Template(Arc<Program<Loki>>);
 
 impl Template {
-    /// Reads a template.
+    /// Parses a template.
     ///
     /// # Errors
-    /// [`TemplateError`] where its syntax is wrong or it calls what does not exist.
+    /// [`TemplateError`] if the syntax is invalid or a function does not exist.
     pub fn parse(text: &str) -> Result<Self, TemplateError> {
         Self::parse_named("line", text)
     }
 
-    /// As [`Template::parse`], under the name that errors tell: `line` for lines, `label` for labels.
+    /// Like [`Template::parse`], with the name that errors report: `line` for lines and `label` for labels.
     ///
     /// # Errors
-    /// As [`Template::parse`].
+    /// See [`Template::parse`].
     pub fn parse_named(name: &str, text: &str) -> Result<Self, TemplateError> {
         Ok(Self(Arc::new(tricord_template::parse(name, text)?)))
     }
 
-    /// Appends what the template makes of a line.
+    /// Renders the template for one line and appends the result to `out`.
     ///
     /// # Errors
-    /// [`TemplateError`] where a function fails; what was appended until then is to be thrown away.
+    /// [`TemplateError`] if a function fails or a limit is exceeded. The caller must then discard the appended text.
     pub fn render(&self, scope: &dyn Scope, out: &mut String) -> Result<(), TemplateError> {
         execute::<Loki>(&self.0, scope, &Value::Labels, out)
     }

@@ -51,28 +51,28 @@ pub use crate::annotations::Notes;
 pub use crate::error::{ErrorKind, EvalError};
 use evaluator::Evaluator;
 
-/// Results of parts that were computed elsewhere, for the [`ExprKind::Remote`] leaves of an expression.
+/// The results of plan parts that were computed remotely, for the [`ExprKind::Remote`] leaves of an expression.
 pub trait Sources {
-    /// The series of a vector, over the grid that the leaf is evaluated on.
+    /// Returns the series of a vector part, on the grid of its leaf.
     fn columns(&self, id: usize) -> Option<&[Column]>;
 
-    /// The samples that the part took at the steps of that grid, where they were counted.
+    /// Returns the part's sample counts per step of that grid, if they were recorded.
     fn steps(&self, _id: usize) -> Option<&StepSamples> {
         None
     }
 
-    /// The values of a scalar, one per step of the grid that the leaf is evaluated on.
+    /// Returns the values of a scalar part, one per step of the grid of its leaf.
     fn scalar(&self, _id: usize) -> Option<&[f64]> {
         None
     }
 
-    /// The notes of a part, whose nodes stand under their numbers in it.
+    /// Returns the annotations of a part. Their positions are node numbers within the part.
     fn notes(&self, _id: usize) -> Option<&Notes> {
         None
     }
 }
 
-/// No part was computed elsewhere.
+/// The [`Sources`] of an expression without remote parts.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoSources;
 
@@ -82,26 +82,26 @@ impl Sources for NoSources {
     }
 }
 
-/// An answer.
+/// The result of an evaluation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Evaluated {
     /// The value of the expression.
     pub value: QueryValue,
-    /// Notes on it.
+    /// The warnings and infos.
     pub annotations: Annotations,
-    /// What it took.
+    /// The statistics of the evaluation.
     pub stats: EvalStats,
 }
 
 pub(crate) type Result<T> = std::result::Result<T, EvalError>;
 
-/// Evaluates an expression at every step of `grid`, which is one step for an instant query.
+/// Evaluates an expression at every step of `grid`, which has one step for an instant query.
 ///
-/// A range query's series come sorted by labels. An instant query's are sorted too, but for expressions that give an
-/// order of their own (`sort` and its kin, `topk`, `bottomk`), also under element-wise operations.
+/// Series are sorted by labels. The exception is an instant query that defines its own order (the `sort`
+/// functions, `topk` and `bottomk`), which element-wise operations preserve.
 ///
 /// # Errors
-/// [`EvalError`] when the query is wrong, passes a limit, is cancelled, or the store fails.
+/// [`EvalError`] if the query is invalid, exceeds a limit or is cancelled, or if storage fails.
 pub fn evaluate(
     expr: &Expr,
     grid: Grid,
@@ -122,12 +122,12 @@ pub fn evaluate(
     Ok(Evaluated { value, annotations, stats })
 }
 
-/// Evaluates an instant vector that is a part of a larger query: names that are marked to go stay with their series, as
-/// they go when the whole query ends. The series come sorted by labels; notes have the positions of the expression's
-/// nodes.
+/// Evaluates an instant vector that is part of a larger query. Metric names that are marked for removal are
+/// kept until the whole query ends. Series are sorted by labels, and annotations have the positions of the
+/// expression's nodes.
 ///
 /// # Errors
-/// As [`evaluate`].
+/// See [`evaluate`].
 pub fn evaluate_part(
     expr: &Expr,
     grid: Grid,
@@ -142,11 +142,12 @@ pub fn evaluate_part(
     Ok((columns, notes, stats))
 }
 
-/// Evaluates what an aggregation is over, and folds it into one state per group, sorted by the groups' labels, which
-/// [`GroupState::merge`] joins with those of other nodes and [`crate::aggregate::finish`] turns into series.
+/// Evaluates the operand of an aggregation and folds it into one state per group, sorted by group labels.
+/// [`GroupState::merge`] merges the states of several nodes, and [`crate::aggregate::finish`] converts them
+/// to series.
 ///
 /// # Errors
-/// As [`evaluate`].
+/// See [`evaluate`].
 pub fn evaluate_partial(
     spec: &PartialSpec,
     expr: &Expr,
@@ -174,7 +175,7 @@ fn check_range_type(expr: &Expr) -> Result<()> {
     }
 }
 
-/// The text of a string argument.
+/// Returns the value of a string literal argument.
 fn string_arg(expr: Option<&Expr>) -> Result<&str> {
     match expr.map(|expr| &expr.without_parens().kind) {
         Some(ExprKind::String(text)) => Ok(text),

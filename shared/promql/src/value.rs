@@ -124,8 +124,7 @@ impl Annotations {
     }
 }
 
-/// The quantile of values, interpolated linearly between neighbours; NaN sorts first. The values are put into another
-/// order on the way.
+/// Returns the `q`-quantile of `values`, with linear interpolation. NaN sorts first. Reorders `values`.
 pub fn quantile(q: f64, values: &mut [f64]) -> f64 {
     if values.is_empty() || q.is_nan() {
         return f64::NAN;
@@ -140,7 +139,7 @@ pub fn quantile(q: f64, values: &mut [f64]) -> f64 {
     let rank = q * last as f64;
     let lower = (rank.floor() as usize).min(last);
     let weight = rank - rank.floor();
-    // Two neighbours of the sorted values are wanted, not all of them sorted.
+    // Only two adjacent ranks are needed, so a full sort is unnecessary.
     let (_, below, above) = values.select_nth_unstable_by(lower, by_value);
     let below = *below;
     let above = above.iter().copied().min_by(by_value).unwrap_or(below);
@@ -154,7 +153,8 @@ fn by_value(a: &f64, b: &f64) -> Ordering {
     }
 }
 
-/// Whether two numbers differ by less than their sum times `tolerance`; of stale markers and NaN each equals its like.
+/// Returns whether two numbers differ by less than `tolerance` times the sum of their magnitudes. Two stale
+/// markers are equal, and so are two other NaNs.
 #[must_use]
 pub fn almost_equal(a: f64, b: f64, tolerance: f64) -> bool {
     if is_stale(a) || is_stale(b) {

@@ -5,7 +5,7 @@
 pub enum ValueType {
     /// A number at each step.
     Scalar,
-    /// A text.
+    /// A string.
     String,
     /// A value per series at each step.
     Vector,
@@ -14,7 +14,7 @@ pub enum ValueType {
 }
 
 impl ValueType {
-    /// The word that error texts use.
+    /// Returns the name that error messages use.
     #[must_use]
     pub fn describe(self) -> &'static str {
         match self {
@@ -25,7 +25,7 @@ impl ValueType {
         }
     }
 
-    /// The word that the HTTP API uses.
+    /// Returns the name that the HTTP API uses.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

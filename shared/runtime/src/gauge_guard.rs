@@ -7,7 +7,7 @@ use prometheus_client::metrics::gauge::Gauge;
 pub struct GaugeGuard(Gauge);
 
 impl GaugeGuard {
-    /// Counts one more.
+    /// Increments `gauge` until the guard is dropped.
     #[must_use = "dropping it at once takes the count back"]
     pub fn new(gauge: &Gauge) -> Self {
         gauge.inc();

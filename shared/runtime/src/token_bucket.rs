@@ -5,27 +5,27 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// Buckets that are remembered at once; a full one is as good as none, so those go first.
+/// The maximum number of buckets. Full buckets are evicted first, because they are equivalent to new ones.
 const MAX_BUCKETS: usize = 10_000;
 
-/// How much somebody may do.
+/// The parameters of a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rate {
-    /// Per second over time; above 0.
+    /// The sustained rate per second. Must be positive.
     pub rate: f64,
-    /// At once on top.
+    /// The capacity of the bucket.
     pub burst: f64,
 }
 
 impl Rate {
-    /// A rate of which so many seconds may come at once.
+    /// Creates a rate whose burst equals `seconds` at that rate.
     #[must_use]
     pub fn with_seconds(rate: f64, seconds: f64) -> Self {
         Self { rate, burst: rate * seconds }
     }
 }
 
-/// How much may be done now, and when that was true.
+/// The available tokens as of `at`.
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
     tokens: f64,
@@ -41,16 +41,16 @@ impl Bucket {
     }
 }
 
-/// The buckets of all names. One that is new is full.
+/// Token buckets by name. A new bucket starts full.
 #[derive(Debug, Default)]
 pub struct TokenBuckets(Mutex<HashMap<String, Bucket>>);
 
 impl TokenBuckets {
-    /// Takes so many items; `now` is any monotonic time. More than the burst passes when the bucket is full, and leaves a
-    /// debt.
+    /// Takes `items` tokens from the bucket `name`. `now` is any monotonic time. A full bucket admits more
+    /// than the burst and goes into debt.
     ///
     /// # Errors
-    /// With the time until there is enough again.
+    /// The time until enough tokens are available.
     pub fn take(&self, name: &str, items: u64, allowed: Rate, now: Duration) -> Result<(), Duration> {
         let mut buckets = self.0.lock();
         if buckets.len() >= MAX_BUCKETS && !buckets.contains_key(name) {

@@ -1,5 +1,5 @@
 //! Logging and self-monitoring. Logs go to stderr. With self-monitoring on, the process also buffers its
-//! request spans and log lines and writes them, with its metrics, to an [`SelfMonitoringSink`] that the binary
+//! request spans and log lines and writes them, with its metrics, to a [`SelfMonitoringSink`] that the binary
 //! supplies.
 
 mod logging;

@@ -30,11 +30,12 @@ pub enum LogFormat {
     Json,
 }
 
-/// Starts logging to stderr for the whole process, once. The filter is `info` or `info,tricord_querier=debug`. Where
-/// `collected` is given, the same lines go there too, and finished request spans whatever the filter says.
+/// Sets up logging to stderr for the process. `filter` has the form `info` or `info,tricord_querier=debug`.
+/// If `collected` is given, it receives the same log lines, and finished request spans regardless of the
+/// filter. A second call keeps the first setup.
 ///
 /// # Errors
-/// When the filter cannot be parsed. A second call leaves the first one's logging as it is.
+/// If the filter cannot be parsed.
 pub fn init_logging(
     format: LogFormat,
     filter: &str,
@@ -58,12 +59,12 @@ pub fn init_logging(
         }
         None => (None, None),
     };
-    // A second start in one process (tests) keeps the first one's log.
+    // Tests initialize logging several times per process. The first setup stays.
     let _ = tracing_subscriber::registry().with(spans).with(kept).with(lines.with_filter(parsed)).try_init();
     Ok(())
 }
 
-/// Whether a log filter can be understood.
+/// Validates a log filter.
 ///
 /// # Errors
 /// If the filter cannot be parsed.
@@ -72,9 +73,9 @@ pub fn check_log_filter(filter: &str) -> Result<(), LogFilterError> {
 }
 
 fn parse_filter(filter: &str) -> Result<EnvFilter, LogFilterError> {
-    // openraft tells every step of an election at level info, and several errors a second while a member is away,
-    // which the metadata service tells once itself; whoever wants more names it. What the verifier of certificates says
-    // stands in the error as well.
+    // These crates are silenced unless the filter names them. openraft logs every election step at info
+    // level, and several errors per second while a member is unreachable, which the metadata service already
+    // logs once. The certificate verifier's messages are repeated in the errors that it returns.
     let quiet = ["openraft", "rustls_platform_verifier"].into_iter().filter(|name| !filter.contains(name));
     let quieter = quiet.fold(filter.to_owned(), |filter, name| format!("{name}=off,{filter}"));
     EnvFilter::builder()

@@ -34,10 +34,10 @@ const LOG_TARGET: &str = "tricord_runtime::telemetry";
 /// `otel.status_message`. All other fields become attributes.
 pub const TARGET: &str = "tricord::request";
 
-/// The tenant that Tricord's own telemetry is stored under.
+/// The tenant that stores the self-monitoring data.
 pub const TENANT: &str = tricord_model::Tenant::OWN;
 
-/// What a process collects of itself while it runs.
+/// The buffers for the spans and log lines of this process.
 #[derive(Clone)]
 pub struct TelemetryBuffers {
     /// Finished spans.
@@ -47,43 +47,44 @@ pub struct TelemetryBuffers {
 }
 
 impl TelemetryBuffers {
-    /// Buffers for so many spans and as many log lines.
+    /// Creates buffers for `capacity` spans and `capacity` log lines.
     #[must_use]
     pub fn new(capacity: usize, metrics: &Metrics) -> Self {
         Self { spans: SpanBuffer::new(capacity, metrics), lines: LineBuffer::new(capacity, metrics) }
     }
 }
 
-/// Where Tricord's own telemetry goes. A failed write is the sink's to log; the loops go on.
+/// The destination of self-monitoring data. The sink logs its own failures, and collection continues after them.
 #[async_trait::async_trait]
 pub trait SelfMonitoringSink: Send + Sync + 'static {
-    /// Writes a snapshot of the metrics: text exposition without timestamps, taken now.
+    /// Writes a current snapshot of the metrics, in the text exposition format without timestamps.
     async fn write_metrics(&self, exposition: String);
     /// Writes finished spans.
     async fn write_spans(&self, request: ExportTraceServiceRequest);
-    /// Writes log lines, and answers whether they are done with. Those that are not come again.
+    /// Writes log lines. Returns `false` if the same lines should be retried.
     async fn write_lines(&self, request: ExportLogsServiceRequest) -> bool;
 }
 
-/// Who the telemetry is about.
+/// The identity of the monitored process.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// The service: becomes label `job` (`tricord-<role>`, or `tricord` for all in one) and `service.name`.
+    /// The `job` label and `service.name` attribute: `tricord-<role>`, or `tricord` if the process runs all roles.
     pub service: String,
-    /// The role of the process, `all` for all in one.
+    /// The role of the process, or `all` if it runs all roles.
     pub role: String,
-    /// The process, mostly its HTTP address: becomes label `instance` and `service.instance.id`.
+    /// The `instance` label and `service.instance.id` attribute, usually the HTTP address.
     pub instance: String,
 }
 
-/// How many spans or log lines one request to the sink carries at most.
+/// The maximum number of spans or log lines in one request to the sink.
 const ITEMS_PER_REQUEST: usize = 1_000;
-/// Log lines are followed live, so they do not wait for the next snapshot of the metrics.
+/// The maximum flush interval for log lines. Users tail them, so they do not wait for the next metrics snapshot.
 const LINES_EVERY: Duration = Duration::from_secs(1);
-/// How long the last writes at a shutdown may take.
+/// The timeout for the last writes at shutdown.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Hands metrics and spans to the sink at every interval, log lines at least every second, and all once more at shutdown.
+/// Writes metrics and spans to the sink every `interval`, and log lines at least every second. Writes
+/// everything once more at shutdown.
 pub async fn run_self_monitoring(
     metrics: Metrics,
     collected: TelemetryBuffers,
@@ -98,13 +99,13 @@ pub async fn run_self_monitoring(
     line::without_self_logging(async { tokio::join!(snapshots, lines) }).await;
 }
 
-/// Does work at every interval, and once more at shutdown. Work that is under way then is finished and not begun anew:
-/// the sink may have written a part of it.
+/// Runs `work` every `interval` and once more at shutdown. A run that is in progress at shutdown is completed
+/// rather than restarted, because the sink may have written part of it.
 async fn keep<F: Future<Output = ()>>(interval: Duration, shutdown: &Shutdown, work: impl Fn() -> F) {
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut under_way = pin!(None);
-    // The first tick comes at once, when there is nothing to see yet but the start itself.
+    // The first tick is immediate, so it captures only the startup.
     loop {
         tokio::select! {
             _ = ticks.tick() => under_way.set(Some(work())),
@@ -122,7 +123,7 @@ async fn keep<F: Future<Output = ()>>(interval: Duration, shutdown: &Shutdown, w
         }
         work().await;
     };
-    // The cluster may be stopping too: then nobody takes the last of it, and the stop must not wait.
+    // If the whole cluster is stopping, no node accepts the last write. It must not delay the shutdown.
     if tokio::time::timeout(FINAL_FLUSH_TIMEOUT, rest).await.is_err() {
         tracing::debug!(target: LOG_TARGET, "the last own telemetry was not taken in time");
     }
@@ -155,7 +156,7 @@ fn text_attribute(key: &str, value: &str) -> KeyValue {
     KeyValue { key: key.to_owned(), value: Some(value), ..Default::default() }
 }
 
-/// The process, as OTLP names it.
+/// Returns the OTLP resource that describes the process.
 fn resource(source: &Source) -> Resource {
     let attributes = vec![
         text_attribute("service.name", &source.service),
@@ -187,7 +188,7 @@ fn lines_request(log_records: Vec<LogRecord>, source: &Source) -> ExportLogsServ
     }
 }
 
-/// Puts labels in front of those of every sample of an exposition.
+/// Prepends `labels` to the labels of every sample in an exposition.
 fn with_labels(exposition: &str, labels: &[(&str, &str)]) -> String {
     let escape = |value: &str| value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', "\\n");
     let added = labels
@@ -243,7 +244,7 @@ mod tests {
     struct RecordingSink {
         metrics: Mutex<Vec<String>>,
         spans: Mutex<usize>,
-        /// How many lines each request had.
+        /// The number of lines in each request.
         lines: Mutex<Vec<usize>>,
         refuses_lines: AtomicBool,
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use tricord_series::{Arithmetic, Comparison};
 
-/// An operator between expressions.
+/// A binary operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "they are what they are called")]
 pub enum Op {
@@ -27,14 +27,14 @@ pub enum Op {
 }
 
 impl Op {
-    /// Whether both sides are compared.
+    /// Returns whether the operator is a comparison or a regex match.
     #[must_use]
     pub fn is_comparison(self) -> bool {
         use Op::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual, NotRegex, Regex};
         matches!(self, Equal | NotEqual | Less | LessOrEqual | Greater | GreaterOrEqual | Regex | NotRegex)
     }
 
-    /// Returns the comparison that the operator stands for. Regex matches have none.
+    /// Returns the corresponding comparison. Returns `None` for other operators, including regex matches.
     #[inline]
     pub(crate) fn comparison(self) -> Option<Comparison> {
         Some(match self {
@@ -48,7 +48,7 @@ impl Op {
         })
     }
 
-    /// Returns the float arithmetic that the operator stands for, if any.
+    /// Returns the corresponding float arithmetic, if any.
     #[inline]
     pub(crate) fn arithmetic(self) -> Option<Arithmetic> {
         Some(match self {
@@ -62,7 +62,7 @@ impl Op {
         })
     }
 
-    /// The same comparison with its sides changed.
+    /// Returns the equivalent comparison for swapped operands.
     #[must_use]
     pub fn mirrored(self) -> Self {
         match self {
@@ -74,7 +74,7 @@ impl Op {
         }
     }
 
-    /// Its sign.
+    /// Returns the operator's symbol.
     #[must_use]
     pub fn sign(self) -> &'static str {
         match self {

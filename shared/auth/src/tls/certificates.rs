@@ -16,17 +16,17 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::error::{WebConfigError, wrong};
 
-/// What is asked of clients.
+/// The value of `client_auth_type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClientAuthType {
     Nothing,
-    /// Any certificate, if they have one.
+    /// A certificate is optional and is not verified.
     Any,
-    /// Any certificate.
+    /// A certificate is required but is not verified.
     SomeCertificate,
-    /// One that an authority has signed, if they have one.
+    /// A certificate is optional. If present, it must be signed by a trusted CA.
     VerifiedIfGiven,
-    /// One that an authority has signed.
+    /// A certificate that is signed by a trusted CA is required.
     Verified,
 }
 
@@ -35,7 +35,7 @@ impl ClientAuthType {
         Ok(match name {
             "" | "NoClientCert" => Self::Nothing,
             "RequestClientCert" => Self::Any,
-            // The second is what old versions called it.
+            // `RequireClientCert` is the legacy name.
             "RequireAnyClientCert" | "RequireClientCert" => Self::SomeCertificate,
             "VerifyClientCertIfGiven" => Self::VerifiedIfGiven,
             "RequireAndVerifyClientCert" => Self::Verified,
@@ -48,7 +48,7 @@ impl ClientAuthType {
     }
 }
 
-/// Who looks at certificates of clients.
+/// Builds the verifier for client certificates.
 pub(super) fn verifier(
     asked: ClientAuthType,
     authorities: Vec<CertificateDer<'static>>,
@@ -88,10 +88,10 @@ pub(super) fn verifier(
 
 #[derive(Debug)]
 struct AllowlistVerifier {
-    /// Looks who has signed a certificate, where that matters.
+    /// Verifies the certificate chain, if the authentication type requires that.
     signed: Option<Arc<dyn ClientCertVerifier>>,
     is_mandatory: bool,
-    /// Of these names a certificate must have one, if there are any.
+    /// If this list is not empty, a certificate must have one of these SANs.
     allowed: Vec<String>,
     provider: Arc<CryptoProvider>,
 }
@@ -145,7 +145,7 @@ impl ClientCertVerifier for AllowlistVerifier {
     }
 }
 
-/// The names that a certificate has beside that of its subject: of hosts, addresses, people and workloads.
+/// Returns the certificate's subject alternative names: DNS names, IP addresses, email addresses and URIs.
 pub(super) fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
     let Ok((_, read)) = X509Certificate::from_der(certificate) else { return Vec::new() };
     let Ok(Some(names)) = read.subject_alternative_name() else { return Vec::new() };

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::error::{WebConfigError, wrong};
 
-/// What comes as PEM.
+/// A setting whose value is PEM data.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Pem {
     Certificate,
@@ -34,7 +34,7 @@ pub(crate) struct TlsConfig {
 }
 
 impl TlsConfig {
-    /// What stands in the file itself, or in another one that it names.
+    /// Returns the PEM data of a setting, which is either inline or in the file that the setting names.
     pub(super) fn pem<'a>(
         &'a self,
         what: Pem,

@@ -26,13 +26,13 @@ use crate::error::{WebConfigError, wrong};
 /// Differs from the module path so that existing `--log` filters keep matching.
 const LOG_TARGET: &str = "tricord_runtime::web::peers";
 
-/// For opening a connection to any of a host's addresses. Whoever calls waits a little longer.
+/// The total timeout for connecting to any of a host's addresses. The caller's timeout is slightly longer.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// What a certificate's URIs begin with that say the role of a process, and their last parts.
+/// The prefix of a URI SAN that names a role, and the text that precedes the role in its last segment.
 const ROLE_URI: (&str, &str) = ("spiffe://", "/tricord-");
 
-/// The roles of whoever is at the other end of a connection, where his certificate names some.
+/// The roles that a peer's certificate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Roles(pub(crate) Arc<[String]>);
 
@@ -50,15 +50,15 @@ impl Roles {
     }
 }
 
-/// How a process calls others.
+/// The TLS client configuration for calls to other cluster members.
 #[derive(Clone)]
 pub struct PeerTls {
     connector: TlsConnector,
-    /// What others see of this process, and by which authorities they judge it.
+    /// This process's certificate chain, which peers verify against the trusted CAs.
     own: Arc<Vec<Certificate>>,
     roots: Arc<RootCertStore>,
     provider: Arc<CryptoProvider>,
-    /// Whether those are called, too, that do not know of certificates yet.
+    /// Whether to fall back to plaintext for peers that do not use TLS yet.
     is_optional: bool,
 }
 
@@ -68,12 +68,12 @@ impl std::fmt::Debug for PeerTls {
     }
 }
 
-/// A connection to another process.
+/// A connection to another cluster member.
 #[derive(Debug)]
 pub enum PeerStream {
-    /// One that is encrypted, and whose other end is known.
+    /// An encrypted connection to an authenticated peer.
     Tls(Box<TlsStream<TcpStream>>),
-    /// One that is not.
+    /// An unencrypted and unauthenticated connection.
     Plain(TcpStream),
 }
 
@@ -96,7 +96,7 @@ impl PeerTls {
         Ok(Self { connector, own: chain, roots, provider: Arc::clone(provider), is_optional })
     }
 
-    /// Whether others take the certificate, from who calls and from who is called.
+    /// Checks that peers would accept this process's certificate, both as a client and as a server.
     pub(crate) fn check(&self) -> Result<(), WebConfigError> {
         let Some((own, others)) = self.own.split_first() else {
             return wrong("tls_server_config: cert is empty");
@@ -120,17 +120,17 @@ impl PeerTls {
         judged.map(drop).map_err(|error| refused("server", &error))
     }
 
-    /// Connects to `host` and a port. The certificate there must have that name.
+    /// Connects to `host` and `port`. The peer's certificate must be valid for `host`.
     ///
     /// # Errors
-    /// When nobody answers, or somebody else.
+    /// If the connection fails or the peer cannot be authenticated.
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<PeerStream> {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let open = async || {
             let addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
             let mut failed = io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address"));
             for address in &addresses {
-                // One that does not answer leaves time for the others.
+                // Each address gets a share of the timeout, so that an unresponsive one leaves time for the others.
                 match timeout(CONNECT_TIMEOUT / addresses.len() as u32, TcpStream::connect(address)).await {
                     Ok(Ok(stream)) => return stream.set_nodelay(true).map(|()| stream),
                     Ok(Err(error)) => failed = error,
@@ -170,7 +170,7 @@ impl PeerTls {
     }
 }
 
-/// Whether the other end does not know TLS, rather than refuse it.
+/// Returns whether the handshake failed because the peer does not use TLS, rather than because it was rejected.
 fn speaks_plain(error: &io::Error) -> bool {
     let tls = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
     tls.is_none_or(|error| matches!(error, rustls::Error::InvalidMessage(_)))

@@ -19,10 +19,10 @@ use tricord_runtime::{Metrics, Shutdown};
 
 use super::{bind, serve_http};
 
-/// `secret`, by bcrypt with the least cost.
+/// The bcrypt hash of `secret` at the minimum cost.
 const HASH: &str = "$2b$04$J3x4u.LTFnDuvPQ8dLNhS.DB5ktliRcfoovAeupe0T5dKhIr2PzTW";
 
-/// An authority, and what it has signed.
+/// A certificate authority for tests.
 struct TestCa {
     authority: CertifiedIssuer<'static, KeyPair>,
 }
@@ -34,7 +34,7 @@ impl TestCa {
         Self { authority: CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap() }
     }
 
-    /// A certificate and its key.
+    /// Returns a certificate for `name` and its key.
     fn sign(&self, name: &str) -> (String, String) {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(Vec::new()).unwrap();
@@ -45,7 +45,7 @@ impl TestCa {
         (params.signed_by(&key, &self.authority).unwrap().pem(), key.serialize_pem())
     }
 
-    /// Connects with a certificate or without, and answers what comes back.
+    /// Sends a request over TLS, with the client certificate `own` if given, and returns the response.
     async fn ask(&self, address: SocketAddr, own: Option<&(String, String)>) -> std::io::Result<String> {
         let mut roots = RootCertStore::empty();
         roots.add(self.authority.der().clone()).unwrap();
@@ -87,7 +87,7 @@ async fn ask(address: SocketAddr, request: &str) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(format!("{request}\r\nHost: x\r\nConnection: close\r\n\r\n").as_bytes()).await.unwrap();
     let mut answer = Vec::new();
-    // A server that has said all may close before it has read all.
+    // The server may close the connection after responding, before it has read the whole request.
     let _ = stream.read_to_end(&mut answer).await;
     String::from_utf8_lossy(&answer).into_owned()
 }
@@ -102,7 +102,7 @@ async fn who_speaks_no_tls_can_read_what_he_is_told() {
     let request = format!("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9000\r\n\r\n{}", "x".repeat(9000));
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
-    // To the end: clients throw an answer away whose connection is reset.
+    // Read until EOF, because clients discard a response if the connection is reset.
     stream.read_to_string(&mut answer).await.unwrap();
     assert!(answer.ends_with("https://\n"), "{answer}");
 }
@@ -114,11 +114,11 @@ async fn who_has_no_password_stays_outside() {
     let address = serve(&web).await;
     assert!(ask(address, "GET / HTTP/1.1").await.ends_with("fine"));
     web.set(rules(&format!("basic_auth_users: {{ann: '{HASH}'}}"), &[]).unwrap());
-    // Base64 of ann:secret, ann:wrong, bob:secret and of no name.
+    // Base64 of `ann:secret`, `ann:wrong`, `bob:secret` and a value without a user name.
     for (login, is_known) in
         [("YW5uOnNlY3JldA==", true), ("YW5uOndyb25n", false), ("Ym9iOnNlY3JldA==", false), ("YW5u", false)]
     {
-        // Answers that are remembered are the same.
+        // The second request checks that the cached result is the same.
         for _ in 0..2 {
             let answer = ask(address, &format!("GET / HTTP/1.1\r\nAuthorization: Basic {login}")).await;
             assert_eq!(answer.ends_with("fine"), is_known, "{login}: {answer}");
@@ -126,7 +126,7 @@ async fn who_has_no_password_stays_outside() {
         }
     }
     assert!(ask(address, "GET / HTTP/1.1").await.contains("401"));
-    // Many who come at once with the same password wait for one comparison.
+    // Concurrent requests with the same password share one comparison.
     web.set(
         rules("basic_auth_users: {ann: '$2b$11$J3x4u.LTFnDuvPQ8dLNhS.BRFn0s4NTLPg9NNs5rT7rscvHFWTVfe'}", &[])
             .unwrap(),

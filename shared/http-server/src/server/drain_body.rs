@@ -18,26 +18,26 @@ use tokio::time::{Sleep, sleep};
 use super::idle_timeout::ActiveRequestGuard;
 use super::wrong_protocol::is_grpc;
 
-/// How much is taken, and for how long.
+/// Draining stops after this many bytes or after [`DRAIN_TIMEOUT`].
 const MAX_BYTES: usize = 256 << 20;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A request's body, until it is read to its end.
+/// A request body that is drained in the background if it is dropped before its end.
 pub(super) struct DrainOnDropBody {
     body: Option<Incoming>,
-    /// Streams of gRPC may go on for ever, and their clients know that an answer may come before. HTTP/2 has a way to say that
-    /// no more is needed, but curl throws the answer away then.
+    /// gRPC bodies are not drained, because they may be endless and their clients expect early responses.
+    /// Other HTTP/2 bodies are drained, because curl discards the response if the stream is reset.
     is_grpc: bool,
-    /// Whether its sender waits to be told to go on: the answer tells it enough.
+    /// Whether the client waits for `100 Continue`. Such a client sees the response without any draining.
     is_held_back: bool,
     busy: Option<ActiveRequestGuard>,
-    /// How long its next part may take; streams of gRPC may rest.
+    /// The timeout for the next frame. `None` for gRPC, whose streams may be idle.
     patience: Option<Duration>,
-    /// Runs while that is waited for.
+    /// The timer that runs while the next frame is pending.
     silence: Option<Pin<Box<Sleep>>>,
 }
 
-/// The request, of which no part stays unread, and whose body ends where its next part takes longer than `patience`.
+/// Wraps the request body so that it is drained on drop and fails if a frame takes longer than `patience`.
 pub(super) fn watched(
     request: Request<Incoming>,
     busy: ActiveRequestGuard,
@@ -76,7 +76,7 @@ async fn discard(mut body: Incoming, _busy: Option<ActiveRequestGuard>) {
             }
         }
     };
-    // Who is not done by then finds the connection closed.
+    // The connection is closed if the client has not finished by then.
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, all).await;
 }
 
@@ -154,7 +154,7 @@ mod tests {
         let (data, headers, reset, settings, ping) = (0, 1, 3, 4, 6);
         let begin = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(settings, 0, 0, &[])].concat();
         stream.write_all(&begin).await.unwrap();
-        // `POST http://x/`, whose body is still to come.
+        // The headers of `POST http://x/`. The body follows later.
         stream.write_all(&frame(headers, 0x4, 1, b"\x83\x86\x84\x41\x01x")).await.unwrap();
         loop {
             let mut head = [0; 9];

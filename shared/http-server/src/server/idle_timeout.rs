@@ -23,27 +23,27 @@ use super::service::ConnectionService;
 use super::tls_accept::TLS;
 use super::{ServerLimits, drain_body};
 
-/// How an HTTP/2 connection begins. No method of HTTP/1 does.
+/// The start of the HTTP/2 preface. No HTTP/1 method starts with it.
 const HTTP2: &[u8] = b"PRI";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// For the first byte of a request.
+    /// Waiting for the first byte of a request.
     Idle,
-    /// For the rest of its head.
+    /// Waiting for the rest of the request head.
     Head,
-    /// For an answer, which is the server's to give, or for the rest of a body.
+    /// Waiting for the server's response or for the rest of a request body.
     Active,
-    /// For whatever comes: it has streams for that, and pings.
+    /// The connection uses HTTP/2, which has its own streams and keepalive pings.
     Http2,
 }
 
-/// Which time is over.
+/// The timeout that expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TimeoutKind {
-    /// No request came for long, or others may need its place: the connection can be closed in good order.
+    /// The connection has been idle for too long, or its slot may be needed. It can be closed gracefully.
     Idle,
-    /// A request's head does not end.
+    /// A request head is incomplete.
     Head,
 }
 
@@ -51,19 +51,19 @@ pub(super) enum TimeoutKind {
 struct State {
     phase: Phase,
     since: Instant,
-    /// How many of [`ActiveRequestGuard`] there are.
+    /// The number of live [`ActiveRequestGuard`]s.
     busy: usize,
-    /// How many bytes of [`HTTP2`] have come, while nothing else has.
+    /// The number of [`HTTP2`] bytes received, or `None` after any other input.
     preface: Option<usize>,
-    /// What to do when the first byte is that of TLS.
+    /// Called if the first byte starts a TLS handshake.
     speaks_tls: Option<fn()>,
 }
 
-/// What one connection waits for; shared by its socket, its service and whoever looks at the clock.
+/// The phase of one connection, shared by its socket, its service and its timeout check.
 #[derive(Clone, Debug)]
 pub(super) struct IdleTracker(Arc<Mutex<State>>);
 
-/// Part of a request or of its answer: while there is one, no other request is waited for.
+/// Held by a request body or a response. The connection is not idle while a guard exists.
 #[derive(Debug)]
 pub(super) struct ActiveRequestGuard(IdleTracker);
 
@@ -87,7 +87,7 @@ impl State {
 }
 
 impl IdleTracker {
-    /// A connection that was just accepted. `speaks_tls` is called where its client expects TLS.
+    /// Creates the tracker for a new connection. `speaks_tls` is called if the client starts a TLS handshake.
     pub(super) fn new(speaks_tls: fn()) -> Self {
         let (phase, since, speaks_tls) = (Phase::Idle, Instant::now(), Some(speaks_tls));
         Self(Arc::new(Mutex::new(State { phase, since, busy: 0, preface: Some(0), speaks_tls })))
@@ -134,8 +134,9 @@ impl IdleTracker {
         }
     }
 
-    /// Ends when the connection has waited too long: for a shorter time while `is_full` says that few places are left. It
-    /// looks every `header_timeout`, which costs less than a timer that each request sets again.
+    /// Completes when a timeout expires. The idle timeout is shorter while `is_full` reports that few
+    /// connection slots are free. Polls every `header_timeout`, which is cheaper than resetting a timer for
+    /// each request.
     pub(super) async fn too_long(&self, limits: &ServerLimits, is_full: impl Fn() -> bool) -> TimeoutKind {
         loop {
             tokio::time::sleep(limits.header_timeout.min(limits.idle_timeout)).await;
@@ -145,7 +146,7 @@ impl IdleTracker {
         }
     }
 
-    /// Who answers as a service that notes when it is busy.
+    /// Wraps `answering` in a hyper service that records when requests are active.
     pub(super) fn observe(
         &self,
         answering: ConnectionService,
@@ -166,7 +167,7 @@ impl IdleTracker {
     }
 }
 
-/// An answer's body.
+/// A response body that keeps the connection active until it is dropped.
 pub(super) struct TrackedBody {
     body: Body,
     _busy: ActiveRequestGuard,
@@ -192,7 +193,7 @@ impl HttpBody for TrackedBody {
     }
 }
 
-/// A socket that tells when bytes arrive.
+/// A socket that reports received bytes to its [`IdleTracker`].
 pub(super) struct Socket<S> {
     pub(super) stream: S,
     pub(super) waiting: IdleTracker,
@@ -277,7 +278,7 @@ mod tests {
         assert_eq!([at(5, true), at(11, true)], [None, Some(TimeoutKind::Idle)]);
         waiting.read(b"GET /");
         assert_eq!([after(5), after(11)], [None, Some(TimeoutKind::Head)]);
-        // An answer may take as long as it does, and so may what is left of the body then.
+        // No timeout applies while the response or the rest of the request body is pending.
         let (answer, body) = (waiting.begin(), waiting.begin());
         assert_eq!([after(10_000), at(10_000, true)], [None, None]);
         drop(answer);

@@ -19,28 +19,28 @@ use super::wrong_protocol::is_grpc;
 /// Differs from the module path so that existing `--log` filters keep matching.
 const LOG_TARGET: &str = "tricord_runtime::server::answering";
 
-/// Gives the routes that hold now.
+/// Returns the current router.
 pub(super) type Routes = Arc<dyn Fn() -> Router + Send + Sync>;
 
-/// Routes that never change.
+/// Wraps a router that never changes.
 pub(super) fn fixed(router: Router) -> Routes {
-    // Until it has its state, a router puts the layers around a handler together anew for each request.
+    // A router without its state rebuilds the layers around a handler for every request.
     let router: Router = router.with_state(());
     Arc::new(move || router.clone())
 }
 
-/// Answers the requests of one connection.
+/// Handles the requests of one connection.
 #[derive(Clone)]
 pub(super) struct ConnectionService {
     pub(super) routes: Routes,
     pub(super) web: Authenticator,
     pub(super) is_grpc: bool,
-    /// What the sender's certificate says of him.
+    /// The roles in the client's certificate.
     pub(super) roles: Option<Roles>,
 }
 
 impl ConnectionService {
-    /// Lets a request in if its sender may, and turns a panic of its handler into an answer.
+    /// Authenticates and routes a request. A panic in the handler becomes an error response.
     pub(super) async fn answer(&self, mut request: Request) -> Response {
         if let Some(roles) = &self.roles {
             request.extensions_mut().insert(roles.clone());
@@ -57,7 +57,7 @@ impl ConnectionService {
     }
 }
 
-/// What a panic has said.
+/// Returns the message of a panic.
 #[must_use]
 pub fn panic_text(panic: &(dyn Any + Send)) -> &str {
     panic

@@ -73,11 +73,11 @@ async fn cuts_clients_that_send_no_head() {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"GET / HTTP/1.1\r\nHost").await.unwrap();
     let mut answer = Vec::new();
-    // Ends, with an answer or without: the server has closed the connection.
+    // Returns when the server closes the connection, with or without a response.
     stream.read_to_end(&mut answer).await.unwrap();
 }
 
-/// One request on a connection that stays open; answers what came up to the answer's body.
+/// Sends one request on a keep-alive connection and returns the response, including its body.
 async fn ask_on(stream: &mut TcpStream) -> String {
     stream.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
     let mut answer = Vec::new();
@@ -97,10 +97,10 @@ async fn idle_connections_outlive_the_time_for_a_head() {
     let mut unused = TcpStream::connect(address).await.unwrap();
     for _ in 0..3 {
         assert!(ask_on(&mut kept).await.starts_with("HTTP/1.1 200"));
-        // That this one is closed tells that the time for a head has passed since.
+        // When this connection is closed, the header timeout has elapsed.
         let mut slow = TcpStream::connect(address).await.unwrap();
         slow.write_all(b"GET / HTTP/1.1\r\nHost").await.unwrap();
-        // Whether it ends in order or with a reset does not matter.
+        // Both a graceful close and a reset are acceptable.
         let _ = slow.read_to_end(&mut Vec::new()).await;
     }
     assert!(ask_on(&mut kept).await.starts_with("HTTP/1.1 200"));
@@ -136,7 +136,7 @@ async fn a_body_that_stops_ends_its_request() {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf").await.unwrap();
     let mut answer = String::new();
-    // To the end: the connection is closed too.
+    // Reading until EOF also checks that the connection is closed.
     stream.read_to_string(&mut answer).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
 }
@@ -145,7 +145,7 @@ async fn a_body_that_stops_ends_its_request() {
 async fn who_expects_tls_is_told_so_in_http() {
     let (address, ..) = serve(Router::new(), ServerLimits::default()).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
-    // The begin of a ClientHello. Go's client looks for `HTTP/` in what comes back, and says what is wrong.
+    // The start of a ClientHello. Go's client reports a helpful error if the response starts with `HTTP/`.
     stream.write_all(b"\x16\x03\x01\x00\xf4\x01\x00\x00\xf0\x03\x03").await.unwrap();
     stream.write_all(&[7; 300]).await.unwrap();
     let mut answer = Vec::new();
@@ -162,7 +162,7 @@ async fn many_cancelled_requests_leave_the_others_on_their_connection_alone() {
         [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
     };
     let (headers, reset, settings) = (1, 3, 4);
-    // `GET http://x/`, and that nothing follows it.
+    // The headers of `GET http://x/`, with the END_STREAM flag.
     let get = |stream| frame(headers, 0x5, stream, b"\x82\x86\x84\x41\x01x");
     let mut sent = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(settings, 0, 0, &[])].concat();
     for stream in (1..400).step_by(2) {

@@ -17,22 +17,23 @@ use crate::write_timeout::WriteTimeoutStream;
 /// Differs from the module path so that existing `--log` filters keep matching.
 const LOG_TARGET: &str = "tricord_runtime::server::begin";
 
-/// The first byte of a client that expects TLS.
+/// The first byte of a TLS handshake.
 pub(super) const TLS: u8 = 0x16;
-/// What a client reads that speaks without TLS to a port with it.
+/// The response to a plaintext client on a TLS port.
 const ONLY_TLS: &[u8] = b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
     This port speaks HTTPS: write the address with https://\n";
 
-/// How long a client that does not get in has to read why.
+/// How long a rejected client has to read the reason.
 const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// A connection on which requests can come.
+/// An accepted connection that is ready for requests.
 pub(super) enum MaybeTlsStream {
     Plain(WriteTimeoutStream<TcpStream>),
     Encrypted(Box<TlsStream<WriteTimeoutStream<TcpStream>>>),
 }
 
-/// Begins a connection as its client does. None where it went away, or did not agree on TLS.
+/// Detects whether the client uses TLS and performs the handshake. Returns `None` if the client disconnects
+/// or is rejected.
 pub(super) async fn begin(
     tls: &Tls,
     takes_plain: bool,
@@ -40,7 +41,7 @@ pub(super) async fn begin(
     limits: ServerLimits,
 ) -> Option<MaybeTlsStream> {
     let client = stream.peer_addr();
-    // It has as long for that as for the head of a request.
+    // The handshake has the same timeout as a request head.
     let begun = tokio::time::timeout(limits.header_timeout, agree(tls, takes_plain, stream, limits)).await;
     let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "it says too little"));
     begun.unwrap_or_else(late).unwrap_or_else(|error| {
@@ -57,7 +58,7 @@ async fn agree(
 ) -> io::Result<Option<MaybeTlsStream>> {
     let mut first = [0];
     if stream.peek(&mut first).await? == 0 {
-        // Load balancers look in like this.
+        // Load balancer health checks connect and close without sending anything.
         return Ok(None);
     }
     if first == [TLS] {
@@ -65,7 +66,7 @@ async fn agree(
         return match tls.acceptor(limits.is_grpc).accept(stream).into_fallible().await {
             Ok(stream) => Ok(Some(MaybeTlsStream::Encrypted(Box::new(stream)))),
             Err((error, stream)) => {
-                // It has been told why, by an alert.
+                // A TLS alert with the reason has already been sent.
                 part(stream).await;
                 Err(error)
             }
@@ -79,15 +80,15 @@ async fn agree(
     Err(io::Error::other("it speaks without"))
 }
 
-/// Ends a connection so that its client can read what was said last. What it still sends has to be read for that: else the
-/// system resets the connection, and the client sees nothing more of it.
+/// Closes a connection so that the client can read the last response. Pending input must be drained, because
+/// otherwise the kernel resets the connection and the client loses the response.
 async fn part(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
     if stream.shutdown().await.is_ok() {
         let _ = tokio::time::timeout(CLOSE_GRACE_PERIOD, copy(&mut stream, &mut sink())).await;
     }
 }
 
-/// Tells people that a client did not get in: it may lack a certificate, or not trust the server's.
+/// Logs a failed handshake at a limited rate. The client may have no certificate, or may not trust the server's.
 fn tell_refused(client: io::Result<SocketAddr>, error: &io::Error) {
     static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60)));
     if let Some(others) = LOG_LIMITER.should_log() {

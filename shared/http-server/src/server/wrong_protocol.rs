@@ -6,7 +6,7 @@ use axum::extract::OriginalUri;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
-/// Whether a request is one of gRPC, whatever its messages are made of.
+/// Returns whether the request is gRPC, with any message encoding.
 #[must_use]
 pub fn is_grpc(headers: &HeaderMap) -> bool {
     let content_type = headers.get(header::CONTENT_TYPE).map(|value| value.as_bytes());
@@ -15,7 +15,7 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
     })
 }
 
-/// The answer for a request without gRPC at a port that takes nothing else.
+/// Returns the response for a non-gRPC request on a gRPC-only port.
 #[must_use]
 pub fn grpc_only() -> Response {
     let text = "this port takes gRPC alone: OTLP over HTTP goes to --otlp-http-listen (port 4318 by default), queries and \
@@ -23,13 +23,13 @@ pub fn grpc_only() -> Response {
     (StatusCode::UNSUPPORTED_MEDIA_TYPE, text).into_response()
 }
 
-/// A gRPC error that says `UNIMPLEMENTED`, with a text for people.
+/// Returns an `UNIMPLEMENTED` gRPC response with the given message.
 #[must_use]
 pub fn grpc_unimplemented(text: impl Into<String>) -> Response {
     tonic::Status::unimplemented(text).into_http::<Body>()
 }
 
-/// What a gRPC port answers for paths that it does not have.
+/// Handles unknown paths on a gRPC port.
 pub(super) async fn no_service(OriginalUri(uri): OriginalUri, headers: HeaderMap) -> Response {
     if is_grpc(&headers) {
         grpc_unimplemented(format!("there is no {} at this port", uri.path()))

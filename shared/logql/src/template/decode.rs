@@ -29,14 +29,14 @@ pub(super) fn from_url(text: &[u8]) -> Result<Vec<u8>, String> {
 
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
-/// Newlines are skipped; the error is the place of the first byte that does not belong there.
+/// Decodes base64 and skips newlines. The error is the offset of the first invalid byte.
 pub(super) fn from_base64(text: &[u8]) -> Result<Vec<u8>, usize> {
     let mut out = Vec::with_capacity(text.len() / 4 * 3 + 3);
     let (mut bits, mut count) = (0u32, 0);
     let mut rest = text.iter().enumerate().filter(|(_, byte)| !matches!(byte, b'\r' | b'\n'));
     while let Some((at, &byte)) = rest.next() {
         if byte == b'=' {
-            // Only the third and fourth place may be filled, and nothing may follow.
+            // Padding is valid only in the third and fourth position of a group, and nothing may follow it.
             match count {
                 2 => match rest.next() {
                     Some((_, b'=')) => out.push((bits >> 4) as u8),

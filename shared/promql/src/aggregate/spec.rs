@@ -5,7 +5,7 @@ use crate::ast::{Aggregate, AggregateOp, ExprKind, Grouping, Pos};
 /// The parameter of an aggregation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AggregateParam {
-    /// It takes none.
+    /// The aggregation has no parameter.
     None,
     /// One number for all steps.
     Constant(f64),
@@ -16,7 +16,7 @@ pub enum AggregateParam {
 }
 
 impl AggregateParam {
-    /// The number at each step; NaN where there is none.
+    /// Returns the value at each step, or NaN at every step if the parameter has no matching numbers.
     pub(crate) fn values(&self, steps: usize) -> Vec<f64> {
         match self {
             Self::Constant(value) => vec![*value; steps],
@@ -26,25 +26,25 @@ impl AggregateParam {
     }
 }
 
-/// An aggregation without what it is over: enough to fold a part of the series.
+/// An aggregation without its operand, which is enough to aggregate a subset of the series.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartialSpec {
     /// The operator.
     pub op: AggregateOp,
-    /// Which labels make a group.
+    /// The `by` or `without` clause.
     pub grouping: Grouping,
     /// The parameter.
     pub param: AggregateParam,
-    /// Where the aggregation stands in the query, for notes.
+    /// The position of the aggregation in the query, for annotations.
     pub pos: Pos,
-    /// Where that stands which it is over.
+    /// The position of the operand.
     pub expr_pos: Pos,
-    /// Where the parameter stands.
+    /// The position of the parameter.
     pub param_pos: Pos,
 }
 
 impl PartialSpec {
-    /// The spec of an aggregation whose parameter, if any, is a literal; `None` for others.
+    /// Returns the spec of an aggregation, or `None` if it has a parameter that is not a literal.
     #[must_use]
     pub fn of(aggregate: &Aggregate) -> Option<Self> {
         let param = match aggregate.param.as_ref().map(|param| &param.without_parens().kind) {
@@ -56,9 +56,9 @@ impl PartialSpec {
         Some(Self::with_param(aggregate, Pos::default(), param))
     }
 
-    /// The spec of the first phase of an aggregation over an expression whose nodes have numbers
-    /// ([`Expr::number_nodes`](crate::ast::Expr::number_nodes)) and which no parentheses enclose: the aggregation has the number after them, and its
-    /// parameter the one after that.
+    /// Returns the spec for the first phase of an aggregation. The operand has `nodes` nodes, numbered by
+    /// [`Expr::number_nodes`](crate::ast::Expr::number_nodes), and no enclosing parentheses. The aggregation
+    /// gets the next number, and its parameter the number after that.
     #[must_use]
     pub fn numbered(op: AggregateOp, grouping: Grouping, param: AggregateParam, nodes: u32) -> Self {
         let at = |number: u32| Pos { start: number, end: number };

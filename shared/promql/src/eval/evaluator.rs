@@ -16,15 +16,15 @@ pub(super) struct Evaluator<'a> {
     pub(super) options: &'a EvalOptions,
     pub(super) notes: Notes,
     pub(super) stats: EvalStats,
-    /// Samples by the steps of the grid at hand.
+    /// Sample counts per step of the current grid.
     pub(super) tally: Tally,
-    /// Samples held right now.
+    /// The number of samples currently in memory.
     pub(super) live: u64,
-    /// What the nodes around the one at hand read of histograms.
+    /// The histogram fields that the ancestors of the current node read.
     pub(super) histogram_usage: HistogramUsage,
-    /// Whether what is read may come in any order, as an aggregation folds it at once.
+    /// Whether storage may return series in any order, because an aggregation folds them immediately.
     pub(super) any_order: bool,
-    /// Whether the next `count_values` is what the query answers, whose groups may stay as they are.
+    /// Whether the next `count_values` is the root of the query, so that its groups can be returned unchanged.
     pub(super) counts_are_result: bool,
 }
 
@@ -54,12 +54,12 @@ impl<'a> Evaluator<'a> {
         Ok(evaluator)
     }
 
-    /// The notes and what it took.
+    /// Returns the annotations and statistics.
     pub(super) fn finish(self) -> (Notes, EvalStats) {
         (self.notes, EvalStats { steps: self.tally.into_samples(), ..self.stats })
     }
 
-    /// Evaluates a node; when it returns, only its result counts as held.
+    /// Evaluates a node. Afterwards only its result counts toward the sample limit, not its intermediate values.
     pub(super) fn eval(&mut self, expr: &Expr, grid: Grid) -> Result<QueryValue> {
         self.check_cancelled()?;
         self.check_cells(1, grid.steps())?;
@@ -70,7 +70,7 @@ impl<'a> Evaluator<'a> {
         let value = if grid.steps() > 1 && invariant::is_worth_once(expr) {
             let once = Grid { end_ms: grid.start_ms, ..grid };
             let once = self.tally_once(grid.steps(), |evaluator| evaluator.eval_node(expr, once))?;
-            // Before it takes the memory.
+            // Check the limit before allocating the repeated values.
             let is_repeated = matches!(once, QueryValue::Scalar(_) | QueryValue::Vector(_));
             let repeated = held(&once).saturating_mul(grid.steps() as u64);
             if is_repeated && before.saturating_add(repeated) > self.options.max_samples {
@@ -132,7 +132,7 @@ impl<'a> Evaluator<'a> {
             self.notes.absorb(notes, &remote.places);
         }
         if remote.fixed && steps == 1 {
-            // What stands above is evaluated once too; the part may have been computed for every step.
+            // The parent is also evaluated only once, but the part may have been computed for every step.
             return Ok(QueryValue::Vector(columns.iter().map(invariant::first_step).collect()));
         }
         if columns.iter().any(|column| column.floats.len() != steps) {
@@ -141,7 +141,7 @@ impl<'a> Evaluator<'a> {
         Ok(QueryValue::Vector(columns.to_vec()))
     }
 
-    /// The series of an expression that the type check knows to be a vector.
+    /// Evaluates an expression that type-checked as an instant vector.
     pub(super) fn eval_columns(&mut self, expr: &Expr, grid: Grid) -> Result<Vec<Column>> {
         match self.eval(expr, grid)? {
             QueryValue::Vector(columns) => Ok(columns),
@@ -149,7 +149,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// The values of an expression that the type check knows to be a scalar.
+    /// Evaluates an expression that type-checked as a scalar.
     pub(super) fn eval_scalar(&mut self, expr: &Expr, grid: Grid) -> Result<Vec<f64>> {
         match self.eval(expr, grid)? {
             QueryValue::Scalar(values) => Ok(values),

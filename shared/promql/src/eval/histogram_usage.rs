@@ -2,12 +2,12 @@
 
 use crate::ast::{Expr, ExprKind};
 
-/// Which facts of histograms the nodes from the root of a query down to some node read.
+/// The histogram fields that are read by the nodes on a path from the root of a query.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct HistogramUsage {
-    /// Some read counts and sums.
+    /// Whether any node reads counts and sums.
     pub(super) stats: bool,
-    /// Some read buckets.
+    /// Whether any node reads buckets.
     pub(super) buckets: bool,
 }
 
@@ -34,8 +34,8 @@ impl HistogramUsage {
     }
 }
 
-/// Whether what stands below a path of nodes, the root first, reads no buckets of histograms: for
-/// [`super::EvalOptions::histogram_stats`] of a part that is evaluated elsewhere.
+/// Returns whether the subtree below `path`, which starts at the root, needs only histogram counts and sums.
+/// Use it to set [`super::EvalOptions::histogram_stats`] for a part that is evaluated remotely.
 #[must_use]
 pub fn reads_stats_only<'e>(path: impl IntoIterator<Item = &'e Expr>) -> bool {
     path.into_iter().fold(HistogramUsage::default(), HistogramUsage::within).stats_only()

@@ -6,9 +6,9 @@ use super::{EvalError, Evaluator, Result};
 use crate::histogram::sample_weight;
 use crate::value::{Column, QueryValue, is_absent};
 
-/// A cell of a column takes half of what a sample is counted for, and columns may be mostly empty.
+/// The cells allowed per sample of the limit. A cell is half the size of a sample, and columns may be sparse.
 const CELLS_PER_SAMPLE: u64 = 4;
-/// 32 MiB are always allowed.
+/// The lowest cell limit, which equals 32 MiB.
 const MIN_CELL_LIMIT: u64 = 4 << 20;
 
 impl Evaluator<'_> {
@@ -20,7 +20,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Counts samples that are now held.
+    /// Adds `samples` to the samples in memory, and fails if the total exceeds the limit.
     pub(super) fn charge(&mut self, samples: u64) -> Result<()> {
         self.live += samples;
         self.stats.peak_samples = self.stats.peak_samples.max(self.live);
@@ -30,8 +30,8 @@ impl Evaluator<'_> {
         Ok(())
     }
 
-    /// Refuses columns whose memory is out of proportion to the samples that the query may hold: series with few
-    /// values on a grid of many steps.
+    /// Fails if the columns would use far more memory than the sample limit implies. That happens with sparse
+    /// series on a grid with many steps.
     pub(super) fn check_cells(&self, series: usize, steps: usize) -> Result<()> {
         let allowed = self.options.max_samples.saturating_mul(CELLS_PER_SAMPLE).max(MIN_CELL_LIMIT);
         match (series as u64).checked_mul(steps as u64) {
@@ -41,13 +41,13 @@ impl Evaluator<'_> {
     }
 }
 
-/// How many samples a series counts for.
+/// Returns the number of samples that a series counts toward the limit.
 pub(super) fn held_by(column: &Column) -> u64 {
     let floats = column.floats.iter().filter(|value| !is_absent(**value)).count() as u64;
     floats + column.histograms.iter().map(|(_, histogram)| sample_weight(histogram)).sum::<u64>()
 }
 
-/// How many samples a value counts for.
+/// Returns the number of samples that a value counts toward the limit.
 pub(super) fn held(value: &QueryValue) -> u64 {
     match value {
         QueryValue::Scalar(values) => values.len() as u64,

@@ -5,35 +5,37 @@ use std::sync::atomic::AtomicBool;
 
 use crate::value::Grid;
 
-/// What an evaluation may use, and the query that it belongs to.
+/// The settings and limits of an evaluation, and the query that it belongs to.
 #[derive(Clone, Debug)]
 pub struct EvalOptions {
-    /// How far an instant selector looks back for a sample, in milliseconds; a sample exactly that old is too old.
+    /// The lookback delta of instant selectors, in milliseconds. A sample of exactly that age is excluded.
     pub lookback_ms: i64,
-    /// Names go at the query's end rather than at the function that drops them.
+    /// Whether metric names are removed at the end of the query instead of by the function that drops them.
     pub delayed_name_removal: bool,
-    /// Counters use the start timestamps of samples to find resets.
+    /// Whether counter resets are detected from the start timestamps of samples.
     pub start_timestamps: bool,
-    /// The evaluated part stands below `histogram_count`, `histogram_sum` or `histogram_avg` in its query, so that
-    /// buckets need not be read; [`super::reads_stats_only`] tells it for a node of the whole query.
+    /// Whether histogram buckets can be skipped, because the evaluated part is below `histogram_count`,
+    /// `histogram_sum` or `histogram_avg`. [`super::reads_stats_only`] computes this for a node of the whole
+    /// query.
     pub histogram_stats: bool,
-    /// How many samples may be held at once; a histogram counts by its size.
+    /// The maximum number of samples in memory. A histogram is weighted by its size.
     pub max_samples: u64,
-    /// Start, end and step of the whole query, whatever part of it is evaluated here: for `@ start()`, `@ end()`,
+    /// The grid of the whole query, even if only a part is evaluated. It is used by `@ start()`, `@ end()`,
     /// `start()`, `end()`, `step()` and `range()`.
     pub query: Grid,
-    /// The step of subqueries that name none, in milliseconds.
+    /// The step of subqueries that do not specify one, in milliseconds.
     pub default_subquery_step_ms: i64,
-    /// The query's text, which turns the positions in notes into line and column; without it notes have no position.
+    /// The query text, for converting annotation positions to line and column. Without it, annotations have
+    /// no position.
     pub query_text: Option<Arc<str>>,
-    /// Set by whoever no longer wants the answer.
+    /// A flag that the caller sets to cancel the evaluation.
     pub cancelled: Option<Arc<AtomicBool>>,
-    /// Whether samples are counted step by step, for [`super::EvalStats::steps`].
+    /// Whether to count samples per step, for [`super::EvalStats::steps`].
     pub count_steps: bool,
 }
 
 impl EvalOptions {
-    /// The defaults of Prometheus for a query: 5 minutes of lookback, 50 million samples, 1 minute per step.
+    /// Creates options with Prometheus' defaults: a 5-minute lookback, 50 million samples and a 1-minute subquery step.
     #[must_use]
     pub fn new(query: Grid) -> Self {
         Self {

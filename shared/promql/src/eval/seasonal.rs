@@ -14,10 +14,10 @@ use crate::seasonal::Seasons;
 use crate::value::{ABSENT, Column, Grid, QueryValue, quantile};
 
 impl Seasons {
-    /// The same subquery for each of the periods.
+    /// Returns a copy of `subquery` for each period, with the offset shifted to that period.
     ///
     /// # Errors
-    /// [`EvalError::BadData`] where a duration is wrong, and as [`Seasons::shifts`].
+    /// [`EvalError::BadData`] if a duration is invalid, and the errors of [`Seasons::shifts`].
     pub fn subqueries(self, subquery: &Subquery, options: &EvalOptions) -> Result<Vec<Subquery>> {
         let offset_ms = resolve_duration_ms(&subquery.offset, true, options)?;
         let range_ms = resolve_duration_ms(&subquery.range, false, options)?;

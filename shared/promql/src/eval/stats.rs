@@ -2,21 +2,21 @@
 
 use super::tally::StepSamples;
 
-/// What an evaluation took.
+/// The statistics of an evaluation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct EvalStats {
-    /// Samples that the store returned.
+    /// The number of samples read from storage.
     pub samples_read: u64,
-    /// Series that the store returned.
+    /// The number of series read from storage.
     pub series: u64,
-    /// The most samples held at once.
+    /// The peak number of samples in memory.
     pub peak_samples: u64,
-    /// Samples step by step, with [`super::EvalOptions::count_steps`].
+    /// Sample counts per step, if [`super::EvalOptions::count_steps`] is set.
     pub steps: Option<StepSamples>,
 }
 
 impl EvalStats {
-    /// Adds what another part of the query took.
+    /// Adds the statistics of another part of the query.
     pub fn merge(&mut self, other: Self) {
         self.samples_read += other.samples_read;
         self.series += other.series;

@@ -8,7 +8,7 @@ use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
-/// Writes what [`DefaultFields`] does, and sooner where all values are texts without anything to escape.
+/// Produces the same output as [`DefaultFields`], but faster if all values are strings that need no escaping.
 #[derive(Debug, Default)]
 pub(super) struct Fields(DefaultFields);
 
@@ -23,7 +23,7 @@ impl<'w> FormatFields<'w> for Fields {
     }
 }
 
-/// The text so far; `None` once a field is of another kind.
+/// The output so far, or `None` after a field that the fast path cannot format.
 struct Plain(Option<String>);
 
 impl Visit for Plain {

@@ -22,23 +22,23 @@ use super::span::is_request;
 use super::span::{TraceContext, now_ns};
 use super::{TENANT, text_attribute};
 
-/// What the lines that wait may take in memory, beside their number.
+/// The memory limit for buffered lines. It applies in addition to the limit on their number.
 const MAX_BYTES: usize = 8 << 20;
-/// About what a record and an attribute take beside their texts.
+/// The approximate sizes of a record and of an attribute, without their strings.
 const RECORD_BYTES: usize = 256;
 const ATTRIBUTE_BYTES: usize = 96;
 
 tokio::task_local! {
-    /// Set while own telemetry is written.
+    /// Set while self-monitoring data is being written.
     static QUIET: ();
 }
 
-/// Runs work whose log lines are on stderr only.
+/// Runs `work` so that its log lines go only to stderr.
 pub(super) async fn without_self_logging<T>(work: impl Future<Output = T>) -> T {
     QUIET.scope((), work).await
 }
 
-/// Log lines that wait for the sink. A full buffer drops the newest and counts it, so that logging never waits.
+/// Buffer of log lines for the sink. When it is full, new lines are dropped and counted, so logging never blocks.
 #[derive(Clone)]
 pub struct LineBuffer(Arc<Buffer>);
 
@@ -51,15 +51,15 @@ struct Buffer {
 
 #[derive(Default)]
 struct PendingLines {
-    /// Each with about the bytes that it takes.
+    /// The records, each with its approximate size in bytes.
     lines: VecDeque<(LogRecord, usize)>,
     bytes: usize,
-    /// How many of the oldest were handed out.
+    /// The number of oldest lines that are being written.
     handed_out: usize,
 }
 
 impl LineBuffer {
-    /// A buffer for a number of lines.
+    /// Creates a buffer for `capacity` lines.
     #[must_use]
     pub fn new(capacity: usize, metrics: &Metrics) -> Self {
         let dropped = metrics.counter(
@@ -70,8 +70,8 @@ impl LineBuffer {
         Self(Arc::new(Buffer { waiting: Mutex::default(), capacity, dropped, collected }))
     }
 
-    /// Copies of the oldest lines. They stay until they are [written](Self::written), and until then the same ones are
-    /// handed out: data nodes know a repeated request by its being the same.
+    /// Returns copies of the oldest lines. It returns the same lines until [`Self::written`] is called,
+    /// because data nodes recognize a retry only if the request is identical.
     pub(super) fn oldest(&self, limit: usize) -> Vec<LogRecord> {
         let mut waiting = self.0.waiting.lock();
         if waiting.handed_out == 0 {
@@ -80,7 +80,7 @@ impl LineBuffer {
         waiting.lines.iter().take(waiting.handed_out).map(|(line, _)| line.clone()).collect()
     }
 
-    /// Lets go of the lines that were handed out.
+    /// Removes the lines that [`Self::oldest`] returned.
     pub(super) fn written(&self) {
         let mut waiting = self.0.waiting.lock();
         let count = std::mem::take(&mut waiting.handed_out);
@@ -103,11 +103,11 @@ impl LineBuffer {
 /// The `tracing` layer that collects log lines.
 pub(crate) struct LineLayer(LineBuffer);
 
-/// What the log shows, and the spans that say whose work it is, which the log's filter may leave out.
+/// The log filter, extended to request spans. They identify the tenant, and the log filter may exclude them.
 type LogFilter<S> = combinator::Or<EnvFilter, FilterFn, S>;
 
 impl LineLayer {
-    /// The layer with its filter, which is that of the log on stderr.
+    /// Creates the layer with `log`, the same filter as for stderr.
     pub(crate) fn filtered<S>(buffer: LineBuffer, log: EnvFilter) -> Filtered<Self, LogFilter<S>, S>
     where
         S: Subscriber + for<'a> LookupSpan<'a>,
@@ -127,8 +127,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LineLayer {
             Some(place) if place.muted => return,
             place => place.is_some(),
         };
-        // Connections and background tasks tell of every message at these levels, and do not say whose it was: it may
-        // have carried lines from here.
+        // Connections and background tasks log every message at these levels without naming a tenant. Such a
+        // message may have carried self-monitoring lines, so collecting the event could cause a feedback
+        // loop.
         if *event.metadata().level() > Level::INFO && !is_known_work {
             return;
         }
@@ -141,13 +142,13 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LineLayer {
     }
 }
 
-/// What an event says.
+/// The recorded fields of an event.
 #[derive(Default)]
 struct Fields {
     message: String,
-    /// The fields behind the message, as the log on stderr shows them: whoever looks for a line there finds it here.
+    /// The fields after the message, formatted as on stderr so that the same search finds the line in both.
     shown: String,
-    /// Of a line that came through the `log` crate.
+    /// The original target of an event from the `log` crate.
     target: Option<String>,
     tenant_is_own: bool,
     attributes: Vec<KeyValue>,
@@ -177,7 +178,7 @@ impl Fields {
         match field.name() {
             "message" => self.message = value,
             "log.target" => self.target = Some(value),
-            // Where in a library's code the line is.
+            // Skips the source location in a library.
             name if name.starts_with("log.") => {}
             name => {
                 self.tenant_is_own |= name == "tenant" && value == TENANT;
@@ -188,7 +189,7 @@ impl Fields {
 
     fn show(&mut self, field: &Field, value: &dyn fmt::Debug) {
         if field.name() != "message" && !field.name().starts_with("log.") {
-            // Writing to a text does not fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(self.shown, " {}={value:?}", field.name());
         }
     }
@@ -198,9 +199,9 @@ impl Fields {
         self.attributes.push(KeyValue { key: field.name().to_owned(), value, ..KeyValue::default() });
     }
 
-    /// About what the record takes.
+    /// Returns the approximate size of the record in bytes.
     fn bytes(&self) -> usize {
-        // What is shown are the attributes' texts once more.
+        // The attributes repeat the strings in `shown`, so its length counts twice.
         RECORD_BYTES + self.message.len() + 2 * self.shown.len() + self.attributes.len() * ATTRIBUTE_BYTES
     }
 }
@@ -285,7 +286,7 @@ mod tests {
     #[test]
     fn a_line_has_its_fields_and_its_trace() {
         let (lines, _) = collect("warn", 10, || {
-            // The log's filter leaves the span out, and the line still knows it.
+            // The log filter excludes the span, but the line is still associated with it.
             let _span = info_span!(target: TARGET, "http", tenant = "shop").entered();
             warn!(target: "tricord_proxy", error = %"no answer", shards = 3, "{} is slow", "it");
             info!("not in the log, so not here");

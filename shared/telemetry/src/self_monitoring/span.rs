@@ -22,7 +22,7 @@ use tricord_runtime::{Metrics, since_epoch};
 
 use super::{TARGET, TENANT};
 
-/// Finished spans that wait for the sink. A full buffer drops the newest and counts it.
+/// Buffer of finished spans for the sink. When it is full, new spans are dropped and counted.
 #[derive(Clone)]
 pub struct SpanBuffer(Arc<Buffer>);
 
@@ -34,7 +34,7 @@ struct Buffer {
 }
 
 impl SpanBuffer {
-    /// A buffer for a number of spans.
+    /// Creates a buffer for `capacity` spans.
     #[must_use]
     pub fn new(capacity: usize, metrics: &Metrics) -> Self {
         let dropped = metrics
@@ -43,7 +43,7 @@ impl SpanBuffer {
         Self(Arc::new(Buffer { spans: Mutex::default(), capacity, dropped, collected }))
     }
 
-    /// Takes up to `limit` spans out, oldest first.
+    /// Removes and returns up to `limit` spans, oldest first.
     #[must_use]
     pub fn drain(&self, limit: usize) -> Vec<Span> {
         let mut spans = self.0.spans.lock();
@@ -62,12 +62,12 @@ impl SpanBuffer {
     }
 }
 
-/// A span's place in its trace, kept with the span.
+/// The IDs of a span and its trace, stored in the span's extensions.
 #[derive(Clone, Copy)]
 pub(super) struct TraceContext {
     pub(super) trace_id: [u8; 16],
     pub(super) span_id: [u8; 8],
-    /// Neither this span nor what is under it is collected.
+    /// Whether this span and its descendants are excluded from collection.
     pub(super) muted: bool,
 }
 
@@ -85,7 +85,7 @@ fn parse_id<const N: usize>(text: &str) -> Option<[u8; N]> {
     (bytes != [0; N]).then_some(bytes)
 }
 
-/// The caller's trace id, span id and whether it samples, from a W3C `traceparent`.
+/// Parses a W3C `traceparent` into the trace ID, the parent span ID and the sampled flag.
 fn parse_traceparent(text: &str) -> Option<([u8; 16], [u8; 8], bool)> {
     let mut parts = text.trim().split('-');
     let (version, trace, span, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
@@ -94,7 +94,6 @@ fn parse_traceparent(text: &str) -> Option<([u8; 16], [u8; 8], bool)> {
     Some((parse_id(trace)?, parse_id(span)?, flags & 1 == 1))
 }
 
-/// Whether this process collects spans at all.
 static IS_COLLECTED: AtomicBool = AtomicBool::new(false);
 
 /// Returns whether this process collects spans for self-monitoring.
@@ -120,13 +119,13 @@ fn current_context() -> Option<TraceContext> {
     found
 }
 
-/// The W3C `traceparent` to hand to whom is called now; empty outside of a collected span.
+/// Returns the W3C `traceparent` for an outgoing call, or an empty string outside a collected span.
 #[must_use]
 pub fn current_traceparent() -> String {
     current_context().map(TraceContext::traceparent).unwrap_or_default()
 }
 
-/// The trace id of the current span as 32 hex digits; empty outside of a collected span.
+/// Returns the current trace ID as 32 hex digits, or an empty string outside a collected span.
 #[must_use]
 pub fn current_trace_id() -> String {
     current_context()
@@ -139,7 +138,7 @@ pub(super) fn now_ns() -> u64 {
     since_epoch().as_nanos() as u64
 }
 
-/// Whether a span is of a request's work.
+/// Returns whether a span belongs to a request.
 pub(super) fn is_request(metadata: &Metadata<'_>) -> bool {
     metadata.is_span() && metadata.target() == TARGET
 }
@@ -148,7 +147,7 @@ pub(super) fn is_request(metadata: &Metadata<'_>) -> bool {
 pub(crate) struct SpanLayer(SpanBuffer);
 
 impl SpanLayer {
-    /// The layer with its filter: other targets cost nothing here.
+    /// Creates the layer with a filter, so that other targets add no overhead.
     pub(crate) fn filtered<S>(buffer: SpanBuffer) -> Filtered<Self, FilterFn, S>
     where
         S: Subscriber + for<'a> LookupSpan<'a>,
@@ -197,7 +196,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for SpanLayer {
         let mut fields = Fields::default();
         values.record(&mut fields);
         if fields.tenant_is_own {
-            // The tenant became known after the span began: forget it, and mute what comes under it.
+            // The tenant was recorded after the span started. Discard the span and mute its descendants.
             if let Some(place) = extensions.get_mut::<TraceContext>() {
                 place.muted = true;
             }
@@ -215,7 +214,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for SpanLayer {
     }
 }
 
-/// What a span's fields say.
+/// The recorded fields of a span.
 #[derive(Default)]
 struct Fields {
     traceparent: String,

@@ -28,7 +28,7 @@ pub(super) static TABLE: &[Function] = &[
     }),
 ];
 
-/// Units from the largest to the smallest, which is the order they must come in.
+/// Duration units in the required order, from largest to smallest.
 const UNITS: [(&str, u64); 7] = [
     ("y", 365 * 86_400_000_000_000),
     ("w", 7 * 86_400_000_000_000),
@@ -39,7 +39,7 @@ const UNITS: [(&str, u64); 7] = [
     ("ms", 1_000_000),
 ];
 
-/// Reads a duration as rule files write it.
+/// Parses a duration in the syntax of rule files.
 fn parse(text: &str) -> Result<i64, String> {
     match text {
         "0" => return Ok(0),

@@ -46,7 +46,7 @@ fn float_list(floats: &[f64]) -> Value<'static> {
 /// `{count:2, sum:3, (1,2]:2}`
 fn describe(histogram: &FloatHistogram) -> String {
     let number = |value| float::format(value, 'g', None);
-    // Without the zero bucket, so that those beside it keep their borders.
+    // Omits the zero bucket, so that the adjacent buckets keep their boundaries.
     let others = FloatHistogram { zero_threshold: 0.0, zero_count: 0.0, ..histogram.clone() };
     let mut buckets = all_buckets(&others);
     let zero = Bucket {
@@ -62,7 +62,7 @@ fn describe(histogram: &FloatHistogram) -> String {
         let open = if bucket.lower_inclusive { '[' } else { '(' };
         let close = if bucket.upper_inclusive { ']' } else { ')' };
         let (lower, upper, count) = (number(bucket.lower), number(bucket.upper), number(bucket.count));
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(out, ", {open}{lower},{upper}{close}:{count}");
     }
     out.push('}');

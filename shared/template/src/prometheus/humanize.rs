@@ -35,7 +35,7 @@ pub(super) static TABLE: &[Function] = &[
     }),
 ];
 
-/// What functions for numbers take: numbers of most types, and texts.
+/// Converts the argument of a numeric function. Accepts most numeric types and strings.
 pub(super) fn number(value: &Value<'_>) -> Result<f64, String> {
     match value {
         Value::Float(value) => Ok(*value),
@@ -50,7 +50,7 @@ pub(super) fn number(value: &Value<'_>) -> Result<f64, String> {
     }
 }
 
-/// Four digits.
+/// Formats a number with four significant digits.
 fn short(value: f64) -> String {
     format(value, 'g', Some(4))
 }

@@ -33,7 +33,7 @@ pub(super) static TABLE: &[Function] = &[
     Function::new("pathPrefix", &[], |env, _| env.text(path(env.context.external_url))),
 ];
 
-/// Go changes letter for letter: one that would become several stays.
+/// Returns the case mapping of `letter` if it is a single character, and `letter` otherwise, as Go does.
 fn one(mut letters: impl Iterator<Item = char>, letter: char) -> char {
     match (letters.next(), letters.next()) {
         (Some(only), None) => only,
@@ -41,13 +41,13 @@ fn one(mut letters: impl Iterator<Item = char>, letter: char) -> char {
     }
 }
 
-/// Makes the first letter of each word large and leaves the others alone.
+/// Capitalizes the first letter of each word and keeps the other letters unchanged.
 fn title(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut in_word = false;
     let mut after_mark = false;
     for letter in text.chars() {
-        // One of them may stand within a word, two may not.
+        // One such mark may occur inside a word. Two in a row end the word.
         let is_mark = matches!(letter, '.' | ':' | '\'' | '’' | '‘' | '·' | '․' | '‧');
         in_word &= !(is_mark && after_mark);
         after_mark = is_mark;
@@ -68,10 +68,10 @@ fn title(text: &str) -> String {
     out
 }
 
-/// What is no letter with two forms, but does not end a word either.
+/// Returns whether a character without case continues a word.
 fn may_stand_in_word(letter: char) -> bool {
     match letter {
-        // Signs above letters, and places where a word may be cut.
+        // The underscore, soft hyphen, combining diacritics and zero-width joiner.
         '_' | '\u{ad}' | '\u{300}'..='\u{36f}' | '\u{200d}' => true,
         // Han and Kana are written without spaces.
         '\u{2e80}'..='\u{9fff}' => false,
@@ -86,7 +86,7 @@ fn link(expression: &[u8], tab: u8) -> Vec<u8> {
     out
 }
 
-/// The path of a URL, without its escapes.
+/// Returns the percent-decoded path of a URL.
 fn path(url: &str) -> Vec<u8> {
     let after = url.split_once("://").map_or(url, |(_, after)| after.find('/').map_or("", |at| &after[at..]));
     percent_decode_str(after.split(['?', '#']).next().unwrap_or_default()).collect()

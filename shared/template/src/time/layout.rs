@@ -6,7 +6,7 @@ use jiff::civil::DateTime;
 
 use super::GoTime;
 
-/// A part of a date. `true` in those with a flag: always two (or three) digits.
+/// An element of a Go time layout. For numeric elements, `true` means a fixed width of two or three digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
     Year,
@@ -17,7 +17,7 @@ pub(super) enum Part {
     DayName,
     ShortDayName,
     Day(bool),
-    /// Filled with a space.
+    /// The day, padded with a space.
     SpacedDay,
     YearDay,
     SpacedYearDay,
@@ -25,11 +25,12 @@ pub(super) enum Part {
     Hour12(bool),
     Minute(bool),
     Second(bool),
-    /// `AM` or `PM`; `true` for large letters.
+    /// `AM` or `PM`. `true` means uppercase.
     Meridiem(bool),
     ZoneName,
     Offset(Offset),
-    /// So many digits of the second; without `always` trailing zeros are left out, and the mark with them.
+    /// Fractional seconds. Unless `always` is set, trailing zeros are omitted, and so is the separator if no
+    /// digit remains.
     Fraction {
         digits: usize,
         always: bool,
@@ -37,10 +38,10 @@ pub(super) enum Part {
     },
 }
 
-/// How the distance from UTC is written.
+/// The format of a UTC offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Offset {
-    /// UTC itself is `Z`.
+    /// Whether UTC is written as `Z`.
     pub(super) z: bool,
     pub(super) colons: bool,
     pub(super) minutes: bool,
@@ -75,7 +76,7 @@ const PARTS: [(&str, Part); 25] = [
     ("Z", Part::Offset(Offset { z: true, colons: false, minutes: false, seconds: false })),
 ];
 
-/// From longest to shortest, behind the sign: colons, minutes, seconds.
+/// The offset layouts after the sign, longest first, and whether each has colons, minutes and seconds.
 const OFFSETS: [(&str, bool, bool, bool); 5] = [
     ("070000", false, true, true),
     ("07:00:00", true, true, true),
@@ -84,7 +85,7 @@ const OFFSETS: [(&str, bool, bool, bool); 5] = [
     ("07", false, false, false),
 ];
 
-/// The text before the first part, that part, and what follows it.
+/// Splits a layout into the literal text before its first element, that element and the rest.
 pub(super) fn next(layout: &str) -> (&str, Option<Part>, &str) {
     for (at, first) in layout.char_indices() {
         let here = &layout[at..];
@@ -93,14 +94,14 @@ pub(super) fn next(layout: &str) -> (&str, Option<Part>, &str) {
         {
             return (&layout[..at], Some(part), &here[length..]);
         }
-        // `_2006` is a line and a year, not a day.
+        // `_2006` is an underscore followed by a year, not a padded day.
         if let Some(after) = here.strip_prefix("_2006") {
             return (&layout[..=at], Some(Part::Year), after);
         }
         for (written, part) in PARTS {
             let Some(after) = here.strip_prefix(written) else { continue };
             let part = match part {
-                // `Janet` and `Month` are words.
+                // `Janet` and `Month` are literal text.
                 Part::ShortMonthName | Part::ShortDayName
                     if after.starts_with(|next: char| next.is_ascii_lowercase()) =>
                 {
@@ -153,7 +154,7 @@ pub(super) fn day(time: DateTime) -> &'static str {
     DAYS[usize::from(time.weekday().to_sunday_zero_offset().unsigned_abs())]
 }
 
-/// The name with this number, counted from 0.
+/// Returns the name at the zero-based index `number`.
 pub(crate) fn name(names: &[&str], number: i64) -> Option<String> {
     names.get(usize::try_from(number).ok()?).map(|&name| name.to_owned())
 }
@@ -173,7 +174,7 @@ pub(super) fn format(go_time: &GoTime, layout: &str) -> String {
 
 fn write(out: &mut String, part: Part, time: DateTime, go_time: &GoTime) {
     let mut number = |number: i16, is_filled: bool| {
-        // Writing to a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = if is_filled { write!(out, "{number:02}") } else { write!(out, "{number}") };
     };
     let hour12 = if time.hour() % 12 == 0 { 12 } else { time.hour() % 12 };

@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 use super::GoTime;
 use super::layout::{self, DAYS, MONTHS, Part};
 
-/// What was read so far. What a layout does not name is the beginning of the year 0.
+/// The fields parsed so far. Fields that the layout omits default to the start of year 0.
 #[derive(Default)]
 struct Fields {
     year: i16,
@@ -40,7 +40,7 @@ pub fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<GoTime> {
         skip(&mut text, before)?;
         let Some(part) = part else { break };
         field(&mut fields, part, &mut text)?;
-        // A second may have a fraction that the layout does not name.
+        // Seconds may have a fraction even if the layout has none.
         if matches!(part, Part::Second(_)) && !matches!(layout::next(after).1, Some(Part::Fraction { .. })) {
             fraction(&mut fields, &mut text);
         }
@@ -49,7 +49,7 @@ pub fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<GoTime> {
     if text.is_empty() { fields.into_time(zone) } else { None }
 }
 
-/// Any number of spaces stands for any other, but not for none.
+/// Consumes the literal text `expected`. A run of spaces matches any non-empty run of spaces.
 fn skip(text: &mut &str, mut expected: &str) -> Option<()> {
     while let Some(first) = expected.chars().next() {
         if first == ' ' {
@@ -66,7 +66,7 @@ fn skip(text: &mut &str, mut expected: &str) -> Option<()> {
     Some(())
 }
 
-/// One or two digits, or always two.
+/// Parses one or two digits, or exactly two if `is_filled` is set.
 fn number(text: &mut &str, is_filled: bool) -> Option<i8> {
     let two = text.as_bytes().get(1).is_some_and(u8::is_ascii_digit);
     if is_filled && !two {
@@ -85,7 +85,7 @@ fn up_to(number: i8, limit: i8) -> Option<i8> {
     (number < limit).then_some(number)
 }
 
-/// The place of a name in a list; letters of either case, and the first three where the name is short.
+/// Parses one of `names`, ignoring case, and returns its index. If `is_short` is set, only three letters are matched.
 fn name(text: &mut &str, names: &[&str], is_short: bool) -> Option<i8> {
     for (index, name) in names.iter().enumerate() {
         let name = if is_short { &name[..3] } else { name };
@@ -117,7 +117,7 @@ fn field(fields: &mut Fields, part: Part, text: &mut &str) -> Option<()> {
         Part::MonthName => fields.month = Some(name(text, &MONTHS, false)? + 1),
         Part::ShortMonthName => fields.month = Some(name(text, &MONTHS, true)? + 1),
         Part::Month(filled) => fields.month = Some(number(text, filled)?),
-        // Days of the week are read, but need not be right.
+        // The weekday is parsed but not checked against the date.
         Part::DayName => drop(name(text, &DAYS, false)?),
         Part::ShortDayName => drop(name(text, &DAYS, true)?),
         Part::Day(filled) => fields.day = Some(number(text, filled)?),
@@ -178,7 +178,7 @@ fn offset(fields: &mut Fields, form: layout::Offset, text: &mut &str) -> Option<
     Some(())
 }
 
-/// `CEST`, `GMT+2`, `+03`.
+/// Parses a zone abbreviation such as `CEST`, `GMT+2` or `+03`.
 fn zone_name(fields: &mut Fields, text: &mut &str) -> Option<()> {
     if let Some(rest) = text.strip_prefix("UTC") {
         *text = rest;
@@ -191,7 +191,7 @@ fn zone_name(fields: &mut Fields, text: &mut &str) -> Option<()> {
         let is_known = digits > 0 && text[1..=digits].parse::<u32>().is_ok_and(|hours| hours < 24);
         is_known.then_some(digits + 1)
     };
-    // Names of four and five letters end in `T`, but for these.
+    // These are the only abbreviations of four or five letters that do not need to end in `T`.
     let length = if ["ChST", "MeST", "WITA"].iter().any(|name| text.starts_with(name)) {
         4
     } else if let Some(after) = text.strip_prefix("GMT") {
@@ -246,7 +246,8 @@ impl Fields {
     }
 }
 
-/// A name means something only in the zone at hand, in summer or in winter; others are taken as UTC by another name.
+/// Resolves an abbreviation for the standard or daylight saving time of `zone`. With any other abbreviation, the
+/// time is interpreted as UTC and displayed under that name.
 fn named(time: DateTime, name: &str, zone: &TimeZone) -> Option<GoTime> {
     let near = GoTime::in_zone(time, zone)?.at;
     for days in [0, 182, -182] {
