@@ -94,8 +94,8 @@ pub(crate) enum Command {
     },
 }
 
-// Set by `local-cluster` so that its processes end with it, even when it is killed. Not a doc comment: that would become
-// the help of the commands.
+// Set by `local-cluster` so that its child processes exit with it, even if it is killed. Not a doc comment: that would
+// become the help of the commands.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(crate) struct Parent {
     #[arg(long = "parent-pid", hide = true)]
@@ -136,7 +136,7 @@ pub fn run() -> ExitCode {
 fn run_blocking(cli: Cli, overrides: &CliOverrides) -> Result<ExitCode> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start threads")?;
-    // Blocking work that outlives the stop (a scan of a cancelled query) must not keep the process.
+    // Blocking tasks that outlive the shutdown, such as the scan of a cancelled query, must not keep the process alive.
     let result =
         runtime.block_on(dispatch(cli.command.unwrap_or(Command::All(Parent::default())), overrides));
     runtime.shutdown_timeout(Duration::from_secs(5));
@@ -222,18 +222,18 @@ fn warn_of_unknown_variables() {
     }
 }
 
-/// The whole command line, with the flags of settings.
+/// Returns the command line definition, including the flags for settings.
 pub(crate) fn command() -> clap::Command {
     flags::add_flags(Cli::command())
 }
 
-/// Reads a time to wait; a plain number is one of seconds.
+/// Parses a duration. A plain number means seconds.
 pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
     let read = text.parse().map(HumanDuration::from_secs).or_else(|_| text.parse::<HumanDuration>());
     read.map(Duration::from).map_err(|error| error.to_string())
 }
 
-/// Reads a size that must not be smaller than another one.
+/// Returns a parser for byte sizes that rejects values below `least`.
 pub(crate) fn at_least(least: ByteSize) -> impl Fn(&str) -> Result<ByteSize, String> + Clone {
     move |text| match text.parse::<ByteSize>() {
         Ok(size) if size >= least => Ok(size),

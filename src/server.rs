@@ -38,7 +38,7 @@ use self::process::Process;
 pub(crate) use self::role::Role;
 use crate::config::{AccessFile, LogRulesFile, Settings, TraceRulesFile, WebConfigFile, web_config};
 
-/// The sockets of a process, bound before anything else starts: a taken port must not cost a log replay.
+/// The listeners of a process. They are bound first, so that a port conflict is reported before the WAL replay.
 struct Sockets {
     http: TcpListener,
     rpc: Option<TcpListener>,
@@ -66,7 +66,7 @@ impl Sockets {
         Ok(Self { http, rpc, otlp })
     }
 
-    /// Says which ports anybody can use who reaches this machine.
+    /// Logs a warning for unauthenticated ports that are reachable from other machines.
     fn warn_of_open(&self, asks_who: bool, knows_peers: bool) -> Result<()> {
         let is_far =
             |listener: &TcpListener| listener.local_addr().map(|address| !address.ip().is_loopback());
@@ -100,7 +100,7 @@ impl Sockets {
         Ok(())
     }
 
-    /// Where others reach this process. The host is the advertised one; ports are those really bound.
+    /// Returns the address that other processes use: the advertised host with the ports that were actually bound.
     fn address(&self, role: Role, settings: &Settings) -> Result<NodeAddress> {
         let http = self.http.local_addr()?;
         let listen = match &self.rpc {
@@ -154,7 +154,7 @@ pub(crate) async fn run(role: Role, mut process: Process, shutdown: Shutdown) ->
     let sockets = Sockets::bind(role, &process.settings, &process.web).await?;
     let asks_who = access.is_some() || web_config.as_ref().is_some_and(|file| file.rules.asks_who());
     sockets.warn_of_open(asks_who, peers.is_some())?;
-    // Before anybody can ask.
+    // Apply TLS and authentication before any port serves requests.
     if let Some(file) = web_config {
         auth::follow_web_config(file, &mut process);
     }
@@ -174,7 +174,7 @@ pub(crate) async fn run(role: Role, mut process: Process, shutdown: Shutdown) ->
     tracing::info!(role = role.as_str(), version = address.version, http = address.http, "starting");
     let Sockets { http, rpc, otlp } = sockets;
     process.serve_http(http);
-    // A stop during a long log replay must not wait for its end.
+    // A shutdown must not wait for a long WAL replay to finish.
     let started = tokio::select! {
         started = start(role, &mut process, &address, rpc, otlp, (log_rules, trace_rules, rules)) => started,
         () = shutdown.cancelled() => Err(anyhow::anyhow!("stopped while starting")),
@@ -218,15 +218,15 @@ async fn start(
     if matches!(role, Role::All | Role::Querier) {
         grpc = grpc.add_service(DataNodeServer::service(door.service()));
     }
-    // Members wait for `cluster init`, and a data node may wait for a metadata group that is formed anew from what it knows:
-    // both need this listener, and it cannot wait for them.
+    // Serve RPCs now. Metadata members may wait for `cluster init`, and a data node may wait for a metadata group that is
+    // recovered from the node's shard map. Both need this listener to make progress.
     serve_rpc(process, rpc, grpc);
     let (mut local, mut replay_check) = (None, None);
     if matches!(role, Role::All | Role::Querier) {
         let querier = start_querier(role, process, &door, &cluster, address).await?;
         local = Some((querier.identity().node_id, querier.local()));
         replay_check = Some(querier.replay_check());
-        // Nothing is sampled after no time, as nothing is past retention then.
+        // A duration of zero disables sampling, just as it disables retention.
         let full_for = process.settings.traces_full_retention;
         if let Some(rules) = trace_rules.as_ref().filter(|_| full_for.as_millis() > 0) {
             querier.sample_traces(rules.clone(), full_for);
@@ -308,7 +308,7 @@ fn start_ingester(
         scheduler: process.scheduler.clone(),
     };
     let ingester = Ingester::new(process.settings.ingester.clone(), deps);
-    // Before any listener: the first record must not slip past them.
+    // Apply the log rules before any listener starts, so that no record bypasses them.
     if let Some(file) = log_rules {
         let ingester = ingester.clone();
         file.follow(process, "tricord_ingester_log_rules_last_reload_successful", move |rules| {

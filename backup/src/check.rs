@@ -63,7 +63,7 @@ struct CheckState {
     findings: Vec<BackupFinding>,
     /// The size of each file that was read.
     read: HashMap<String, u64>,
-    /// Damaged files: what is wrong, and which shards of which backups need them.
+    /// The error of each corrupt file, and the backups and shards that need the file.
     damaged: BTreeMap<String, (String, Vec<(String, u32)>)>,
 }
 
@@ -86,7 +86,7 @@ async fn check_pinned(named: &BackupLocation, reporter: Reporter) -> Result<Chec
             1 => Manifest::read(&state.location, name).await,
             _ => match Manifest::find(&state.location, name).await.transpose() {
                 Some(manifest) => manifest,
-                // It was removed just now, as --keep says.
+                // A concurrent backup with `--keep` has deleted this backup.
                 None => continue,
             },
         };
@@ -160,13 +160,13 @@ impl CheckState {
         }
     }
 
-    /// All findings, with one for each damaged file.
+    /// Returns the findings so far, plus one finding per corrupt file.
     fn findings(self) -> Vec<BackupFinding> {
         let Self { location, mut findings, damaged, .. } = self;
         findings.extend(damaged.into_iter().map(|(file, (problem, needed))| {
             let shard = needed.first().map(|(_, shard)| *shard).unwrap_or_default();
             let (lost, advice) = match needed.as_slice() {
-                // The newest comes first.
+                // Backups were checked from newest to oldest.
                 [(newest, _), .., (oldest, _)] if newest != oldest => (
                     format!("shard {shard} cannot be restored from the backups {oldest} to {newest}"),
                     "remove this file, so that the next backup writes its data anew, and restore from another backup",

@@ -10,48 +10,48 @@
 use anyhow::{Context, Result};
 use tricord_model::codec::{CodecError, Reader, split_varint};
 
-/// Kinds of items.
+/// Item kinds of the snapshot stream.
 const STATE: u8 = 1;
 const INDEX: u8 = 2;
 const DATA: u8 = 3;
 const ENTRY: u8 = 4;
-/// The row of a series' labels, behind the shard in a key.
+/// The key byte after the shard number that marks a row with series labels.
 const SERIES_ROW: u8 = 3;
-/// So many ids of series are one range, as a power of two: some hundred KiB.
+/// Log2 of the number of series IDs per range. The rows of one range take a few hundred KiB.
 const SERIES_BITS: u32 = 12;
-/// The same for sequence numbers of entries.
+/// Log2 of the number of WAL sequence numbers per range.
 const ENTRY_BITS: u32 = 10;
-/// Class, window and number of a generation, with which keys of windows begin.
+/// Length of the key prefix that identifies a generation: retention class, window and generation number.
 const GENERATION_BYTES: usize = 13;
-/// What follows in the key of a manifest record.
+/// The key byte after the generation prefix that marks a manifest record.
 const MANIFEST_RECORD: u8 = 0;
 
-/// What goes into one piece.
+/// The items that may share a chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Group {
-    /// What changes all the time.
+    /// Items that change with every backup.
     Changing,
-    /// Labels of series in a range of ids.
+    /// The series labels of one ID range.
     Series(u32),
     /// A generation of a window.
     Generation([u8; GENERATION_BYTES]),
-    /// A range of the log's entries.
+    /// One range of WAL entries.
     Entries(u64),
 }
 
-/// A part of the stream.
+/// A sequence of complete items of one group.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct StreamChunk {
     pub(crate) data: Vec<u8>,
-    /// Whether it comes before all that are not first.
+    /// Whether a restore must send this chunk before all chunks without the flag.
     pub(crate) is_first: bool,
 }
 
-/// Takes a stream in chunks and gives pieces.
+/// Regroups arbitrary slices of a snapshot stream into [`StreamChunk`]s.
 pub(crate) struct Chunker {
-    /// Longer ones are cut; an item is never.
+    /// Maximum chunk size in bytes. Items are never split, so a larger item gets a chunk of its own.
     most: usize,
-    /// The begin of an item that is not whole yet.
+    /// The bytes received so far of an incomplete item.
     rest: Vec<u8>,
     changing: Vec<u8>,
     group: Group,
@@ -63,10 +63,10 @@ impl Chunker {
         Self { most, rest: Vec::new(), changing: Vec::new(), group: Group::Changing, open: Vec::new() }
     }
 
-    /// Takes the next chunk; answers the pieces that are complete.
+    /// Consumes the next bytes of the stream and returns the chunks that they complete.
     ///
     /// # Errors
-    /// Where this is no such stream.
+    /// If the bytes are not a valid snapshot stream.
     pub(crate) fn push(&mut self, chunk: &[u8]) -> Result<Vec<StreamChunk>> {
         let mut pieces = Vec::new();
         let mut buffer = std::mem::take(&mut self.rest);
@@ -96,10 +96,10 @@ impl Chunker {
         buffer.extend_from_slice(item);
     }
 
-    /// The last pieces.
+    /// Returns the remaining chunks.
     ///
     /// # Errors
-    /// Where the stream has ended within an item.
+    /// If the stream ended inside an item.
     pub(crate) fn finish(mut self) -> Result<Vec<StreamChunk>> {
         anyhow::ensure!(self.rest.is_empty(), "the node sent a copy that is cut off");
         let last = [piece(&mut self.changing, true), piece(&mut self.open, false)];
@@ -112,7 +112,7 @@ fn piece(buffer: &mut Vec<u8>, is_first: bool) -> Option<StreamChunk> {
     (!data.is_empty()).then_some(StreamChunk { data, is_first })
 }
 
-/// The group and the length of the item at the start of a buffer; `None` where it is not whole.
+/// Returns the group and length of the first item in `buffer`, or `None` if the item is incomplete.
 fn next_item(buffer: &[u8]) -> Result<Option<(Group, usize)>, CodecError> {
     let input = &mut Reader::new(buffer);
     let read = (|| -> Result<_, CodecError> { Ok((input.u8()?, input.bytes()?, input.bytes()?)) })();
@@ -182,9 +182,9 @@ mod tests {
         let before = cut(&old, 1 << 20, 1_000);
         let after = cut(&new, 1 << 20, 777);
         let same = after.iter().filter(|piece| before.contains(piece)).count();
-        // The first range of series and three windows; what is new are rows, the last range and the entry.
+        // The first series range and three windows are unchanged. The rows, the last range and the entry are new.
         assert_eq!((after.len(), same), (7, 4));
-        // Nothing is lost, and all is in an order in which it can be put in place.
+        // The chunks contain every item, in an order that a restore accepts.
         let mut pieces = cut(&new, 1 << 20, 4_096);
         pieces.sort_by_key(|piece| !piece.is_first);
         let joined: Vec<u8> = pieces.into_iter().flat_map(|piece| piece.data).collect();

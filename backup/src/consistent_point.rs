@@ -14,7 +14,7 @@ use tricord_wire::proto::datanode as pb;
 
 use crate::node_status;
 
-/// A data node that takes longer to report its status is left out.
+/// A data node that takes longer to report its status is ignored.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Attempts to find a moment at which no period ends, and the pause between them.
 const MAX_ATTEMPTS: usize = 20;

@@ -23,9 +23,9 @@ use crate::parts::{MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, Parts, RETRY_DELAY, S
 use crate::progress::{Phase, Progress, Reporter};
 use crate::repository::{self, InProgressMarker};
 
-/// How long a node that has begun may take for the next chunk; it may be throttled.
+/// Timeout for each chunk after a transfer has started. It is long because the node may be throttled.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
-/// Files are no longer, whatever is asked for: each is in memory while it is written.
+/// Upper limit for [`BackupOptions::part_bytes`], because each file is held in memory while it is written.
 const MAX_PART_BYTES: ByteSize = ByteSize::mib(64);
 
 /// The parameters of [`create_backup`].
@@ -45,21 +45,21 @@ pub struct BackupOptions {
     pub rule_groups_timeout: Option<Duration>,
 }
 
-/// What the copies of all shards share.
+/// State shared by the shard transfers of one backup.
 struct Job<'a> {
     cluster: &'a Cluster,
     parts: Parts,
     part_bytes: usize,
-    /// Where each shard came from the last time.
+    /// The node that each shard was copied from in the previous backup.
     nodes: HashMap<u32, u64>,
     throttle: Throttle,
     progress: Progress,
     reporter: Reporter,
 }
 
-/// Why a shard could not be copied from a node.
+/// An error while copying a shard from a node.
 enum CopyError {
-    /// This machine is to blame; another node would not help.
+    /// The error occurred in this process, so trying another node would not help.
     Local(anyhow::Error),
     Remote(Error),
 }
@@ -169,7 +169,7 @@ async fn rule_groups(
 }
 
 impl Job<'_> {
-    /// The copies by shard, and the shards that are missing, where that is allowed.
+    /// Returns the shard copies and the skipped shards, both sorted. Shards are skipped only if `allow_missing` is set.
     async fn copy_all(&self, shards: u32, allow_missing: bool) -> Result<(Vec<ShardBackup>, Vec<u32>)> {
         let copying = (0..shards).map(|shard| async move { (shard, self.copy(shard).await) });
         let mut copying = futures::stream::iter(copying).buffer_unordered(MAX_CONCURRENT_TRANSFERS);
@@ -242,7 +242,7 @@ impl Job<'_> {
         Ok(false)
     }
 
-    /// A copy from any in-sync replica; the error is the last one of each, with the nodes.
+    /// Copies a shard from any in-sync replica, with retries. The error lists each node's failure in the last attempt.
     async fn copy(&self, shard: u32) -> Result<ShardBackup, CopyError> {
         let mut failed = Error::new(ErrorKind::Unavailable, "it has no in-sync replica that lives");
         for attempt in 0..MAX_ATTEMPTS {
@@ -285,7 +285,7 @@ impl Job<'_> {
         let request = pb::BackupRequest { cluster_id, to_node: node.0, shard, epoch, tail };
         let source = self.cluster.data_node(node).map_err(CopyError::Remote)?;
         let mut chunks = source.backup(request).await.map_err(CopyError::Remote)?;
-        // What is written of a copy that fails is used by the next one, if it is the same.
+        // If this attempt fails, the next attempt reuses the files whose content is identical.
         let mut writer = ShardWriter::new(&self.parts, shard, self.part_bytes);
         let header = self.write_all(shard, tail.is_some(), &mut chunks, &mut writer).await?;
         Ok(ShardBackup {
@@ -300,7 +300,7 @@ impl Job<'_> {
         })
     }
 
-    /// Writes a copy as it comes, and answers what its header says.
+    /// Writes the snapshot stream as it arrives and returns its header.
     async fn write_all(
         &self,
         shard: u32,
@@ -330,8 +330,8 @@ impl Job<'_> {
     }
 }
 
-/// The in-sync replicas that live: first the one that gave the last copy, since another one has other files for the same
-/// data; then the primary, which knows best what is committed.
+/// Returns the live in-sync replicas in order of preference. The source of the previous backup comes first, because other
+/// replicas store the same data in different files. The primary comes next, because it has the latest commit position.
 fn sources(map: &ShardMap, shard: u32, last: Option<NodeId>) -> Vec<NodeId> {
     let Some(config) = map.shard(ShardId(shard)) else { return Vec::new() };
     let mut nodes: Vec<NodeId> = config.in_sync.clone();

@@ -21,14 +21,14 @@ use crate::retry::Retrier;
 
 /// Bytes per read from a file, and per message to a data node.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
-/// A backup has all tenants' data: only its owner may read it.
+/// Only the owner may read a backup, because it contains the data of all tenants.
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
-/// How the URLs of object storage begin.
+/// URL schemes of the supported object stores.
 const SCHEMES: [&str; 3] = ["s3", "gs", "az"];
-/// Variables with credentials, endpoints and the like, as each storage's own programs know them.
+/// Prefixes of the providers' standard environment variables for credentials, endpoints and other options.
 const VARIABLES: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
-/// How long a request for a file may take.
+/// Timeout of one object storage request.
 const REQUEST_TIMEOUT: &str = "300s";
 
 /// A directory, or a prefix in object storage, that holds backups.
@@ -49,14 +49,14 @@ enum Backend {
 pub(crate) struct ObjectInfo {
     pub(crate) name: String,
     pub(crate) bytes: u64,
-    /// When it was written, by the clock of whoever keeps it.
+    /// The modification time since the Unix epoch, by the clock of the storage system.
     pub(crate) written: Duration,
 }
 
-/// A file's content as it comes.
+/// The content of a file as a stream.
 pub(crate) type Content = BoxStream<'static, Result<Bytes>>;
 
-/// Whether an argument is a URL and not a directory.
+/// Returns whether an argument is a URL instead of a directory.
 pub(crate) fn is_url(text: &Path) -> bool {
     text.to_str().is_some_and(|text| text.contains("://"))
 }
@@ -71,7 +71,7 @@ impl BackupLocation {
         let Some(text) = named.to_str().filter(|_| is_url(named)) else {
             return Ok(Self { shown: named.display().to_string(), backend: Backend::Dir(named.to_owned()) });
         };
-        // A secret with a slash ends what a URL takes for its host.
+        // Keep credentials out of the error. This splits the raw text, because a slash in a secret breaks URL parsing.
         let hidden = text.split_once("://").map_or(text, |(_, rest)| rest.rsplit('@').next().unwrap_or(rest));
         let url: Url = text.parse().with_context(|| format!("…{hidden} is no URL"))?;
         ensure!(
@@ -97,11 +97,11 @@ impl BackupLocation {
         Ok(Self { shown, backend: Backend::Storage { store: store.into(), prefix, retrier: Arc::default() } })
     }
 
-    /// The place that has this one, and the name of this one in it; `None` for a root.
+    /// Returns the parent location and the name of this location in it, or `None` for a root.
     pub(crate) fn parent(&self) -> Option<(Self, String)> {
         match &self.backend {
             Backend::Dir(dir) => {
-                // Of `.` as well.
+                // Canonicalize the path so that `.` also has a parent and a name.
                 let dir = std::fs::canonicalize(dir).ok()?;
                 let (parent, name) = (dir.parent()?, dir.file_name()?.to_str()?.to_owned());
                 let shown = parent.display().to_string();
@@ -129,7 +129,7 @@ impl BackupLocation {
         format!("{}/{name}", self.shown)
     }
 
-    /// Names of what lies directly in it, files and folders; none where it is not there.
+    /// Lists the names of the top-level files and directories. The list is empty if the location does not exist.
     pub(crate) async fn names(&self) -> Result<Vec<String>> {
         let listed = match &self.backend {
             Backend::Dir(dir) => {
@@ -149,7 +149,7 @@ impl BackupLocation {
         listed.with_context(|| format!("cannot look at {}", self.shown))
     }
 
-    /// The files in a folder.
+    /// Lists the files in the directory `folder`.
     pub(crate) async fn files(&self, folder: &str) -> Result<Vec<ObjectInfo>> {
         let listed = match &self.backend {
             Backend::Dir(dir) => {
@@ -179,7 +179,7 @@ impl BackupLocation {
         listed.with_context(|| format!("cannot look at {}", self.shown_file(folder)))
     }
 
-    /// What a file has, or `None` where it is not there.
+    /// Opens a file for streaming. Returns `None` if it does not exist.
     pub(crate) async fn read(&self, name: &str) -> Result<Option<Content>> {
         let shown = self.shown_file(name);
         match &self.backend {
@@ -199,7 +199,7 @@ impl BackupLocation {
         }
     }
 
-    /// All that a file has, as long as that is no more than `most` bytes; `None` where it is not there.
+    /// Reads a whole file, and fails if it is larger than `most` bytes. Returns `None` if it does not exist.
     pub(crate) async fn read_all(&self, name: &str, most: u64) -> Result<Option<Vec<u8>>> {
         let shown = self.shown_file(name);
         let all = match &self.backend {
@@ -220,7 +220,7 @@ impl BackupLocation {
         Ok(all)
     }
 
-    /// Writes a file durably; one of the same name is replaced.
+    /// Creates or replaces a file. The file is durable when this returns.
     pub(crate) async fn write(&self, name: &str, data: Bytes) -> Result<()> {
         let written = match &self.backend {
             Backend::Dir(dir) => {
@@ -237,7 +237,7 @@ impl BackupLocation {
         written.with_context(|| format!("cannot write {}", self.shown_file(name)))
     }
 
-    /// Removes a file, and its folder if that is empty then. One that is gone already is no error.
+    /// Deletes a file, and its directory if that becomes empty. A missing file is not an error.
     pub(crate) async fn remove(&self, name: &str) -> Result<()> {
         let removed = match &self.backend {
             Backend::Dir(dir) => {
@@ -254,14 +254,14 @@ impl BackupLocation {
     }
 }
 
-/// What the variables say of object storage.
+/// Converts environment variables to options for the object storage client.
 fn storage_options(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec<(String, String)> {
     let mut options: Vec<(String, String)> = variables
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(name, _)| VARIABLES.iter().any(|start| name.starts_with(start)))
         .map(|(name, value)| (name.to_ascii_lowercase(), value))
         .collect();
-    // Who names such an endpoint wants it.
+    // An explicit `http://` endpoint implies that the user accepts unencrypted connections.
     let is_plain =
         |(name, value): &(String, String)| name.contains("endpoint") && value.starts_with("http://");
     if options.iter().any(is_plain) {
@@ -311,7 +311,7 @@ async fn blocking<T: Send + 'static>(
     Ok(tokio::task::spawn_blocking(work).await??)
 }
 
-/// A file in chunks.
+/// Streams a file in chunks of [`CHUNK_BYTES`].
 fn chunks(file: File, shown: String) -> Content {
     let next = move |mut file: File| {
         let shown = shown.clone();
@@ -339,7 +339,7 @@ fn names_in(dir: &Path) -> std::io::Result<Vec<String>> {
 fn files_in(dir: &Path) -> std::io::Result<Vec<ObjectInfo>> {
     let mut files = Vec::new();
     for name in names_in(dir)? {
-        // One that another process has just removed.
+        // Another process may have deleted the file since it was listed.
         let Ok(of) = dir.join(&name).metadata() else { continue };
         if of.is_file() {
             let written = of.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -349,12 +349,12 @@ fn files_in(dir: &Path) -> std::io::Result<Vec<ObjectInfo>> {
     Ok(files)
 }
 
-/// Writes beside, syncs, renames.
+/// Writes a temporary file, syncs it, renames it and syncs the directory.
 fn write_in(dir: &Path, name: &str, data: &[u8]) -> std::io::Result<()> {
     let path = dir.join(name);
     let folder = path.parent().unwrap_or(dir);
     make_dir(folder)?;
-    // Another process may write the same one.
+    // The suffix is random because another process may write the same file.
     let mut staged = path.clone().into_os_string();
     staged.push(format!(".{:08x}.new", rand::random::<u32>()));
     let mut file = File::storage_options().write(true).create_new(true).mode(FILE_MODE).open(&staged)?;
@@ -364,7 +364,7 @@ fn write_in(dir: &Path, name: &str, data: &[u8]) -> std::io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Makes a directory durably, and those above it, unless it is there.
+/// Durably creates a directory and its missing parents.
 fn make_dir(dir: &Path) -> std::io::Result<()> {
     if dir.is_dir() {
         return Ok(());
@@ -372,7 +372,7 @@ fn make_dir(dir: &Path) -> std::io::Result<()> {
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     make_dir(parent)?;
     match DirBuilder::new().mode(DIR_MODE).create(dir) {
-        // Another process was quicker.
+        // Another process created the directory first.
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         made => made.and_then(|()| File::open(parent)?.sync_all()),
     }
@@ -383,7 +383,7 @@ fn remove_file(path: &Path) -> std::io::Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         removed => removed?,
     }
-    // Only an empty one goes.
+    // This fails harmlessly if the directory is not empty.
     let _ = path.parent().map(std::fs::remove_dir);
     Ok(())
 }

@@ -11,17 +11,17 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::location::BackupLocation;
 
-/// The manifest's name.
+/// The file name of a manifest.
 pub(crate) const FILE: &str = "backup.json";
-/// What it says of itself.
+/// The value of the `kind` field, which identifies the file as a manifest.
 const KIND: &str = "tricord backup";
-/// The layout that this build writes.
+/// The layout version that this release writes.
 const VERSION: u64 = 2;
-/// A directory with one backup, whose files lie beside the manifest.
+/// The legacy layout: one backup per location, with its files in the same directory as the manifest.
 const SINGLE_BACKUP_VERSION: u64 = 1;
-/// No manifest is larger: a damaged file must not fill the memory.
+/// Size limit for a manifest, so that a corrupt file cannot exhaust memory.
 const MAX_BYTES: u64 = 1 << 30;
-/// Names of a shard's files.
+/// Prefix and suffix of part file names.
 const PREFIX: &str = "shard-";
 const SUFFIX: &str = ".part";
 
@@ -33,85 +33,85 @@ pub struct Manifest {
     pub name: String,
     /// The start time as RFC 3339. The backup contains every write acknowledged before it.
     pub created: String,
-    /// The version of the program that made it.
+    /// The Tricord version that created the backup.
     pub(crate) build: String,
     /// The cluster that was backed up.
     pub cluster_id: String,
-    /// How many shards that has.
+    /// The cluster's shard count.
     pub(crate) shards: u32,
-    /// How many copies of each it was created with.
+    /// The replication factor that the cluster was created with.
     pub(crate) replicas: u32,
-    /// How many of them must be in sync for a write.
+    /// The number of in-sync replicas that a write requires.
     pub(crate) min_insync: u32,
     /// Shards that could not be copied.
     pub missing: Vec<u32>,
-    /// The copies, by shard.
+    /// The shard copies, sorted by shard.
     pub(crate) copies: Vec<ShardBackup>,
-    /// Limits of single tenants.
+    /// Per-tenant limit overrides.
     #[serde(default, skip_serializing_if = "TenantOverrides::is_empty")]
     pub(crate) limits: TenantOverrides,
-    /// Tokens, of which only hashes are known.
+    /// Tokens. Only the hashes of their secrets are stored.
     #[serde(default, skip_serializing_if = "Credentials::is_empty")]
     pub(crate) credentials: Credentials,
-    /// Groups of rules that were set over HTTP.
+    /// Rule groups that were set through the HTTP API.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) rules: Vec<StoredRuleGroup>,
 }
 
-/// A group of rules, as the metadata group keeps it.
+/// A rule group in the form that the metadata group stores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredRuleGroup {
     pub(crate) tenant: String,
     pub(crate) namespace: String,
     pub(crate) group: String,
-    /// In YAML.
+    /// The group's definition in YAML.
     pub(crate) text: String,
 }
 
-/// The copy of one shard: what its files hold, one behind the other, is the stream of `docs/internals/format.md`.
+/// The copy of one shard. Concatenating the content of its files gives the stream in `docs/internals/format.md`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ShardBackup {
     pub(crate) shard: u32,
-    /// The last entry that is in it, 0 for none, and its epoch.
+    /// The sequence number and epoch of the last included WAL entry. `seq` is 0 if there is no entry.
     pub(crate) seq: u64,
     pub(crate) epoch: u64,
-    /// The node that it came from.
+    /// The node that the shard was copied from.
     pub(crate) node: u64,
-    /// The version of its keys and values.
+    /// The storage format version of the keys and values.
     pub(crate) store_format: u32,
-    /// The length of its windows, in milliseconds.
+    /// The window length in milliseconds.
     pub(crate) window_ms: i64,
-    /// Retention classes of which it has data, but the default one.
+    /// The retention classes that have data in this shard, excluding the default class.
     pub(crate) retention_classes: Vec<String>,
     pub(crate) files: Vec<PartFile>,
 }
 
-/// A file of a copy, which may have been written for an earlier backup.
+/// A file of a shard copy. It may have been written by an earlier backup.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct PartFile {
-    /// Where it lies in the place.
+    /// The path relative to the backup location.
     pub(crate) name: String,
     pub(crate) bytes: u64,
     #[serde(flatten)]
     pub(crate) content: Content,
 }
 
-/// How a file has its part of the stream.
+/// The encoding and checksum of a part file.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum Content {
-    /// As a zstd frame; the checksum is of what is in it, SHA-256 in hex, as is the length.
+    /// A zstd frame. `sha256` (in hex) and `length` describe the uncompressed data.
     Packed { sha256: String, length: u64 },
-    /// As it is; XXH3 with 128 bits, in hex, as `xxh128sum` prints it.
+    /// Uncompressed data. The checksum is 128-bit XXH3 in hex, as printed by `xxh128sum`.
     Plain { xxh3_128: String },
 }
 
-/// What the file holds.
+/// The top-level JSON object of a manifest file.
 #[derive(Serialize, Deserialize)]
 struct Envelope {
     kind: String,
     version: u64,
-    /// XXH3 with 128 bits of `backup` as compact JSON with sorted keys, in hex.
+    /// The 128-bit XXH3, in hex, of `backup` serialized as compact JSON with sorted keys.
     checksum: String,
     backup: Value,
 }
@@ -120,24 +120,24 @@ fn checksum(backup: &Value) -> Result<String> {
     Ok(format!("{:032x}", xxh3_128(&serde_json::to_vec(backup)?)))
 }
 
-/// The name of a shard's file.
+/// Returns the name of a part file.
 pub(crate) fn part_name(shard: u32, number: u64) -> String {
     format!("{PREFIX}{shard:05}-{number:05}{SUFFIX}")
 }
 
-/// Whether a file may be one of a shard.
+/// Returns whether `name` has the format of a part file name.
 pub(crate) fn is_part(name: &str) -> bool {
     let middle = name.strip_prefix(PREFIX).and_then(|rest| rest.strip_suffix(SUFFIX));
     middle.is_some_and(|rest| rest.chars().all(|c| c.is_ascii_digit() || c == '-'))
 }
 
-/// The name of a backup that begins now: names sort as their backups do, and no two are equal.
+/// Returns a unique name for a new backup. Names sort by start time.
 pub(crate) fn new_name(begun: jiff::Timestamp) -> String {
     let (second, millisecond) = (begun.strftime("%Y%m%dT%H%M%SZ"), begun.subsec_millisecond());
     format!("{second}-{millisecond:03x}{:03x}", rand::random::<u16>() >> 4)
 }
 
-/// Whether a folder may be one of a backup.
+/// Returns whether `name` has the format of a backup name.
 pub(crate) fn is_name(name: &str) -> bool {
     let shape = "00000000T000000Z-xxxxxx";
     name.len() == shape.len()
@@ -149,7 +149,7 @@ pub(crate) fn is_name(name: &str) -> bool {
 }
 
 impl PartFile {
-    /// How much of the stream it has.
+    /// Returns the uncompressed size in bytes.
     pub(crate) fn length(&self) -> u64 {
         match self.content {
             Content::Packed { length, .. } => length,
@@ -159,7 +159,7 @@ impl PartFile {
 }
 
 impl Manifest {
-    /// Its files, each once: data that is there twice is stored once.
+    /// Returns each file once. Identical chunks of a backup refer to the same file.
     fn distinct(&self) -> impl Iterator<Item = &PartFile> {
         let by_name: BTreeMap<&str, &PartFile> =
             self.files().map(|file| (file.name.as_str(), file)).collect();
@@ -183,22 +183,23 @@ impl Manifest {
         self.distinct().filter(is_own).map(|file| file.bytes).sum()
     }
 
-    /// How long all streams are.
+    /// Returns the total uncompressed size of all shard streams in bytes.
     pub(crate) fn length(&self) -> u64 {
         self.files().map(PartFile::length).sum()
     }
 
-    /// Its files.
+    /// Returns the files of all shards, including repeated references.
     pub(crate) fn files(&self) -> impl Iterator<Item = &PartFile> {
         self.copies.iter().flat_map(|copy| &copy.files)
     }
 
-    /// Where the manifest of a backup lies.
+    /// Returns the path of the manifest of the backup `name`, relative to the location.
     pub(crate) fn file_of(name: &str) -> String {
         if name.is_empty() { FILE.to_owned() } else { format!("{name}/{FILE}") }
     }
 
-    /// Writes it into its folder, which makes that a backup, and beside all folders as that of the newest one.
+    /// Writes the manifest to the backup's directory, which commits the backup. Then replaces the top-level manifest, which
+    /// describes the newest backup.
     pub(crate) async fn write(&self, location: &BackupLocation) -> Result<()> {
         let backup = serde_json::to_value(self)?;
         let envelope =
@@ -210,10 +211,10 @@ impl Manifest {
         location.write(FILE, text).await
     }
 
-    /// Reads and checks that of a backup, or with an empty name that which lies beside all; its files are not looked at.
+    /// Like [`Manifest::find`], but requires the manifest to exist. The files that it lists are not verified.
     ///
     /// # Errors
-    /// Where it is damaged, of a newer build, or not there.
+    /// If the manifest is missing, is corrupt or was written by a newer release.
     pub(crate) async fn read(location: &BackupLocation, name: &str) -> Result<Self> {
         let Some(manifest) = Self::find(location, name).await? else {
             let shown = if name.is_empty() { location.shown().to_owned() } else { location.shown_file(name) };

@@ -28,35 +28,34 @@ pub(crate) const MAX_CONCURRENT_TRANSFERS: usize = 4;
 /// Attempts to transfer a shard while its replicas change, and the delay between them.
 pub(crate) const MAX_ATTEMPTS: usize = 20;
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Chunks read ahead.
 const READ_AHEAD_CHUNKS: usize = 4;
 /// Interval of empty chunks while a read is retried. A data node aborts a restore after a minute without a chunk.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// Blocks of data are compressed already, but keys and labels are not.
+/// The zstd level. Data blocks are already compressed, but keys and labels are not.
 const LEVEL: i32 = 1;
 
 fn sha256(data: &[u8]) -> String {
     format!("{:x}", Sha256::digest(data))
 }
 
-/// What backups of a place have, and what is added to it for a new one.
+/// Writes the part files of a new backup, deduplicating them against the existing files of the location.
 pub(crate) struct Parts {
     location: BackupLocation,
-    /// The folder of the new backup.
+    /// The directory of the new backup.
     name: String,
-    /// Files by the checksum of what is in them.
+    /// Files by the SHA-256 of their uncompressed content.
     known: Mutex<HashMap<String, PartFile>>,
-    /// Of the next file.
+    /// The number for the next file name.
     number: AtomicU64,
 }
 
 impl Parts {
-    /// `known` are files that are there, and stay while this backup is written.
+    /// Creates a writer for the backup `name`. The files in `known` must exist until the backup is finished.
     pub(crate) fn new(location: BackupLocation, name: String, known: HashMap<String, PartFile>) -> Self {
         Self { location, name, known: Mutex::new(known), number: AtomicU64::new(0) }
     }
 
-    /// The file with this data, which is written unless it is there.
+    /// Returns the file that contains `data`, writing it if no such file exists.
     async fn file(&self, shard: u32, data: Vec<u8>) -> Result<PartFile> {
         let (sha256, data) = spawn_blocking(move || (sha256(&data), data)).await?;
         if let Some(file) = self.known.lock().await.get(&sha256) {
@@ -64,7 +63,7 @@ impl Parts {
         }
         let length = data.len() as u64;
         let packed = Bytes::from(spawn_blocking(move || zstd::bulk::compress(&data, LEVEL)).await??);
-        // Never that of another file: a shard may be begun again, from another node.
+        // Numbers are unique within the backup, because a shard's transfer may restart from another node.
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         let name = format!("{}/{}", self.name, part_name(shard, number));
         let file = PartFile {
@@ -78,7 +77,7 @@ impl Parts {
     }
 }
 
-/// Writes a shard's stream.
+/// Splits the snapshot stream of one shard into part files.
 pub(crate) struct ShardWriter<'a> {
     parts: &'a Parts,
     shard: u32,
@@ -88,7 +87,7 @@ pub(crate) struct ShardWriter<'a> {
 }
 
 impl<'a> ShardWriter<'a> {
-    /// Begins; `part_bytes` is the most that goes into a file.
+    /// Creates a writer whose files hold up to `part_bytes` of uncompressed data.
     pub(crate) fn new(parts: &'a Parts, shard: u32, part_bytes: usize) -> Self {
         Self { parts, shard, chunker: Chunker::new(part_bytes), first: Vec::new(), others: Vec::new() }
     }
@@ -106,7 +105,7 @@ impl<'a> ShardWriter<'a> {
         Ok(())
     }
 
-    /// Answers the files, in the order in which they are the stream.
+    /// Writes the remaining data and returns the files in stream order.
     pub(crate) async fn finish(mut self) -> Result<Vec<PartFile>> {
         let last = std::mem::replace(&mut self.chunker, Chunker::new(0)).finish()?;
         self.keep(last).await?;
@@ -116,7 +115,8 @@ impl<'a> ShardWriter<'a> {
     }
 }
 
-/// Reads a file from its begin to its end, and hands out its part of the stream; fails where it is not what was written.
+/// Reads a part file and passes its uncompressed data to `take`, until `take` returns false. Fails if the size or the
+/// checksum differs from the manifest.
 async fn read_part<F: Future<Output = bool>>(
     location: &BackupLocation,
     part: &PartFile,
@@ -166,7 +166,7 @@ async fn read_part<F: Future<Output = bool>>(
     Ok(())
 }
 
-/// Reads a file without using it.
+/// Reads a part file only to verify its size and checksum.
 pub(crate) async fn verify(location: &BackupLocation, part: &PartFile, progress: &Progress) -> Result<()> {
     read_part(location, part, |data| {
         progress.add_bytes(data.len());
@@ -175,8 +175,8 @@ pub(crate) async fn verify(location: &BackupLocation, part: &PartFile, progress:
     .await
 }
 
-/// A shard's stream for a data node, with `header` in its first chunk. The last chunk comes only after all files were as
-/// they were written; else the handle has the reason.
+/// Streams a shard to a data node, with `header` in the first chunk. The final chunk is sent only after all files have
+/// passed verification. Otherwise the returned task yields the error.
 pub(crate) fn read(
     location: BackupLocation,
     copy: ShardBackup,
@@ -207,7 +207,7 @@ pub(crate) fn read(
             Ok(()) => Ok(pb::SnapshotChunk { last: true, ..Default::default() }),
             Err(error) => Err(Error::new(ErrorKind::Corrupt, format!("{error:#}"))),
         };
-        // A node that does not want it says why itself.
+        // If the node has closed the stream, its response reports the reason.
         let _ = sender.send(last).await;
         sent
     });
@@ -233,7 +233,7 @@ mod tests {
 
     use super::*;
 
-    /// One item of a window's data.
+    /// Returns a stream with one data item of a window.
     fn stream(window: u8, value: &[u8]) -> Vec<u8> {
         let key = [0, 0, 0, 0, 0, 0, 0, 0, window, 0, 0, 0, 1, 1];
         [&[3, 14][..], &key, &[u8::try_from(value.len()).unwrap()], value].concat()
@@ -270,7 +270,7 @@ mod tests {
             let mut bad = good.clone();
             bad[at] ^= 0x10;
             std::fs::write(&path, bad).unwrap();
-            // A bit of the fifth byte is not used by zstd.
+            // zstd ignores one bit of the fifth byte.
             let read = verify(&location, &new[1], &progress).await;
             assert!(read.is_err() || at == 4, "byte {at}");
         }

@@ -20,10 +20,10 @@ use crate::manifest_cache::ManifestCache;
 
 /// The file name of an [`InProgressMarker`].
 const MARKER: &str = "running";
-/// How often it is renewed, and after which time without that its process is taken for dead.
+/// The renewal interval of a marker, and the age at which its process is presumed dead.
 const RENEW_EVERY: Duration = Duration::from_secs(60);
 const DEAD_AFTER: Duration = Duration::from_secs(3_600);
-/// Directories that file systems make in their root.
+/// Directories that a file system creates in its root. A location with only these counts as empty.
 const NO_CONTENT: [&str; 1] = ["lost+found"];
 
 /// The directory of a backup, which may be unfinished or partly deleted.
@@ -39,7 +39,7 @@ impl BackupDirectory {
         self.files.iter().find(|file| file.name == name)
     }
 
-    /// Whether its backup is whole.
+    /// Returns whether the manifest exists, which means that the backup is finished.
     pub(crate) fn has_manifest(&self) -> bool {
         self.file(manifest::FILE).is_some()
     }
@@ -77,11 +77,11 @@ pub async fn newest_backup_time(
     Ok(None)
 }
 
-/// The backup that an argument names: that of its folder, or the newest one of a place.
+/// Returns the backup whose directory is `named`, or the newest backup if `named` is a location.
 ///
 /// # Errors
-/// Where there is none, its manifest cannot be used, or the place has backups of several clusters: after a loss the newest one may
-/// be of the new cluster, which has nothing yet.
+/// If there is no backup, its manifest is unusable, or the location has backups of several clusters. After a data loss, the
+/// newest backup could be that of the empty replacement cluster.
 pub(crate) async fn find(named: &BackupLocation) -> Result<(BackupLocation, Manifest)> {
     let (location, names) = named_by(named).await?;
     let manifest = Manifest::read(&location, names.last().map_or("", String::as_str)).await?;
@@ -108,7 +108,7 @@ pub(crate) async fn with_files_pinned<T>(named: &BackupLocation, work: impl Futu
     let marker = pin_files(named).await;
     let done = work.await;
     if let Some(marker) = marker {
-        // One that stays counts for an hour.
+        // If this fails, the marker expires after `DEAD_AFTER`.
         let _ = marker.end().await;
     }
     done
@@ -124,8 +124,8 @@ async fn pin_files(named: &BackupLocation) -> Option<InProgressMarker> {
     InProgressMarker::set(&location, &manifest::new_name(jiff::Timestamp::now())).await.ok()
 }
 
-/// All backups that an argument names, the oldest first: that of its folder, or those of a place. An empty name is that of
-/// one that lies alone in a directory, if there is any.
+/// Resolves `named` to a location and the names of its finished backups, oldest first. If `named` is a backup directory,
+/// only that backup is returned. If there are none, the single empty name refers to a possible backup in the legacy layout.
 pub(crate) async fn named_by(named: &BackupLocation) -> Result<(BackupLocation, Vec<String>)> {
     if let Some((parent, name)) = named.parent().filter(|(_, name)| manifest::is_name(name)) {
         return Ok((parent, vec![name]));
@@ -138,12 +138,12 @@ pub(crate) async fn named_by(named: &BackupLocation) -> Result<(BackupLocation, 
     Ok((named.clone(), names))
 }
 
-/// Refuses a place with anything else in it: that may be still wanted, or an older backup.
+/// Rejects a non-empty location that is not a backup repository. It may hold unrelated files or a legacy backup.
 pub(crate) async fn check_usable(location: &BackupLocation) -> Result<()> {
     let names = location.names().await?;
     let mut is_used = names.iter().any(|name| manifest::is_name(name));
     if !is_used && names.iter().any(|name| name == manifest::FILE) {
-        // Somebody has removed all backups, and left what lies beside them.
+        // All backup directories may have been deleted by hand, leaving only the top-level manifest.
         is_used = Manifest::find(location, "")
             .await
             .is_ok_and(|beside| beside.is_some_and(|beside| !beside.name.is_empty()));
@@ -159,12 +159,12 @@ pub(crate) struct InProgressMarker {
     name: String,
     renewing: JoinHandle<()>,
     renewed: watch::Receiver<SystemTime>,
-    /// The mark is renewed until this is gone.
+    /// Dropping this sender stops the renewal.
     stop: oneshot::Sender<()>,
 }
 
 impl InProgressMarker {
-    /// Marks a folder. Only after that may the process look at what it can use.
+    /// Writes a marker to the directory `name`. The caller must do this before it looks for reusable files.
     pub(crate) async fn set(location: &BackupLocation, name: &str) -> Result<Self> {
         let file = format!("{name}/{MARKER}");
         let text = Bytes::from_static(b"backups are being written or read here\n");
@@ -174,7 +174,7 @@ impl InProgressMarker {
         let to = location.clone();
         let renewing = tokio::spawn(async move {
             while timeout(RENEW_EVERY, &mut stopped).await.is_err() {
-                // Else it is tried again in time.
+                // A failed renewal is retried at the next interval, long before the marker expires.
                 if to.write(&file, text.clone()).await.is_ok() {
                     sender.send_replace(SystemTime::now());
                 }
@@ -183,7 +183,7 @@ impl InProgressMarker {
         Ok(Self { location: location.clone(), name: name.to_owned(), renewing, renewed, stop })
     }
 
-    /// Whether others have seen the mark all the time: a machine may have slept.
+    /// Fails if the marker is close to expiring or has expired, for example because the machine was suspended.
     pub(crate) fn check(&self) -> Result<()> {
         let since = self.renewed.borrow().elapsed().unwrap_or_default();
         ensure!(
@@ -194,16 +194,16 @@ impl InProgressMarker {
         Ok(())
     }
 
-    /// Takes the mark away.
+    /// Stops the renewal and deletes the marker.
     pub(crate) async fn end(self) -> Result<()> {
-        // One that is being written now must not come after its end.
+        // Wait for a renewal in progress, which could otherwise recreate the marker after its deletion.
         drop(self.stop);
         self.renewing.await?;
         self.location.remove(&format!("{}/{MARKER}", self.name)).await
     }
 }
 
-/// Removes what a backup has written that has failed: no other one uses it.
+/// Deletes the files of a failed backup. No other backup refers to them.
 pub(crate) async fn abandon(location: &BackupLocation, name: &str) -> Result<()> {
     for file in location.files(name).await?.iter().filter(|file| file.name != MARKER) {
         location.remove(&format!("{name}/{}", file.name)).await?;
@@ -214,9 +214,9 @@ pub(crate) async fn abandon(location: &BackupLocation, name: &str) -> Result<()>
 /// The files of earlier backups that a new backup can refer to.
 #[derive(Default)]
 pub(crate) struct ReusableFiles {
-    /// Files by the checksum of what is in them.
+    /// Files by the SHA-256 of their uncompressed content.
     pub(crate) files: HashMap<String, PartFile>,
-    /// The node that each shard's last copy came from: other replicas cut their data into other generations.
+    /// The source node of each shard's latest copy. Other replicas divide the same data into different generations.
     pub(crate) nodes: HashMap<u32, u64>,
 }
 
@@ -236,7 +236,7 @@ pub(crate) async fn reusable_files(
         .collect();
     let mut known = ReusableFiles::default();
     for folder in folders.iter().filter(|folder| folder.has_manifest()) {
-        // One that is damaged, or was removed just now, is of no use here; `tricord check` tells of it.
+        // Skip manifests that are corrupt or were just deleted. `tricord check` reports the corruption.
         let Ok(Some(manifest)) = manifests.find(location, &folder.name).await else { continue };
         if manifest.cluster_id == cluster_id {
             known.nodes.extend(&manifest.nodes);
@@ -251,14 +251,13 @@ pub(crate) async fn reusable_files(
     Ok(known)
 }
 
-/// What decides whether a backup is kept.
 struct RetentionCandidate {
     name: String,
     is_complete: bool,
 }
 
-/// The backups of one cluster that go, of all from the oldest to the newest: those before the last `keep`, but never the
-/// last one that has all shards.
+/// Returns the expired backups among `backups`, which belong to one cluster and are sorted oldest first. The last `keep`
+/// backups and the newest backup with all shards never expire.
 fn past(backups: &[RetentionCandidate], keep: usize) -> BTreeSet<&str> {
     let last_complete = backups.iter().rposition(|backup| backup.is_complete);
     let old = backups.iter().enumerate().take(backups.len().saturating_sub(keep.max(1)));
@@ -290,13 +289,14 @@ pub(crate) async fn clean_up(
         remaining.insert(folder.name.clone(), manifest);
     }
     let mut past = keep.map(|keep| past(&backups, keep)).unwrap_or_default();
-    // Another process may have made a newer one meanwhile, which is for it to tell.
+    // Never delete this process's own backup. If another process has finished a newer one, its cleanup decides.
     past.remove(marker.name.as_str());
     for name in &past {
         location.remove(&Manifest::file_of(name)).await?;
         remaining.remove(*name);
     }
-    // From here on the order matters: who has seen a manifest that is gone is marked, or has written its own by now.
+    // The order matters: check markers, then list new manifests. A process that read one of the deleted manifests either
+    // still has its marker or has already written its own manifest.
     if is_anybody_else_there(&list_backups(location).await?, &marker.name) {
         return Ok(past.len());
     }
@@ -321,7 +321,8 @@ pub(crate) async fn clean_up(
     Ok(past.len())
 }
 
-/// Whether another process writes a backup, by the clock of the place: that of the caller's own mark.
+/// Returns whether another process has an unexpired marker. The modification time of the caller's marker serves as the
+/// current time, so that only the storage system's clock is used.
 fn is_anybody_else_there(folders: &[BackupDirectory], own: &str) -> bool {
     let marks: Vec<(&str, Duration)> = folders
         .iter()
@@ -341,7 +342,7 @@ mod tests {
         PartFile { name: name.to_owned(), bytes: 4, content }
     }
 
-    /// A backup of a cluster with one shard.
+    /// Writes a backup of a cluster with one shard.
     async fn add(location: &BackupLocation, name: &str, cluster: &str, files: Vec<PartFile>) {
         for file in files.iter().filter(|file| file.name.starts_with(name)) {
             location.write(&file.name, Bytes::from_static(b"data")).await.unwrap();
@@ -400,10 +401,10 @@ mod tests {
         add(&location, &name(1), "ours", vec![shared.clone(), old]).await;
         add(&location, &name(2), "other", vec![file(&part(2, 0), "c")]).await;
         add(&location, &name(3), "ours", vec![shared.clone(), file(&part(3, 0), "d")]).await;
-        // One that was interrupted.
+        // This file belongs to an interrupted backup.
         location.write(&part(4, 0), Bytes::from_static(b"half")).await.unwrap();
 
-        // While another process writes, all files stay.
+        // No file is deleted while another process writes a backup.
         let manifests = &mut ManifestCache::default();
         let marker = InProgressMarker::set(&location, &name(6)).await.unwrap();
         let other = InProgressMarker::set(&location, &name(5)).await.unwrap();

@@ -33,7 +33,7 @@ pub struct RestoreOptions {
     pub timeout: Duration,
 }
 
-/// What all shards share.
+/// State shared by the shard transfers of one restore.
 struct Job<'a> {
     cluster: &'a Cluster,
     location: BackupLocation,
@@ -117,7 +117,7 @@ async fn restore_pinned(
 }
 
 impl Job<'_> {
-    /// Shards of which there is something to restore.
+    /// Returns the shard copies that contain data.
     fn filled(&self) -> impl Iterator<Item = &ShardBackup> {
         self.manifest.copies.iter().filter(|copy| copy.seq > 0)
     }
@@ -200,7 +200,7 @@ impl Job<'_> {
         Ok(())
     }
 
-    /// Reads all files, and answers which shards are damaged.
+    /// Verifies all files and returns the corrupt shards with their errors.
     async fn verify(&self) -> Result<Vec<(u32, anyhow::Error)>> {
         let progress = Progress::default();
         let reading = async {
@@ -219,7 +219,7 @@ impl Job<'_> {
         self.reporter.track(Phase::Verify, &progress, shards, Some(bytes), reading).await
     }
 
-    /// Gives the cluster the limits, tokens and rules of the backup's.
+    /// Restores the limit overrides, tokens and rule groups.
     async fn fill_tenants(&self, limit: Duration) -> Result<()> {
         for (tenant, limits) in &self.manifest.limits {
             let limits = Some(convert::limits_to_proto(limits));
@@ -263,7 +263,7 @@ impl Job<'_> {
             .await
     }
 
-    /// Sends a shard to its primary, whoever that is in the end.
+    /// Sends a shard to its primary. Each retry looks up the primary again, because it may have changed.
     async fn fill_shard(&self, copy: &ShardBackup, progress: &Arc<Progress>) -> Result<()> {
         let shard = ShardId(copy.shard);
         let mut failed = anyhow::anyhow!("it has no primary");
@@ -310,7 +310,7 @@ impl Job<'_> {
         Err(failed)
     }
 
-    /// Waits until every shard answers, with as many copies as writes need.
+    /// Waits until every restored shard has an active primary and `min_insync` in-sync replicas.
     async fn wait_copied(&self, wait: Option<Duration>) -> Result<()> {
         let deadline = wait.map(|wait| Instant::now() + wait);
         let progress = Progress::default();

@@ -94,7 +94,7 @@ fn settings(input: &[u8]) {
     fs::write(&path, input).unwrap();
     let read = config::load(&Sources { file: Some(&path), environment: &|_| None, flags: BTreeMap::new() });
     if let Ok(settings) = read {
-        // What is printed is for a file again.
+        // The printed settings must load as a settings file.
         let printed = settings.to_yaml().unwrap();
         fs::write(&path, &printed).unwrap();
         let again =

@@ -153,7 +153,7 @@ fn labels() -> [(&'static str, &'static str); 2] {
     [("code", "200"), ("job", "shop")]
 }
 
-/// A native histogram with buckets on both sides.
+/// Returns a native histogram with positive and negative buckets.
 fn histogram() -> prompb::Histogram {
     prompb::Histogram {
         count_int: Some(12),
@@ -207,12 +207,12 @@ fn remote_write_v2_seeds() -> Vec<Vec<u8>> {
     vec![unsnapped(&remote_write_v2_body(&[(named("up"), floats), (named("took"), histograms)]).unwrap())]
 }
 
-/// A field of protobuf with less than 128 bytes.
+/// Encodes a length-delimited protobuf field. `content` must be shorter than 128 bytes.
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
     [&[number << 3 | 2, content.len() as u8], content].concat()
 }
 
-/// A field of protobuf with a number of less than 128.
+/// Encodes a varint protobuf field. `value` must be less than 128.
 fn small(number: u8, value: u8) -> Vec<u8> {
     vec![number << 3, value]
 }
@@ -244,7 +244,7 @@ fn allowance() -> Allowance {
     Allowance::new(64 << 20)
 }
 
-/// Data nodes have to read what is taken.
+/// Checks that a data node can decode every accepted batch.
 fn decoded(decoded: Result<Decoded, Error>) {
     let Ok(Decoded { batch, .. }) = decoded else { return };
     let sent = batch.encode();
@@ -257,7 +257,7 @@ fn series(read: impl FnOnce(&mut Allowance, &mut Decoded) -> Result<(), Error>) 
     decoded(read(&mut allowance(), &mut sink).map(|()| sink));
 }
 
-/// Keeps records as they are sent on.
+/// Collects log records in the encoding that is sent to data nodes.
 #[derive(Default)]
 struct Chunk(LogsWriter);
 
@@ -314,7 +314,7 @@ fn exposition(input: &[u8]) {
     decoded(text::decode(input, &options, &mut allowance()));
 }
 
-/// An upload comes in parts; where they end makes no difference.
+/// Checks that the result of a journald upload does not depend on how the upload is split.
 fn export(input: &[u8]) {
     let read = |part: usize| {
         let mut reader = journald::Reader::default();

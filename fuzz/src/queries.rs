@@ -23,7 +23,7 @@ pub(crate) const TARGETS: &[Target] = &[
     Target::new("parameters", || texts(&PARAMETERS), parameters),
     Target::new("form", || texts(&[FORM]), form),
     Target::new("remote-read", remote_read_seeds, |input| {
-        // As it is, and behind the packing, where most changes would end.
+        // Also compress the input, because most mutations of compressed data fail in the Snappy decoder.
         let _ = is_read_request(input);
         let _ = is_read_request(&snap::raw::Encoder::new().compress_vec(input).unwrap());
     }),
@@ -68,7 +68,7 @@ const PARAMETERS: [&str; 6] = [
     "start=1700000000000000000&end=1700000001.5&since=1h&interval=15s&direction=forward&limit=100&step=60",
     "service=shop&operation=pay&tags={\"a\":\"b\",\"n\":7}&minDuration=1.2s&maxDuration=500us&start=1700000000000000&lookback=1h&limit=20",
     "query.service_name=shop&query.start_time_min=2023-11-14T22:13:20Z&query.duration_min=2ms&query.attributes={\"a\":\"b\"}",
-    // Filters of Jaeger, as its clients write protobuf in JSON.
+    // Jaeger filters, in the JSON encoding of protobuf that its clients send.
     "query.filter={\"name\":\"and\",\"args\":[{\"call\":{\"name\":\"eq\",\"args\":[{\"attribute\":{\"level\":\"span\",\"key\":\"a\"}},\
      {\"constant\":{\"value\":\"b\"}}]}},{\"call\":{\"name\":\"not\",\"args\":[{\"call\":{\"name\":\"exists\",\"args\":[{\"field\":{\"name\":\
      \"duration\"}}]}}]}}]}",
@@ -117,7 +117,7 @@ fn logql(text: &str) {
 fn traceql(text: &str) {
     let _ = tricord_traceql::parse_attribute(text);
     if let Ok(query) = tricord_traceql::parse(text) {
-        // Data nodes are sent what is printed.
+        // The printed query must round-trip, because data nodes receive it as text.
         let printed = query.to_string();
         let again = tricord_traceql::parse(&printed).map(|query| query.to_string());
         assert_eq!(again.as_ref(), Ok(&printed));

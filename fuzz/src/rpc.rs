@@ -48,7 +48,7 @@ fn span() -> SpanRecord {
         span_id: [3; 8],
         start_ns: NOW_MS as u64 * 1_000_000,
         end_ns: NOW_MS as u64 * 1_000_000 + 500,
-        // A service of the name `a`, and a span of the name `pay`.
+        // The service is named `a` and the span is named `pay`.
         resource: Bytes::from_static(b"\x0a\x13\x0a\x0cservice.name\x12\x03\x0a\x01a"),
         resource_schema_url: String::new(),
         scope: Bytes::new(),
@@ -69,7 +69,7 @@ fn batch() -> Batch {
     Batch { series: vec![series], metadata, spans: vec![span(), SpanRecord { span_id: [4; 8], ..span() }] }
 }
 
-/// One without anything rare.
+/// Returns a batch that uses no rare features.
 fn known() -> Batch {
     let one = |name| SeriesBatch {
         labels: labels(name),
@@ -93,7 +93,7 @@ fn view(input: &[u8]) {
     same_again(input, |bytes| Some(Batch::decode(bytes).ok()?.encode()));
 }
 
-/// What was read and written once stays as it is when that is done again.
+/// Checks that decoding and re-encoding is idempotent.
 fn same_again(input: &[u8], again: impl Fn(&[u8]) -> Option<Vec<u8>>) {
     if let Some(once) = again(input) {
         assert!(again(&once).as_ref() == Some(&once), "it is written differently each time");
@@ -230,7 +230,7 @@ fn store(name: &str) -> Arc<Store> {
     store
 }
 
-/// A store that has written a batch, and the payload of the entry for it.
+/// Returns a store with one batch, and the payload of the batch's WAL entry.
 fn written(name: &str) -> (Arc<Store>, Vec<u8>) {
     let store = store(name);
     let sent = batch().encode();
@@ -243,9 +243,9 @@ fn written(name: &str) -> (Arc<Store>, Vec<u8>) {
     (store, payload.to_vec())
 }
 
-/// How far the snapshot reaches that inputs are made of.
+/// The WAL position of the snapshot that the seeds are derived from.
 static REACHED: OnceLock<Position> = OnceLock::new();
-/// Who takes what comes of them.
+/// The store that receives the mutated snapshots.
 static JOINER: OnceLock<Arc<Store>> = OnceLock::new();
 
 fn snapshot_seeds() -> Vec<Vec<u8>> {
@@ -254,7 +254,7 @@ fn snapshot_seeds() -> Vec<Vec<u8>> {
         let (position, chunks) = store.snapshot(SHARD).unwrap();
         (position, chunks.map(Result::unwrap).collect::<Vec<_>>().concat())
     };
-    // Once with the entry, and once with what it was written out to.
+    // One seed has the data in a WAL entry, and the other has it flushed.
     let (position, in_log) = stream();
     store.flush().unwrap();
     let _ = REACHED.set(position);

@@ -1,12 +1,13 @@
-//! The ruler: evaluates groups of recording and alerting rules, writes what comes of them, and tells Alertmanagers.
+//! The ruler: evaluates recording and alerting rule groups, writes their results and sends alerts to Alertmanagers.
 //!
-//! What a round of a group makes of data is for `tricord_rules` to say; here is when, over what, and what is done about
-//! failures. A round is complete when all of its results are acknowledged; then a sample of
-//! `tricord_rule_group_completed` says so. Whoever evaluates the group next goes on behind it: [`Groups::lease`] tells who
-//! that is, `recover` reads back where the group is, `runner` decides which round is next, `round` evaluates it. What goes out
-//! with alerts beyond what their rules say is looked up in `enrichment`, and `incidents` says which of them belong together.
+//! `tricord_rules` computes the results of an evaluation. This crate schedules evaluations, runs their queries and handles
+//! failures. After all results of an evaluation are acknowledged, the ruler writes a sample of
+//! `tricord_rule_group_completed`. The next holder of the group's lease ([`Groups::lease`]) resumes after that sample.
 //!
-//! Other roles are behind [`Queries`] and [`Store`], and where groups come from is behind [`Groups`], which
+//! `recover` reads back a group's position, `runner` chooses the next evaluation and `round` performs it. `enrichment` adds
+//! labels and hints to outgoing alerts, and `incidents` decides which alerts belong to the same incident.
+//!
+//! The ruler reaches other roles through [`Queries`] and [`Store`]. It gets its groups through [`Groups`], which
 //! [`ClusterGroupStore`] implements on cluster metadata and rule files.
 
 mod api;
@@ -48,10 +49,10 @@ use context::RulerContext;
 use enrichment::AlertEnricher;
 use runner::Runner;
 
-/// How often it is looked whether groups have changed.
+/// Poll interval for rule group changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The ruler; clones are the same.
+/// A handle to the ruler. Clones share the same state.
 #[derive(Clone)]
 pub struct Ruler {
     context: Arc<RulerContext>,
@@ -59,17 +60,17 @@ pub struct Ruler {
 }
 
 impl Ruler {
-    /// A ruler that does nothing yet.
+    /// Creates a ruler without starting it.
     ///
     /// # Errors
-    /// The setting that makes no sense.
+    /// If a setting in `config` is invalid.
     pub fn new(config: &Config, deps: Deps) -> Result<Self, String> {
         config.check()?;
         let enricher = Arc::new(AlertEnricher::new(config, Arc::clone(&deps.queries)));
         Ok(Self { context: Arc::new(RulerContext::new(config, deps)), enricher })
     }
 
-    /// Gives templates and notices what they tell of this system, from the next round on.
+    /// Sets the external URL and labels for templates and notifications. They apply from the next evaluation.
     pub fn introduce(&self, external_url: &str, external_labels: &BTreeMap<String, String>) {
         let mut settings = self.context.settings.write();
         let mut next = Settings::clone(&settings);
@@ -81,12 +82,12 @@ impl Ruler {
         }
     }
 
-    /// `/rules`, `/alerts` and `/alertmanagers`, relative to `/api/v1` of Prometheus' API.
+    /// Returns the routes `/rules`, `/alerts` and `/alertmanagers`, relative to `/api/v1` of the Prometheus API.
     pub fn state_routes(&self) -> Router {
         api::state_routes(self.context.clone())
     }
 
-    /// The API by which groups are listed and changed, relative to the path that clients know as `…/rules`.
+    /// Returns the routes that list and change rule groups, relative to the `…/rules` prefix.
     pub fn configuration_routes(&self, of: ConfigurationOf) -> Router {
         api::configuration_routes(self.context.clone(), of)
     }

@@ -7,7 +7,7 @@ use clap::{Arg, ArgAction, Command, value_parser};
 
 use crate::config::settings::{self, Setting};
 
-/// Commands that run a role or show its settings, each with the section whose flags help shows.
+/// Commands that run a role or print the settings, each with the settings section that its help lists.
 const ROLES: [(&str, Option<&str>); 6] = [
     ("all", None),
     ("config", None),
@@ -17,7 +17,7 @@ const ROLES: [(&str, Option<&str>); 6] = [
     ("metadata", Some("metadata_service")),
 ];
 
-/// The commands of `tricord cluster`, each with the settings that it has use for.
+/// The subcommands of `tricord cluster` and the settings that each accepts.
 const CLUSTER: [(&str, &[&str]); 12] = [
     ("init", &["metadata", "replicas", "min_insync", "shards"]),
     ("status", &["metadata"]),
@@ -33,7 +33,7 @@ const CLUSTER: [(&str, &[&str]); 12] = [
     ("drain", &["metadata"]),
 ];
 
-/// The commands of `tricord tenant`, in the same way.
+/// The subcommands of `tricord tenant` and the settings that each accepts.
 const TENANT: [(&str, &[&str]); 7] = [
     ("list", &["metadata", "rpc_listen"]),
     ("limits", &["metadata", "rpc_listen"]),
@@ -44,7 +44,7 @@ const TENANT: [(&str, &[&str]); 7] = [
     ("revoke", &["metadata", "rpc_listen"]),
 ];
 
-/// Adds the flags of settings to a command line that has all commands.
+/// Adds the flags for settings to `root`, which must already have all subcommands.
 pub(super) fn add_flags(root: Command) -> Command {
     let mut root = with_all(root, None);
     for (name, section) in ROLES {
@@ -59,11 +59,11 @@ pub(super) fn add_flags(root: Command) -> Command {
         .mut_subcommand("tenant", |tenant| with_some(tenant, &TENANT))
 }
 
-/// Adds flags for some settings to each of a command's commands.
+/// Adds flags for the listed settings to each subcommand of `group`.
 fn with_some(mut group: Command, commands: &[(&'static str, &[&str])]) -> Command {
     for (name, paths) in commands {
         group = group.mut_subcommand(name, |command| {
-            // All of them call other processes.
+            // Every subcommand calls other processes and therefore needs `rpc_tls`.
             let is_wanted =
                 |setting: &&Setting| setting.path == "rpc_tls" || paths.contains(&setting.path.as_str());
             let wanted = settings::all().iter().filter(is_wanted);
@@ -73,13 +73,13 @@ fn with_some(mut group: Command, commands: &[(&'static str, &[&str])]) -> Comman
     group
 }
 
-/// Adds a flag for each setting. Those of other roles' sections work too (a file or a script may give all processes the
-/// same flags) but are not shown.
+/// Adds a flag for every setting. Flags of other roles are accepted but hidden, so that a script can pass the same flags
+/// to all processes.
 fn with_all(command: Command, section: Option<&str>) -> Command {
-    // A later flag wins, so that scripts can append to a given command line.
+    // A later flag overrides an earlier one, so that scripts can append to a command line.
     let mut command = command.args_override_self(true).arg(config_file());
     for setting in settings::all() {
-        // Rules are evaluated where queries are answered.
+        // The proxy evaluates rules, so its help also lists the `rules` section.
         let is_own = setting.section().is_none()
             || section.is_none()
             || setting.section() == section
@@ -103,10 +103,10 @@ fn config_file() -> Arg {
         .display_order(0)
 }
 
-/// A setting's flag, and hidden ones for the names that it had before.
+/// Returns the flag of a setting, and hidden flags for its deprecated names.
 fn flags(setting: &Setting) -> impl Iterator<Item = Arg> {
     let older = settings::older_names(&setting.path).map(move |name| {
-        // The later one wins, whatever it is called. Help is given behind it, too, as behind a flag that it shows.
+        // The last flag wins, under any of its names. The value is optional so that `--help` works after this flag too.
         Arg::new(name.to_owned())
             .long(settings::flag(name))
             .overrides_with(setting.path.clone())

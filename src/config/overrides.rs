@@ -21,10 +21,10 @@ pub(crate) struct CliOverrides {
 }
 
 impl CliOverrides {
-    /// Reads a parsed command line. What stands behind the command wins.
+    /// Extracts the overrides from a parsed command line. Flags after the subcommand override flags before it.
     ///
     /// # Errors
-    /// The reason, where the command does not take what stands before it.
+    /// If a flag before the subcommand is not accepted by that subcommand.
     pub(crate) fn read(command: &Command, matches: &ArgMatches) -> Result<Self, String> {
         let before = Self::at(command, matches);
         let (mut called, mut command, mut matches) = ("tricord".to_owned(), command, matches);

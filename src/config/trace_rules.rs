@@ -24,18 +24,18 @@ struct Rule {
     name: String,
     #[serde(default)]
     tenants: Vec<String>,
-    /// Where it is there, it says something.
+    /// The key is optional, but must not be empty if present.
     #[serde(default, rename = "match", deserialize_with = "text")]
     matching: Option<String>,
     keep: f64,
 }
 
-/// A key without a value would read as if it were not there.
+/// Deserializes a key without a value as an empty string, to distinguish it from a missing key.
 fn text<'de, D: serde::Deserializer<'de>>(value: D) -> Result<Option<String>, D::Error> {
     Ok(Some(Option::<String>::deserialize(value)?.unwrap_or_default()))
 }
 
-/// Reads rules as people write them.
+/// Parses and validates the YAML text of the trace rules.
 fn parse(text: &str) -> Result<TraceRules> {
     let File { rules, dry_run, sampled_by_senders } = tricord_yaml::from_str(text)?;
     let rule = |(at, rule): (usize, serde_yaml_ng::Value)| {

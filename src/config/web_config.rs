@@ -8,7 +8,7 @@ use tricord_auth::{Access, WebConfig, WebRules};
 
 use crate::config::file::{self, RulesFile};
 
-/// Its text, and the certificates and keys that it names: these change more often.
+/// The text of a web configuration, and the certificates and keys that it names, which change more often than the text.
 #[derive(Clone, PartialEq)]
 pub struct WebConfigContent {
     text: String,
@@ -38,7 +38,7 @@ impl file::Content for WebConfigContent {
     }
 }
 
-/// The file with the certificate by which processes of a cluster know each other.
+/// The content of `--rpc-tls`, which names the certificate that authenticates this process to its peers.
 #[derive(Clone, PartialEq)]
 pub(crate) struct PeersContent(WebConfigContent);
 
@@ -65,7 +65,7 @@ pub(crate) fn open_peers(path: &Path) -> Result<Option<PeersFile>> {
     Ok(file)
 }
 
-/// The file that says which tenants and rights users and tokens have.
+/// The text of `--access`, which grants tenants and permissions to users and tokens.
 #[derive(Clone, PartialEq)]
 pub struct AccessText(String);
 
@@ -85,7 +85,7 @@ impl file::Content for AccessText {
     }
 }
 
-/// Whether clients reach the ports of a file by TLS, as far as that can be read.
+/// Returns whether the web configuration at `path` enables TLS. Returns false if the file cannot be loaded.
 pub(crate) fn has_tls(path: &Path) -> bool {
     WebConfigFile::open(path).is_ok_and(|file| file.is_some_and(|file| file.rules.has_tls()))
 }

@@ -19,7 +19,7 @@ use crate::server::process::Process;
 /// Receives the trace rules after each reload.
 type TraceRulesReceiver = watch::Receiver<Arc<TraceRules>>;
 
-/// Follows the file until shutdown.
+/// Watches the file until shutdown and publishes its rules to the returned receiver.
 pub(crate) fn follow(file: TraceRulesFile, process: &mut Process) -> TraceRulesReceiver {
     let (current, receiver) = watch::channel(Arc::new(TraceRules::default()));
     let put_in_force = move |rules| drop(current.send_replace(Arc::new(rules)));
@@ -33,7 +33,7 @@ struct SamplingParams {
     service: String,
 }
 
-/// Tells SDKs which share of traces to send, as Jaeger's agents do (`GET /sampling?service=NAME`).
+/// Returns the route `GET /sampling?service=NAME`, which serves head sampling rates in the format of a Jaeger agent.
 pub(crate) fn routes(rules: Option<TraceRulesReceiver>) -> Router {
     let answer = |Query(SamplingParams { service }): Query<SamplingParams>, headers: HeaderMap| async move {
         let wrong = |why: String| (StatusCode::BAD_REQUEST, Json(json!({ "error": why })));

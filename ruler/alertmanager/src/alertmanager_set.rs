@@ -20,26 +20,26 @@ pub(crate) struct AlertmanagerSet {
     pub(crate) path_prefix: String,
     pub(crate) groups: Vec<TargetGroup>,
     pub(crate) sources: Sources,
-    /// For Alertmanagers.
+    /// Relabeling rules for targets.
     pub(crate) relabel: Vec<Relabel>,
-    /// For alerts.
+    /// Relabeling rules for alerts.
     pub(crate) alert_relabel: Vec<Relabel>,
     pub(crate) http: Arc<Http>,
 }
 
-/// The Alertmanagers of an entry.
+/// The resolved targets of an [`AlertmanagerSet`].
 #[derive(Debug, Default)]
 pub(crate) struct Targets {
-    /// Where alerts are sent, each address once.
+    /// The distinct URLs that receive alerts.
     pub(crate) active: Vec<Url>,
-    /// What relabelling left out.
+    /// The targets that relabeling dropped.
     pub(crate) dropped: Vec<String>,
-    /// What is wrong with others.
+    /// The error messages of invalid targets.
     pub(crate) wrong: Vec<String>,
 }
 
 impl AlertmanagerSet {
-    /// The Alertmanagers that it names itself, and those that were found for it.
+    /// Resolves the static targets and the discovered targets in `found`.
     pub(crate) fn targets(&self, found: &[TargetGroup]) -> Targets {
         let mut targets = Targets::default();
         for group in self.groups.iter().chain(found) {
@@ -70,7 +70,7 @@ impl AlertmanagerSet {
         }
     }
 
-    /// The alerts as the Alertmanagers of this entry get them.
+    /// Applies this set's alert relabeling rules and returns the alerts that they keep.
     pub(crate) fn relabelled(&self, notices: &[Arc<Notification>]) -> Vec<Arc<Notification>> {
         if self.alert_relabel.is_empty() {
             return notices.to_vec();
@@ -88,7 +88,7 @@ impl AlertmanagerSet {
     }
 }
 
-/// Where the labels of an Alertmanager lead.
+/// Builds the URL of an Alertmanager from its target labels.
 fn url(labels: &LabelSet) -> Result<Url, String> {
     let [scheme, address, path] =
         [SCHEME, ADDRESS, PATH].map(|name| labels.get(name).map_or("", String::as_str));
@@ -107,7 +107,7 @@ fn url(labels: &LabelSet) -> Result<Url, String> {
     Ok(url)
 }
 
-/// An address as it may be shown: somebody may have written a password into it.
+/// Strips credentials from an address, so that it can be displayed.
 pub(crate) fn without_login(address: &str) -> &str {
     address.rsplit_once('@').map_or(address, |(_, host)| host)
 }

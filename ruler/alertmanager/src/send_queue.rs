@@ -22,11 +22,11 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Limits of each send queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The most alerts that wait for each Alertmanager. Beyond it the oldest are dropped.
+    /// Maximum number of queued alerts per Alertmanager. When the queue is full, the oldest alerts are dropped.
     pub queue_capacity: usize,
-    /// The most alerts in one request.
+    /// Maximum number of alerts per request.
     pub batch_size: usize,
-    /// How long alerts that wait are still sent after the shutdown.
+    /// How long a closed queue keeps sending its remaining alerts.
     pub drain: Duration,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct SendQueue {
     options: Options,
     metrics: TargetMetrics,
     queue: Mutex<QueueState>,
-    /// Something waits, or the queue is closed.
+    /// Notified when alerts are added or the queue is closed.
     changed: Notify,
     closed: Shutdown,
     overflows: LogLimiter,
@@ -53,10 +53,10 @@ pub(crate) struct SendQueue {
 #[derive(Debug, Default)]
 struct QueueState {
     waiting: VecDeque<Arc<Notification>>,
-    /// How many are being sent.
+    /// The number of alerts in the current request.
     under_way: usize,
     is_closed: bool,
-    /// What the gauge has of this queue. Others may count there too: two entries can name one Alertmanager.
+    /// This queue's share of the queue length gauge. Two entries that name the same Alertmanager share one gauge.
     shown: i64,
 }
 
@@ -79,12 +79,12 @@ impl SendQueue {
         }
     }
 
-    /// Makes further requests in another way. What waits stays.
+    /// Replaces the HTTP client configuration for later requests. Queued alerts are kept.
     pub(crate) fn set_http(&self, http: &Arc<Http>) {
         *self.http.write() = Arc::clone(http);
     }
 
-    /// Adds alerts. Where there are too many the oldest go: newer ones say how things are.
+    /// Enqueues alerts. On overflow the oldest alerts are dropped, because newer alerts carry the current state.
     pub(crate) fn push(&self, notices: &[Arc<Notification>]) {
         let capacity = self.options.queue_capacity;
         let fresh = &notices[notices.len().saturating_sub(capacity)..];
@@ -117,14 +117,14 @@ impl SendQueue {
         queue.shown = waiting;
     }
 
-    /// Takes no more alerts, and has [`SendQueue::run`] end.
+    /// Rejects further alerts and lets [`SendQueue::run`] finish.
     pub(crate) fn close(&self) {
         self.queue.lock().is_closed = true;
         self.closed.trigger();
         self.changed.notify_one();
     }
 
-    /// Sends what comes, until the queue is closed and empty. What takes too long after that is dropped.
+    /// Sends alerts until the queue is closed and empty. Alerts that remain [`Options::drain`] after closing are dropped.
     pub(crate) async fn run(&self) {
         let overdue = async {
             self.closed.cancelled().await;
@@ -157,7 +157,7 @@ impl SendQueue {
                 self.metrics.sent.inc_by(alerts);
                 continue;
             };
-            // They come again by themselves, with what is true by then.
+            // There is no retry, because the ruler resends alerts with their current state.
             self.metrics.errors.inc_by(alerts);
             self.metrics.dropped.inc_by(alerts);
             if let Some(others) = self.failures.should_log() {
@@ -166,7 +166,7 @@ impl SendQueue {
         }
     }
 
-    /// The oldest alerts, as soon as there are some; none when the queue is closed and empty.
+    /// Waits for alerts and dequeues the oldest batch. Returns `None` when the queue is closed and empty.
     async fn next(&self) -> Option<Vec<Arc<Notification>>> {
         loop {
             {
@@ -188,7 +188,7 @@ impl SendQueue {
 
     async fn send(&self, batch: &[Arc<Notification>], client: &mut Option<Client>) -> Result<(), String> {
         let (known, http) = (client.take(), Arc::clone(&self.http.read()));
-        // Passwords and certificates may have changed in their files.
+        // Password and certificate files may have changed since the last request.
         let current = blocking(move || Client::current(known, http)).await?;
         client.insert(current).post(&self.url, body(batch.iter().map(Arc::as_ref))?).await
     }

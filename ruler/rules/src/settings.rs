@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 /// Defaults and template inputs shared by all rule groups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Settings {
-    /// The interval of groups that name none, in milliseconds.
+    /// The evaluation interval of groups that do not set their own, in milliseconds.
     pub interval_ms: i64,
-    /// How far in the past groups are evaluated that do not say so themselves, in milliseconds.
+    /// The query offset of groups that do not set their own, in milliseconds.
     pub query_offset_ms: i64,
-    /// How long a firing alert is not sent again, in milliseconds.
+    /// The minimum delay before a firing alert is resent, in milliseconds.
     pub resend_delay_ms: i64,
-    /// For templates.
+    /// The external labels that alert templates can read.
     pub external_labels: BTreeMap<String, String>,
-    /// Where people reach this system, for templates and for the links of notices.
+    /// The public URL of this installation, used in alert templates and generator URLs.
     pub external_url: String,
 }
 

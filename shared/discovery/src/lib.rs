@@ -149,7 +149,7 @@ mod tests {
         write("one.json", "[{\"targets\": [\"j:9093\"], \"labels\": {\"zone\": \"x\"}}]");
         assert_eq!(look().await, "a:9093 j:9093");
         write("am-b.yml", "- targets: ['b:9093', 'c:9093']");
-        // Half of a file, as while it is written.
+        // A partially written file keeps its previous targets.
         write("one.json", "[{\"targets\": [");
         assert_eq!(look().await, "a:9093 b:9093 c:9093 j:9093");
         fs::remove_file(dir.path().join("am-b.yml")).unwrap();

@@ -11,14 +11,13 @@ use serde::Deserialize;
 use tricord_model::compile_anchored;
 use tricord_promql::eval::expand;
 
-/// Labels by name. An empty value is the same as none.
+/// Label values by name. An empty value is equivalent to a missing label.
 pub type LabelSet = BTreeMap<String, String>;
 
 const SEPARATOR: &str = ";";
 const REGEX: &str = "(.*)";
 const REPLACEMENT: &str = "$1";
 
-/// What a rule does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
     Replace,
@@ -84,7 +83,7 @@ impl Action {
         })
     }
 
-    /// The fields that would do nothing: whoever writes one expects something else.
+    /// Returns the fields that this action ignores. Setting them is rejected as a likely mistake.
     fn idle_fields(self) -> &'static [&'static str] {
         match self {
             Self::KeepEqual | Self::DropEqual => &["separator", "regex", "modulus", "replacement"],
@@ -143,7 +142,7 @@ impl TryFrom<RelabelConfig> for Relabel {
 }
 
 impl Relabel {
-    /// False where the whole set is dropped.
+    /// Applies the rule. Returns false if it drops the label set.
     fn run(&self, labels: &mut LabelSet) -> bool {
         let value = |name: &String| labels.get(name).map_or("", String::as_str);
         let joined = self.sources.iter().map(value).collect::<Vec<_>>().join(&self.separator);
@@ -166,7 +165,7 @@ impl Relabel {
                 let renamed = |(name, value): (&String, &String)| {
                     self.expanded([&self.replacement], name).map(|[name]| (name, value.clone()))
                 };
-                // A name that comes out of this is not looked at again.
+                // Collect first, so that the new labels are not matched again.
                 for (name, value) in labels.iter().filter_map(renamed).collect::<Vec<_>>() {
                     set(labels, name, value);
                 }
@@ -177,7 +176,7 @@ impl Relabel {
         true
     }
 
-    /// Templates with the groups that a text has; none where it does not match.
+    /// Expands `templates` with the capture groups of `text`. Returns `None` if the regex does not match.
     fn expanded<const N: usize>(&self, templates: [&String; N], text: &str) -> Option<[String; N]> {
         let mut groups = self.regex.create_captures();
         self.regex.captures(text, &mut groups);
@@ -193,7 +192,7 @@ fn set(labels: &mut LabelSet, name: String, value: String) {
     }
 }
 
-/// Prometheus changes letter by letter, and leaves those alone that would become several.
+/// Converts one character as Prometheus does: a character whose uppercase form has several characters is unchanged.
 fn upper(letter: char) -> char {
     let mut upper = letter.to_uppercase();
     if upper.len() == 1 { upper.next().unwrap_or(letter) } else { letter }
@@ -203,7 +202,7 @@ fn lower(letter: char) -> char {
     letter.to_lowercase().next().unwrap_or(letter)
 }
 
-/// The hash by which Prometheus servers share targets: others must come to the same one.
+/// Computes the `hashmod` hash. It must equal that of Prometheus, so that both assign targets to the same shards.
 fn low_half_of_md5(text: &str) -> u64 {
     Md5::digest(text.as_bytes()).iter().skip(8).fold(0, |number, byte| (number << 8) | u64::from(*byte))
 }
@@ -216,7 +215,7 @@ mod tests {
         tricord_yaml::from_str(yaml).unwrap()
     }
 
-    /// What rules make of `a="Foo", b="bar", pod_name="x-1"`; none where they drop it.
+    /// Applies the rules to `a="Foo", b="bar", pod_name="x-1"`. Returns `None` if they drop the label set.
     fn run(yaml: &str) -> Option<String> {
         let pairs = [("a", "Foo"), ("b", "bar"), ("pod_name", "x-1")];
         let mut labels: LabelSet = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
@@ -235,7 +234,7 @@ mod tests {
                 "{source_labels: [a], regex: 'F(.+)', target_label: 'x_${1}', replacement: '$1-1'}",
                 Some("a=Foo b=bar pod_name=x-1 x_oo=oo-1"),
             ),
-            // Anchored at both ends, and nothing is done where it does not match.
+            // The regex is anchored at both ends, and a rule that does not match changes nothing.
             ("{source_labels: [a], regex: F, target_label: b, replacement: z}", Some(same)),
             ("{target_label: b, replacement: ''}", Some("a=Foo pod_name=x-1")),
             ("{target_label: c, replacement: fixed}", Some("a=Foo b=bar c=fixed pod_name=x-1")),

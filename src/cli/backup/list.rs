@@ -30,7 +30,7 @@ pub(crate) struct ListArguments {
     json: bool,
 }
 
-/// A backup as it is shown.
+/// One backup in the output.
 #[derive(Serialize)]
 struct Row {
     name: String,
@@ -81,13 +81,13 @@ pub(crate) async fn run(arguments: &ListArguments) -> Result<()> {
             Ok(None) if folder.is_in_progress() => {
                 ("being written, or marks that backups are read".to_owned(), None)
             }
-            // It was removed or interrupted, and may have files that others use.
+            // The backup was deleted or interrupted. Its directory may still hold files that other backups use.
             Ok(None) => continue,
             Err(error) => (format!("{error:#}"), None),
         };
         rows.push(Row::new(&folder.name, state, manifest));
     }
-    // One of an older build lies alone in its directory.
+    // The legacy layout has a single backup at the top level of the location.
     if rows.is_empty()
         && let Some(manifest) = Manifest::find(&location, "").await?
     {

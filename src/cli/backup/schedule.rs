@@ -50,10 +50,10 @@ impl BackupMetrics {
     }
 }
 
-/// Takes backups until the process is stopped.
+/// Creates backups periodically until shutdown.
 pub(crate) async fn run(cluster: &Cluster, arguments: &BackupArguments, settings: &Settings) -> Result<()> {
     let every = arguments.schedule.every.context("--every is not given")?;
-    // What is wrong with the arguments does not get better.
+    // Fail immediately on an invalid location, because retrying cannot fix it.
     open_location(&arguments.into)?;
     let shutdown = os::shutdown_on_signals()?;
     let mut process = Process::new(settings.clone());
@@ -101,7 +101,7 @@ pub(crate) async fn run(cluster: &Cluster, arguments: &BackupArguments, settings
     }
 }
 
-/// Takes a backup unless there is one that is new enough; answers when the next one is due.
+/// Creates a backup if one is due, and returns the time until the next backup.
 async fn backup_if_due(
     cluster: &Cluster,
     arguments: &BackupArguments,
@@ -125,7 +125,8 @@ async fn backup_if_due(
     Ok(every.saturating_sub(started.elapsed()))
 }
 
-/// How long the next backup has time; `None` if it is due. One of the future tells that a clock was wrong.
+/// Returns the time until the next backup, or `None` if it is due. A start time in the future indicates a wrong clock, so
+/// it also makes the backup due.
 fn wait(newest: jiff::Timestamp, now: jiff::Timestamp, every: Duration) -> Option<Duration> {
     let age = Duration::try_from(now.duration_since(newest)).ok()?;
     every.checked_sub(age).filter(|wait| !wait.is_zero())

@@ -13,7 +13,7 @@ use tricord_relabel::{LabelSet, Relabel};
 use crate::alertmanager_set::AlertmanagerSet;
 use crate::http::{Http, Login, Secret, Text, Tls};
 
-/// How long an Alertmanager may take for a request.
+/// The default timeout of a request to an Alertmanager.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default, Deserialize)]
@@ -51,12 +51,12 @@ pub(super) struct AlertmanagerConfig {
     alert_relabel_configs: Vec<Relabel>,
     basic_auth: Option<BasicAuth>,
     authorization: Option<Authorization>,
-    /// Older forms of the one above.
+    /// `bearer_token` and `bearer_token_file` are the legacy forms of `authorization`.
     bearer_token: Option<Secret>,
     bearer_token_file: Option<PathBuf>,
     tls_config: TlsConfig,
     follow_redirects: Option<bool>,
-    /// Requests are too few for it to matter: they always go over HTTP/1.1.
+    /// Accepted and ignored. Requests always use HTTP/1.1, because they are too infrequent to benefit from HTTP/2.
     #[serde(rename = "enable_http2")]
     _enable_http2: Option<bool>,
 }
@@ -133,7 +133,7 @@ impl AlertmanagerConfig {
     }
 }
 
-/// A text that is given directly or by its file, if it is given.
+/// Returns the value that is set inline or through a file, if any. Setting both is an error.
 fn one(name: &str, here: Option<Secret>, file: Option<PathBuf>, dir: &Path) -> Result<Option<Text>, String> {
     match (here, file) {
         (Some(_), Some(_)) => Err(format!("{name} and {name}_file exclude each other")),
