@@ -60,14 +60,14 @@ fn normalize_path(path: &str) -> Option<String> {
     if parts.starts_with(&["loki", "loki"]) {
         parts.remove(0);
     }
-    let mut normalize_path = format!("/{}", parts.join("/"));
+    let mut normalized = format!("/{}", parts.join("/"));
     for (before, behind) in NAMED {
-        let name = normalize_path.strip_prefix(before).and_then(|rest| rest.strip_suffix(behind));
+        let name = normalized.strip_prefix(before).and_then(|rest| rest.strip_suffix(behind));
         if let Some(name) = name.filter(|name| name.contains('/')) {
-            normalize_path = format!("{before}{}{behind}", name.replace('/', "%2F"));
+            normalized = format!("{before}{}{behind}", name.replace('/', "%2F"));
         }
     }
-    (normalize_path != path).then_some(normalize_path)
+    (normalized != path).then_some(normalized)
 }
 
 #[cfg(test)]
