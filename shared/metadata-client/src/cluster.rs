@@ -1,5 +1,6 @@
 //! The handle that roles hold: the map in use, and every call to the metadata service.
 
+mod leases;
 mod propose;
 mod rules;
 
@@ -28,6 +29,7 @@ use crate::reach::Reach;
 use crate::visitor::Visitor;
 use crate::watch::{OwnCluster, Watcher};
 
+pub use leases::RuleLeases;
 pub use propose::Proposal;
 
 /// The cluster as this process sees it. Clones share everything; the watch ends with the last of them.

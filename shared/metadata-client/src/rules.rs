@@ -1,5 +1,5 @@
 //! Groups of rules as the metadata group keeps them, and the buckets by which processes share their evaluation. Plain values;
-//! `cluster/rules.rs` has the calls, `leases.rs` the running leases.
+//! `cluster/rules.rs` has the calls, `cluster/leases.rs` the running leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

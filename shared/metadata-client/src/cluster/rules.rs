@@ -9,7 +9,7 @@ use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, Metadata};
 
 use super::Cluster;
-use crate::leases::{Lender, RuleLeases, TRY_TIMEOUT};
+use super::leases::{Lender, RuleLeases, TRY_TIMEOUT};
 use crate::rules::{RuleGroups, RuleKey};
 
 /// What this process knows of the rules.

@@ -12,14 +12,14 @@ use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, Metadata};
 use uuid::Uuid;
 
-use crate::Cluster;
+use super::Cluster;
 use crate::members::Members;
 use crate::rules::{RuleBuckets, RuleKey, RuleLease};
 
 /// How long it is tried each time, and how long a process that ends waits for its goodbye to be taken.
 const LIMIT: Duration = Duration::from_secs(2);
 /// How long one member may take; well below the lease, so that others are asked in time.
-pub(crate) const TRY_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const TRY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The wait after a failure.
 const RETRY: Duration = Duration::from_millis(500);
 /// So many failures in a row are told. A change of leaders takes fewer, and so does the start of a cluster.
@@ -69,7 +69,7 @@ impl RuleLeases {
 }
 
 /// Everything the task needs.
-pub(crate) struct Lender {
+pub(super) struct Lender {
     cluster: Cluster,
     members: Members,
     /// Another one for each process that there ever was: the leases of a former one at the same address are not its own.
@@ -78,12 +78,12 @@ pub(crate) struct Lender {
 }
 
 impl Lender {
-    pub(crate) fn new(cluster: Cluster, members: Members, address: &str) -> Self {
+    pub(super) fn new(cluster: Cluster, members: Members, address: &str) -> Self {
         Self { cluster, members, ruler: Uuid::new_v4().simple().to_string(), address: address.to_owned() }
     }
 
     /// Starts the task.
-    pub(crate) fn start(self) -> RuleLeases {
+    pub(super) fn start(self) -> RuleLeases {
         let buckets: Arc<watch::Sender<Arc<RuleBuckets>>> = Arc::default();
         let (stop, stopped) = oneshot::channel();
         let (ended, done) = oneshot::channel();
