@@ -7,9 +7,8 @@ use serde::de::value::StrDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Unexpected, Visitor};
 use serde_yaml_ng::Value;
 
-use crate::encoding::strip_byte_order_marks;
 use crate::fields::Entry;
-use crate::tree::has_syntax_error;
+use crate::tree::{has_syntax_error, strip_byte_order_marks};
 use crate::{Error, Kind, Node, Reader};
 
 /// Deserializes a file with one document. A file without a document is null, an empty map or an empty list.

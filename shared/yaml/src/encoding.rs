@@ -38,8 +38,3 @@ fn decode_utf16(bytes: &[u8], code_unit: fn([u8; 2]) -> u16) -> Result<String, E
 fn invalid_encoding(encoding: &str, valid_prefix: &str) -> Error {
     Error::new(format!("invalid {encoding}")).at(Place::after(valid_prefix))
 }
-
-/// Removes byte order marks at the start of lines. Concatenated files have one per document.
-pub(crate) fn strip_byte_order_marks(text: &str) -> String {
-    text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n")
-}

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, Tag};
 
-use super::encoding::strip_byte_order_marks;
 use super::{Place, YamlError};
 
 /// The longest text that is read.
@@ -170,6 +169,11 @@ fn parse(text: &str, roots: &mut Vec<Node>) -> Result<(), YamlError> {
 /// Returns whether the parser rejects `text`, as opposed to a size limit.
 pub(crate) fn has_syntax_error(text: &str) -> bool {
     Parser::new_from_str(text).any(|event| event.is_err())
+}
+
+/// Removes byte order marks at the start of lines. Concatenated files have one per document.
+pub(crate) fn strip_byte_order_marks(text: &str) -> String {
+    text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n")
 }
 
 /// Classifies a scalar event.
