@@ -7,7 +7,6 @@
 mod classes;
 mod judge;
 mod memory;
-mod nhcb;
 mod script;
 mod series;
 mod shown;

@@ -1,8 +1,9 @@
 //! Scripts: `load`, `clear` and `eval` with what is expected.
 
+mod nhcb;
+
 use tricord_model::{Labels, Points, Sample};
 
-use crate::nhcb;
 use crate::series::{Cursor, SequenceValue, labels, series_line, unquote};
 use tricord_promql::value::Grid;
 

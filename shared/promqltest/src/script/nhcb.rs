@@ -6,7 +6,7 @@ use tricord_model::{
     BucketSpan, CUSTOM_BUCKETS_SCHEMA, FloatHistogram, Labels, METRIC_NAME, Points, Sample, Value,
 };
 
-use crate::script::LoadedSeries;
+use super::LoadedSeries;
 use tricord_promql::histogram;
 
 /// The parts of a classic histogram at one time.
