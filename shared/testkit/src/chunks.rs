@@ -3,7 +3,7 @@
 
 use anyhow::{Result, bail, ensure};
 
-use crate::remote_read::{ReadHistogram, buckets};
+use crate::histogram::{ReadHistogram, buckets};
 
 struct Bits<'a> {
     bytes: &'a [u8],

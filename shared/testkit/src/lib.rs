@@ -7,6 +7,7 @@
 pub mod chunks;
 mod client;
 mod cluster;
+mod histogram;
 mod ports;
 mod process;
 pub mod prompb;
