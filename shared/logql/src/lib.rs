@@ -5,6 +5,8 @@
 
 pub mod ast;
 pub mod metric;
+mod numbers;
+mod operator;
 mod parser;
 pub mod pipeline;
 mod print;

@@ -17,7 +17,6 @@ mod windows;
 
 use crate::ast::{Grouping, RangeAggregation};
 
-pub(crate) use binary::of_numbers;
 pub use evaluate::evaluate;
 use evaluate::join_equal;
 pub use fold::{Folder, Place};

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use tricord_series::{Arithmetic, FloatOperator};
-
 use super::{EvalError, Labels, Series, Value, join_equal};
 use crate::ast::{Binary, BinaryOp, Matching, Side};
+use crate::operator::{apply, of_numbers};
 
 /// Evaluates an operator over both of its sides.
 pub(super) fn binary(expr: &Binary, left: Value, right: Value) -> Result<Value, EvalError> {
@@ -29,26 +28,6 @@ pub(super) fn binary(expr: &Binary, left: Value, right: Value) -> Result<Value, 
             _ => matched(expr, &left, &right).map(Value::Series),
         },
     }
-}
-
-/// Applies an operator to two scalars. A comparison returns 0 or 1.
-pub(crate) fn of_numbers(op: BinaryOp, a: f64, b: f64) -> f64 {
-    apply(op, true, a, b, a).unwrap_or(f64::NAN)
-}
-
-/// Applies an operator to two values, as [`FloatOperator::apply`] does. A set operator returns NaN.
-fn apply(op: BinaryOp, return_bool: bool, a: f64, b: f64, sample: f64) -> Option<f64> {
-    let operator = match op {
-        BinaryOp::Add => FloatOperator::Arithmetic(Arithmetic::Add),
-        BinaryOp::Sub => FloatOperator::Arithmetic(Arithmetic::Sub),
-        BinaryOp::Mul => FloatOperator::Arithmetic(Arithmetic::Mul),
-        BinaryOp::Div => FloatOperator::Arithmetic(Arithmetic::DivOrNan),
-        BinaryOp::Mod => FloatOperator::Arithmetic(Arithmetic::Mod),
-        BinaryOp::Pow => FloatOperator::Arithmetic(Arithmetic::Pow),
-        BinaryOp::Compare(comparison) => FloatOperator::from_comparison(comparison, return_bool),
-        BinaryOp::Or | BinaryOp::And | BinaryOp::Unless => return Some(f64::NAN),
-    };
-    operator.apply(a, b, sample)
 }
 
 /// The labels by which a series finds its partners.

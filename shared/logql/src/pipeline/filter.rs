@@ -4,8 +4,8 @@ use tricord_model::Matcher;
 
 use super::address::Addresses;
 use super::labels::LineLabels;
-use super::numbers::{bytes, duration, number};
 use crate::ast::{Comparison, LabelFilter};
+use crate::numbers::{bytes, duration, number};
 
 /// What a filter sets where a value is not what it compares with.
 const LABEL_FILTER_ERROR: &str = "LabelFilterErr";

@@ -2,8 +2,8 @@
 
 use super::filter::Filter;
 use super::labels::LineLabels;
-use super::numbers::{bytes, duration, number};
 use crate::ast::{Conversion, Unwrap};
+use crate::numbers::{bytes, duration, number};
 
 const UNWRAP_ERROR: &str = "SampleExtractionErr";
 

@@ -2,7 +2,7 @@
 
 use super::{operator, quoted, range, vector_name};
 use crate::ast::{Binary, Expr, LogExpr, MetricExpr, Unwrap};
-use crate::metric::of_numbers;
+use crate::operator::of_numbers;
 
 /// Longer queries are broken up.
 const MAX_LINE_CHARS: usize = 100;

@@ -5,13 +5,13 @@ use tricord_template::text::characters;
 use tricord_template::value::Value;
 
 use super::Function;
-use crate::pipeline;
+use crate::numbers;
 
 const ONE: &[Kind] = &[Kind::Text];
 
 pub(super) static TABLE: &[Function] = &[
     Function::new("bytes", ONE, |_, args| {
-        let size = pipeline::bytes(&characters(args.text(0)))?;
+        let size = numbers::bytes(&characters(args.text(0)))?;
         Ok(Value::Float(size as f64))
     }),
     Function::new("duration", ONE, |_, args| seconds(&characters(args.text(0))).map(Value::Float)),
@@ -20,6 +20,6 @@ pub(super) static TABLE: &[Function] = &[
 
 /// A duration such as `1h15m30.918s`; days are unknown to Go.
 fn seconds(text: &str) -> Result<f64, String> {
-    let ns = pipeline::duration(text)?;
+    let ns = numbers::duration(text)?;
     Ok((ns / 1_000_000_000) as f64 + (ns % 1_000_000_000) as f64 / 1e9)
 }

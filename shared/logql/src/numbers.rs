@@ -15,7 +15,7 @@ const DURATIONS: [(&str, u64); 8] = [
 const SIZES: &[u8] = b"kmgtpe";
 
 /// A number.
-pub(super) fn number(text: &str) -> Result<f64, String> {
+pub(crate) fn number(text: &str) -> Result<f64, String> {
     let value: f64 = text.parse().map_err(|_| no_number(text, "invalid syntax"))?;
     // Infinity may be written, but not reached.
     if value.is_infinite() && text.bytes().any(|byte| byte.is_ascii_digit()) {
