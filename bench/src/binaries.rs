@@ -1,28 +1,9 @@
-//! Where the programs that are measured are, and which versions they say they are. `server` starts them.
+//! Version detection for the benchmarked binaries.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-
-use crate::server::Kind;
-
-/// The servers of metrics: each a path, or a name that is looked for on `PATH`.
-pub(crate) struct Programs {
-    pub(crate) tricord: PathBuf,
-    pub(crate) victoria: PathBuf,
-    pub(crate) prometheus: PathBuf,
-}
-
-impl Programs {
-    pub(crate) fn of(&self, kind: Kind) -> &Path {
-        match kind {
-            Kind::Tricord => &self.tricord,
-            Kind::Victoria => &self.victoria,
-            Kind::Prometheus => &self.prometheus,
-        }
-    }
-}
 
 /// The first line that a program prints for `--version`.
 ///

@@ -6,13 +6,12 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-use crate::binaries::Programs;
 use crate::ingest::{self, Acked, CONNECTIONS};
 use crate::load::{Part, Scenario, Wire};
 use crate::pods::Renewed;
 use crate::proc;
 use crate::queries::{self, Query};
-use crate::server::{Kind, Server};
+use crate::server::{Kind, Programs, Server};
 
 /// Hours, and scrapes in each of them.
 const HOURS: i64 = 24;

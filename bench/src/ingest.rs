@@ -8,10 +8,10 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tricord_testkit::Client;
 
-use crate::binaries::Programs;
-use crate::load::{Part, Request, Scenario, Wire};
+use crate::load::{Part, Scenario, Wire};
 use crate::proc;
-use crate::server::{Kind, Server};
+use crate::request::Request;
+use crate::server::{Kind, Programs, Server};
 
 /// Connections that send at the same time.
 pub(crate) const CONNECTIONS: usize = 4;

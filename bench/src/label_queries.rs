@@ -5,13 +5,12 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-use crate::binaries::Programs;
 use crate::ingest::{self, Acked, CONNECTIONS};
 use crate::load::Wire;
 use crate::pods::{self, Renewed, SERIES_PER_POD};
 use crate::proc;
 use crate::queries::{self, Query};
-use crate::server::{Kind, Server};
+use crate::server::{Kind, Programs, Server};
 
 /// Scrapes of the day, and the time between them.
 const TICKS: i64 = 144;

@@ -16,9 +16,7 @@ use tricord_model::{Labels, Points, Sample};
 use tricord_testkit::{prompb, remote_write_v2_body};
 
 use crate::fleet::{Host, SERIES_PER_HOST, instance};
-
-/// Samples in a request, as Prometheus sends them by default.
-pub(crate) const SAMPLES_PER_REQUEST: usize = 2_000;
+use crate::request::{Request, SAMPLES_PER_REQUEST};
 
 /// How samples are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,12 +82,6 @@ impl Scenario {
     pub(crate) fn span_ms(self) -> i64 {
         self.ticks * self.interval_ms
     }
-}
-
-/// A request and what it holds.
-pub(crate) struct Request {
-    pub(crate) body: Vec<u8>,
-    pub(crate) samples: u64,
 }
 
 /// One connection's part of a scenario: some of the hosts, in order of time.

@@ -3,7 +3,6 @@
 
 mod binaries;
 mod churn;
-mod cluster;
 mod comparison;
 mod flags;
 mod fleet;
@@ -18,6 +17,7 @@ mod queries;
 mod random;
 mod replication;
 mod report;
+mod request;
 mod restart;
 mod rules;
 mod scaling;
@@ -26,7 +26,6 @@ mod suites;
 mod summary;
 mod tenants;
 mod traces;
-mod victoria;
 mod wait_for_idle;
 
 use std::fs::OpenOptions;
@@ -37,11 +36,10 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail};
 use clap::ArgMatches;
 
-use crate::binaries::Programs;
 use crate::flags::{command, scenario, wire};
 use crate::load::Scenario;
-use crate::server::Kind;
-use crate::suites::{Bench, Measured};
+use crate::server::{Kind, Programs};
+use crate::suites::{Bench, Measured, cluster};
 
 const PARTS: &str = "ingest, query, cold, month, million, window, copies, cluster, growth, lists, churn, logs, tenants, rules";
 

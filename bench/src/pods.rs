@@ -5,7 +5,8 @@ use anyhow::Result;
 use prost::Message;
 use tricord_testkit::prompb::{self, Label, TimeSeries};
 
-use crate::load::{Request, SAMPLES_PER_REQUEST, push};
+use crate::load::push;
+use crate::request::{Request, SAMPLES_PER_REQUEST};
 
 /// Series of one pod.
 pub(crate) const SERIES_PER_POD: usize = 25;

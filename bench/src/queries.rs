@@ -7,10 +7,9 @@ use anyhow::{Context, Result, bail};
 use serde::Serialize;
 use tricord_testkit::Client;
 
-use crate::binaries::Programs;
 use crate::load::Scenario;
 use crate::proc;
-use crate::server::{Kind, Server};
+use crate::server::{Kind, Programs, Server};
 
 /// Questions before those that count.
 const UNCOUNTED: usize = 2;

@@ -7,12 +7,11 @@ use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 use tricord_testkit::START_LIMIT;
 
-use crate::binaries::Programs;
 use crate::fleet::SERIES_PER_HOST;
 use crate::ingest::{self, Acked, Load};
 use crate::load::{Scenario, Wire, hosts_up};
 use crate::proc;
-use crate::server::{Kind, Server};
+use crate::server::{Kind, Programs, Server};
 
 /// How often a server that starts is asked whether it is ready.
 const POLL: Duration = Duration::from_millis(2);

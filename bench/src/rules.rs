@@ -7,9 +7,8 @@ use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 use tricord_testkit::{Client, RemoteSeries};
 
-use crate::binaries::Programs;
 use crate::proc;
-use crate::server::{Kind, Server};
+use crate::server::{Kind, Programs, Server};
 
 const GROUPS: usize = 100;
 const RULES_EACH: usize = 100;

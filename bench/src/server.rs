@@ -1,5 +1,7 @@
 //! The servers that are measured: how each is started, told to put its data in order, and asked.
 
+mod victoria;
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -7,9 +9,8 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 use tricord_testkit::{Client, Process, START_LIMIT, eventually, free_base_port};
 
-use crate::binaries::Programs;
 use crate::load::Wire;
-use crate::{proc, victoria};
+use crate::proc;
 
 /// How long a server may have no room for what is written.
 const NO_ROOM_LIMIT: Duration = Duration::from_secs(300);
@@ -49,6 +50,23 @@ impl Kind {
     /// Parameters that keep a query's answer from coming out of a cache of answers.
     pub(crate) fn uncached(self) -> &'static [(&'static str, &'static str)] {
         if self == Self::Victoria { &[("nocache", "1")] } else { &[] }
+    }
+}
+
+/// The servers of metrics: each a path, or a name that is looked for on `PATH`.
+pub(crate) struct Programs {
+    pub(crate) tricord: PathBuf,
+    pub(crate) victoria: PathBuf,
+    pub(crate) prometheus: PathBuf,
+}
+
+impl Programs {
+    pub(crate) fn of(&self, kind: Kind) -> &Path {
+        match kind {
+            Kind::Tricord => &self.tricord,
+            Kind::Victoria => &self.victoria,
+            Kind::Prometheus => &self.prometheus,
+        }
     }
 }
 

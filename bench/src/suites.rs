@@ -1,5 +1,7 @@
 //! The course of each part: which servers in which order, and what is kept. Measuring is left to a module for each.
 
+pub(crate) mod cluster;
+
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
@@ -7,14 +9,13 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-use crate::binaries::Programs;
-use crate::cluster::Traffic;
+use self::cluster::Traffic;
 use crate::comparison::Results;
 use crate::ingest::Round;
 use crate::load::{Scenario, Wire};
 use crate::queries::Timing;
 use crate::restart::Restart;
-use crate::server::{Kind, Server};
+use crate::server::{Kind, Programs, Server};
 use crate::wait_for_idle::wait_for_quiet;
 use crate::{
     churn, ingest, label_queries, logs, queries, replication, report, restart, rules, say, tenants, traces,

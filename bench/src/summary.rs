@@ -2,7 +2,6 @@
 
 use std::fmt::Write as _;
 
-use crate::cluster::Traffic;
 use crate::ingest::Round;
 use crate::load::Scenario;
 use crate::queries::Timing;
@@ -10,6 +9,7 @@ use crate::report::{median, number, ratio};
 use crate::restart::Restart;
 use crate::server::Kind;
 use crate::suites::Measured;
+use crate::suites::cluster::Traffic;
 
 /// Those of the query set that are told by themselves too.
 const ALONE: [&str; 3] = ["one series, 30 d", "one metric of all hosts, 6 h", "all metrics of one host, 6 h"];

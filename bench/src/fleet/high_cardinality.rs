@@ -8,7 +8,7 @@ use rand_xoshiro::SplitMix64;
 use tricord_testkit::prompb::{self, Label, Sample, TimeSeries};
 
 use super::{Host, SERIES_PER_HOST, instance};
-use crate::load::{Request, SAMPLES_PER_REQUEST};
+use crate::request::{Request, SAMPLES_PER_REQUEST};
 
 /// What tells one host from another.
 struct Member {

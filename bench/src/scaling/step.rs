@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
-use crate::binaries::Programs;
 use crate::fleet::{Crowd, SERIES_PER_HOST};
 use crate::ingest::{self, Acked, CONNECTIONS};
-use crate::load::{SAMPLES_PER_REQUEST, Scenario, Wire, hosts_up};
+use crate::load::{Scenario, Wire, hosts_up};
 use crate::proc;
 use crate::queries::{self, Query};
 use crate::report::median;
-use crate::server::{Kind, Server, metric};
+use crate::request::SAMPLES_PER_REQUEST;
+use crate::server::{Kind, Programs, Server, metric};
 
 /// A query is repeated for so long: the kernel counts processor time in hundredths of a second.
 const ASK_FOR: Duration = Duration::from_secs(1);

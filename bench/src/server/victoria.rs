@@ -3,14 +3,14 @@
 use anyhow::{Result, bail, ensure};
 use tricord_testkit::{Client, eventually};
 
+use super::{SETTLE_LIMIT, Server};
 use crate::proc;
-use crate::server::{SETTLE_LIMIT, Server};
 
 /// Flushes and merges everything, and answers the bytes of samples and index.
 ///
 /// # Errors
 /// When the server refuses, or does not finish.
-pub(crate) async fn settle(server: &Server, client: &Client) -> Result<u64> {
+pub(super) async fn settle(server: &Server, client: &Client) -> Result<u64> {
     client.get("/internal/force_flush", &[]).await?.success()?;
     // A forced merge silently skips a partition in which another merge runs.
     eventually(SETTLE_LIMIT, || at_rest(client)).await?;

@@ -12,12 +12,12 @@ use tricord_testkit::LocalCluster;
 
 use self::compare_results::Likeness;
 pub(crate) use self::traffic::Traffic;
+use super::Bench;
 use crate::ingest::{self, Acked, Load, TICKS_TOGETHER};
 use crate::load::{Scenario, Wire};
 use crate::queries::{self, Answerer, Timing};
 use crate::report::{median, number};
 use crate::server::{Kind, SETTLE_LIMIT};
-use crate::suites::Bench;
 use crate::wait_for_idle::wait_for_quiet;
 use crate::{replication, say};
 
