@@ -20,7 +20,6 @@ endif
 TRICORD = $(CARGO_TARGET_DIR)/release/tricord
 VENV = $(TRICORD_CACHE)/venv
 TEST_ENV = PATH="$(VENV)/bin:$$PATH" TRICORD_VENV="$(VENV)"
-# With the same packages as in scripts/test.sh, Cargo enables the same features and reuses what `make test` has compiled.
 CARGO_TEST = cargo test --release --locked --workspace --exclude tricord-bench
 ARGS ?=
 
@@ -46,9 +45,10 @@ test: test-deps rocksdb ## runs all tests: unit tests, end-to-end tests and the 
 	scripts/test.sh
 	$(TEST_ENV) deploy/check.sh
 
+# The benchmark package has no library, so nothing of it is built. Selecting it enables the same features as in `make test`.
 test-unit: rocksdb ## runs the unit tests of one crate (CRATE=proxy ARGS=part_of_a_name)
 	@scripts/install-deps.sh nextest
-	cargo nextest run --release --locked --package tricord-$(CRATE) --lib $(ARGS)
+	cargo nextest run --release --locked --package tricord-$(CRATE) --package tricord-bench --lib $(ARGS)
 
 fuzz-promql: test-deps rocksdb ## random queries against Debian's Prometheus, random texts for the parser (SEEDS=1..30 QUERIES=400)
 	FUZZ_SEED=$(firstword $(subst ., ,$(SEEDS))) FUZZ_TEXTS=5000000 \

@@ -6,7 +6,7 @@ case " $* " in
         # again. Here only the test harness gets less optimization; it links the libraries and runs the binary of `make build`.
         case "$CARGO_CRATE_NAME" in
             # These tests compute for longer than it takes to optimize them.
-            tricord_storage | simulation) level=1 ;;
+            tricord_storage | simulation | integration) level=1 ;;
             *) level=0 ;;
         esac
         exec "$@" -C opt-level="$level" -C debug-assertions=off -C lto=off

@@ -10,7 +10,7 @@ fn dependencies(selection: &str) -> BTreeSet<(String, String)> {
     let version = cargo("--version --verbose");
     let host = version.lines().find_map(|line| line.strip_prefix("host: ")).unwrap();
     let tree =
-        cargo(&format!("tree --frozen --target {host} --prefix none --format {{p}}|{{f}} {selection}"));
+        cargo(&format!("tree --locked --target {host} --prefix none --format {{p}}|{{f}} {selection}"));
     let lines = tree.lines().filter_map(|line| line.trim_end_matches(" (*)").split_once('|'));
     lines.map(|(package, features)| (package.to_owned(), features.to_owned())).collect()
 }
@@ -20,7 +20,7 @@ fn dependencies(selection: &str) -> BTreeSet<(String, String)> {
 #[test]
 fn test_dependencies_do_not_change_the_features_of_the_binary() {
     let built = dependencies("--package tricord --edges no-dev");
-    let tested = dependencies("--workspace --exclude tricord-bench");
+    let tested = dependencies("--workspace");
     assert!(built.len() > 100, "cargo tree lists too few crates: {built:?}");
     assert_eq!(built.difference(&tested).collect::<Vec<_>>(), Vec::<&(String, String)>::new());
 }

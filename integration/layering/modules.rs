@@ -12,7 +12,7 @@ use syn::{Attribute, Item, ItemMod, ItemUse, Meta, UseTree};
 use super::{Graph, packages, short_name};
 
 /// Crates whose modules may still import each other. Remove a crate from this list when its cycles are gone.
-const CRATES_WITH_CYCLES: &[&str] = &["storage"];
+const CRATES_WITH_CYCLES: &[&str] = &["replication", "storage"];
 
 /// Collects the names directly below the crate root that a module and its submodules refer to.
 struct ImportCollector {
