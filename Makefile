@@ -71,8 +71,8 @@ soak: test-deps rocksdb ## kills, partitions, moves and upgrades of real process
 
 bench: build ## beside VictoriaMetrics and Prometheus: load, queries, memory, restart (ARGS="--parts query --asks 25")
 	@scripts/install-deps.sh bench
-	cargo test --release --locked --package tricord-bench --bin tricord-bench
-	cargo build --release --locked --package tricord-bench
+	cargo test --release --locked --workspace --bin tricord-bench
+	cargo build --release --locked --workspace --bin tricord-bench
 	$(CARGO_TARGET_DIR)/release/tricord-bench --tricord $(TRICORD) --dir $(TRICORD_CACHE)/bench $(ARGS)
 
 bench-parts: rocksdb ## decoding, codecs, the head and selecting series, each alone (ARGS=head runs a part, ARGS=--quick all once)

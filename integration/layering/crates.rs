@@ -20,7 +20,7 @@ const SHARED: &[(&str, &[&str])] = &[
     ("rocks", &["files", "model"]),
     ("replication", &["model"]),
     ("fragment", &["model", "routing", "promql", "logql", "traceql"]),
-    ("wire", &["model", "routing"]),
+    ("wire", &["model"]),
     ("view", &["wire"]),
     ("runtime", &["model"]),
     ("telemetry", &["model", "runtime"]),
@@ -111,7 +111,7 @@ fn crates_depend_only_on_permitted_crates() {
         "cargo shows too few crates: {:?}",
         edges.keys()
     );
-    assert!(edges["querier"].contains("rocks"), "the edges are read wrongly: {edges:?}");
+    assert!(edges["storage"].contains("rocks"), "the edges are read wrongly: {edges:?}");
     assert_eq!(forbidden(&edges), Vec::<String>::new());
 }
 
