@@ -1,4 +1,5 @@
-//! Sets a `cfg` flag for each external fixture that exists, so that tests are reported as ignored if theirs is missing.
+//! Sets a `cfg` flag for each external fixture that exists, so that tests are reported as ignored if theirs
+//! is missing.
 
 #![allow(clippy::print_stdout, reason = "build scripts pass instructions to Cargo on stdout")]
 

@@ -1,4 +1,4 @@
-//! Data of every kind, and the queries whose answers must stay the same: after a restore, and with a newer build.
+//! A data set with every signal, and queries whose results must not change after a restore or an upgrade.
 
 mod logs;
 
@@ -12,12 +12,13 @@ use crate::faults::oracle::now_ms;
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
-/// Series of a name, spread over the shards.
+/// Enough series to cover all shards.
 const SERIES: u32 = 60;
-/// Bytes of text that does not compress in each series' labels.
+/// Bytes of incompressible text in the labels of each series.
 pub(crate) const NOISE: usize = 1_500;
 
-/// Settings by which data is kept so long, and that of the tenant `archive`, which has a class of its own, so long.
+/// Writes a configuration file with the default `retention` and a separate retention class for the tenant
+/// `archive`.
 pub(crate) fn settings(file: &Path, keep: &str, keep_archive: &str) -> Result<()> {
     let text = format!(
         "retention: {keep}\nretention_classes: {{long: {keep_archive}}}\ningester:\n  limits:\n    tenants:\n      archive:\n        \
@@ -26,10 +27,10 @@ pub(crate) fn settings(file: &Path, keep: &str, keep_archive: &str) -> Result<()
     Ok(std::fs::write(file, text)?)
 }
 
-/// What was written when.
+/// A data set that was written to a server. All its timestamps are relative to `time_ms`.
 pub(crate) struct Data {
     pub(crate) at_ms: i64,
-    /// Whether there are log records: builds of format 4 and older knew none.
+    /// Whether the data includes log records. Versions with storage format 4 or older do not support logs.
     pub(crate) has_logs: bool,
 }
 
@@ -44,7 +45,7 @@ fn load(name: &str, at_ms: i64, noisy: usize) -> Vec<RemoteSeries> {
     (0..SERIES).map(one).collect()
 }
 
-/// Text that does not compress well.
+/// Returns pseudo-random text that compresses poorly.
 fn noise(seed: u32, bytes: usize) -> String {
     let mut state = u64::from(seed) + 1;
     let mut next = || {
@@ -62,8 +63,8 @@ fn attributes(instance: &str) -> Value {
 }
 
 impl Data {
-    /// Writes it: a part into windows that are over, a part that is flushed, a part that is in the log alone. With so many
-    /// bytes of noise in each series it has some size.
+    /// Writes the data set, so that some data is in past windows, some is flushed, and some is only in the
+    /// WAL. `noise_bytes` pads each series to increase the size of the data.
     pub(crate) async fn write(writer: &Client, asker: &Client, noisy: usize) -> Result<Self> {
         let at_ms = now_ms() - 60_000;
         let data = Self { at_ms, has_logs: true };
@@ -83,10 +84,10 @@ impl Data {
         delete(asker, "gone").await?;
         logs::delete(asker, "{app=\"gone\"}").await?;
         asker.post("/api/v1/admin/flush", &[], "").await?.success()?;
-        // Its samples lie in files, and a tombstone hides them.
+        // These samples are already flushed, so a tombstone hides them.
         delete(asker, "later{instance=~\"host-1.*\"}").await?;
         logs::delete(asker, "{app=\"later\"} |= \"card 1\"").await?;
-        // Among them are records of the same times as those in files.
+        // Some of these records have the same timestamps as flushed records.
         logs::push(writer, "shop", at_ms + 2, noisy).await?;
         writer.remote_write(&load("gone", at_ms + 10_000, noisy)[..7]).await?;
         writer.remote_write(&load("load", at_ms + 20_000, noisy)).await?;
@@ -94,7 +95,7 @@ impl Data {
         Ok(data)
     }
 
-    /// A histogram with exemplars, a counter of increments, a trace, and log records of that.
+    /// Writes a histogram with exemplars, a delta counter, and a trace with its log records.
     async fn otlp(&self, writer: &Client, instance: &str) -> Result<()> {
         let at_ns = |ms: i64| ((self.at_ms + ms) * 1_000_000).to_string();
         let trace: String = format!("{:032x}", instance.bytes().map(u128::from).sum::<u128>() + 0xabc);
@@ -136,7 +137,7 @@ impl Data {
         Ok(())
     }
 
-    /// The answers to all queries, by query.
+    /// Runs all queries and returns each query's name and result.
     pub(crate) async fn answers(&self, client: &Client) -> Result<Vec<(String, Value)>> {
         let time = |ms: i64| ((self.at_ms + ms) as f64 / 1e3).to_string();
         let (start, end) = (time(30_000 - 6 * HOUR_MS), time(30_000));
@@ -205,7 +206,7 @@ impl Data {
         Ok(answers)
     }
 
-    /// Whether a system answers as another one did.
+    /// Checks that all queries return the `expected` results.
     pub(crate) async fn check(&self, client: &Client, expected: &[(String, Value)]) -> Result<()> {
         let found = self.answers(client).await?;
         for ((query, before), (_, after)) in expected.iter().zip(&found) {

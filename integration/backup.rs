@@ -1,4 +1,5 @@
-//! Backups of clusters and of single processes: what comes back is what was there, and only whole backups come back.
+//! Backup and restore of clusters and single processes. A restore reproduces the original data, and rejects
+//! incomplete or corrupt backups.
 
 mod incremental;
 mod legacy_format;
@@ -22,7 +23,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
 const ADMIN: &str = "--proxy-enable-admin-api=true";
 
-/// `tricord cluster …`, to be run to its end.
+/// Builds the command `tricord cluster NAME FLAG DIR`.
 fn command(name: &str, metadata: &str, flag: &str, dir: &Path, flags: &[&str]) -> Command {
     let mut command = Command::new(BINARY);
     command.args(["cluster", name, flag]).arg(dir).arg(format!("--metadata={metadata}")).args(flags);
@@ -49,7 +50,7 @@ async fn restore(metadata: &str, dir: &Path) -> Result<String> {
     Ok(text(&output))
 }
 
-/// `tricord tenant …`.
+/// Runs `tricord tenant` and returns its output.
 async fn tenant(cluster: &LocalCluster, arguments: &[&str]) -> Result<String> {
     let mut command = Command::new(BINARY);
     command.arg("tenant").args(arguments).arg(format!("--metadata={}", cluster.metadata_addresses()));
@@ -58,14 +59,13 @@ async fn tenant(cluster: &LocalCluster, arguments: &[&str]) -> Result<String> {
     Ok(text(&output))
 }
 
-/// What a restore that must fail says.
+/// Runs a restore that must fail, and returns its output.
 async fn refused(metadata: &str, dir: &Path) -> Result<String> {
     let output = run(command("restore", metadata, "--from", dir, &[])).await?;
     ensure!(!output.status.success(), "it was restored: {}", text(&output));
     Ok(text(&output))
 }
 
-/// What lies in a directory, by name.
 fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(dir)?.collect::<std::io::Result<Vec<_>>>()?;
     let mut paths: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).collect();
@@ -73,12 +73,12 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// The folders of all backups in a place.
+/// Returns the directories of all backups in a location.
 fn folders(place: &Path) -> Result<Vec<PathBuf>> {
     Ok(entries(place)?.into_iter().filter(|path| path.is_dir()).collect())
 }
 
-/// The files of shards of all backups in a place.
+/// Returns the part files of all backups in a location.
 fn parts(place: &Path) -> Result<Vec<PathBuf>> {
     let mut parts = Vec::new();
     for folder in folders(place)? {
@@ -88,13 +88,11 @@ fn parts(place: &Path) -> Result<Vec<PathBuf>> {
     Ok(parts)
 }
 
-/// The manifest of the newest backup in a place.
 fn newest(place: &Path) -> Result<Value> {
     let text = std::fs::read(place.join("backup.json"))?;
     Ok(serde_json::from_slice::<Value>(&text)?["backup"].clone())
 }
 
-/// The files that a manifest names.
 fn files(manifest: &Value) -> Vec<&Value> {
     let copies = manifest["copies"].as_array().into_iter().flatten();
     copies.flat_map(|copy| copy["files"].as_array().into_iter().flatten()).collect()
@@ -119,7 +117,7 @@ async fn a_cluster_comes_back_on_other_nodes_as_it_was() -> Result<()> {
     tenant(&cluster, &["limits", "shop", "--max-series=70000"]).await?;
     tenant(&cluster, &["token", "ci", "--tenants=shop", "--rights=read"]).await?;
 
-    // One copy of each shard is enough, and the dead node's are not asked for.
+    // One replica per shard is enough, so the backup succeeds while a node is down.
     cluster.kill("querier-2").await?;
     let whole = dir.path().join("whole");
     let told = backup(&cluster.metadata_addresses(), &whole, &["--part-bytes=65536"]).await?;
@@ -137,7 +135,7 @@ async fn a_cluster_comes_back_on_other_nodes_as_it_was() -> Result<()> {
     cluster.kill_all().await?;
     drop(cluster);
 
-    // Two nodes, both of which must have everything before a write is taken.
+    // With two nodes and `min_insync` 2, both need all restored data before the cluster accepts writes.
     let mut other = LocalCluster::start(BINARY, &shape(2)).await?;
     let told = restore(&other.metadata_addresses(), &whole).await?;
     ensure!(told.contains("has the 8 shards"), "{told}");
@@ -156,7 +154,7 @@ async fn a_cluster_comes_back_on_other_nodes_as_it_was() -> Result<()> {
     other.kill_all().await?;
     other.restart_all().await?;
     eventually(LIMIT, || data.check(&asker, &expected)).await.context("after all were killed")?;
-    // Each has all of it.
+    // Each node has all the data.
     for node in ["querier-1", "querier-2"] {
         other.kill(node).await?;
         eventually(LIMIT, || data.check(&asker, &expected))
@@ -166,7 +164,7 @@ async fn a_cluster_comes_back_on_other_nodes_as_it_was() -> Result<()> {
     }
     other.kill_all().await?;
 
-    // A single process takes it as well.
+    // A single process can restore a cluster's backup too.
     let flags = ["--shards=8".to_owned(), ADMIN.to_owned(), format!("--config={}", config.display())];
     let single = Single::builder(BINARY).flags(flags).start().await?;
     restore(single.rpc(), &whole).await?;
@@ -186,11 +184,11 @@ async fn a_backup_that_is_damaged_or_not_whole_is_refused_before_anything_is_cha
     let expected = data.answers(&single.client()).await?;
     let whole = dir.path().join("whole");
     backup(single.rpc(), &whole, &[]).await?;
-    // What is there already may be wanted.
+    // A backup must not be written to a directory with unrelated files.
     let output = run(command("backup", single.rpc(), "--into", single.dir(), &[])).await?;
     ensure!(!output.status.success() && text(&output).contains("is not empty"), "{}", text(&output));
 
-    // A pace at which nodes would give up is none.
+    // A rate limit that is low enough to make data nodes time out is rejected.
     let none = dir.path().join("none");
     let output = run(command("backup", single.rpc(), "--into", &none, &["--max-bytes-per-s=131071"])).await?;
     ensure!(
@@ -200,7 +198,7 @@ async fn a_backup_that_is_damaged_or_not_whole_is_refused_before_anything_is_cha
     );
     ensure!(!none.exists());
 
-    // One that is killed on its way.
+    // Kill a backup before it finishes.
     let half = dir.path().join("half");
     let mut slow = command("backup", single.rpc(), "--into", &half, &["--max-bytes-per-s=131072"]);
     let mut slow = slow.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
@@ -229,7 +227,7 @@ async fn a_backup_that_is_damaged_or_not_whole_is_refused_before_anything_is_cha
         text(&checked)
     );
 
-    // A byte of a file, a file that is cut, one that is gone: each is named.
+    // The error names the file, whether it has a flipped bit, is truncated or is missing.
     let part = parts(&whole)?.pop().context("a file")?;
     let name = part.file_name().unwrap().to_string_lossy().into_owned();
     let good = std::fs::read(&part)?;
@@ -247,7 +245,7 @@ async fn a_backup_that_is_damaged_or_not_whole_is_refused_before_anything_is_cha
     }
     std::fs::write(&part, &good)?;
 
-    // The manifest: a number in it, and a version of later.
+    // A manifest with a future version or a modified value is rejected.
     let manifest = folders(&whole)?.pop().context("a backup")?.join("backup.json");
     let good = std::fs::read_to_string(&manifest)?;
     let mut later: Value = serde_json::from_str(&good)?;
@@ -271,7 +269,7 @@ async fn a_backup_that_is_damaged_or_not_whole_is_refused_before_anything_is_cha
     ensure!(told.contains("needs an empty cluster"), "{told}");
     data.check(&single.client(), &expected).await.context("it has what it had")?;
 
-    // All of that has left the empty one as it was.
+    // The rejected restores did not change the empty server.
     restore(metadata, &whole).await?;
     data.check(&empty.client(), &expected).await
 }

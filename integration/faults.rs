@@ -1,5 +1,7 @@
-//! Faults of real processes under load: what was acknowledged is kept, and the cluster heals by itself. A part of them
-//! runs with all tests; `make soak` runs the rest, for longer.
+//! Fault injection on real processes under load. Acknowledged writes must survive, and the cluster must
+//! recover automatically.
+//!
+//! The short tests run with `make test`, and the long ones with `make soak`.
 
 mod clocks;
 mod corruption;
@@ -27,19 +29,19 @@ use tricord_testkit::{Client, LocalCluster};
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// What a command of the binary prints; fails with what it complains of.
+/// Runs the binary and returns its stdout. If it fails, the error contains its stderr.
 pub(crate) async fn tricord(args: &[&str]) -> Result<String> {
     let output = tokio::process::Command::new(BINARY).args(args).output().await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// What `tricord cluster status --json` says.
+/// Returns the output of `tricord cluster status --json`.
 pub(crate) async fn status(metadata: &str) -> Result<serde_json::Value> {
     Ok(serde_json::from_str(&tricord(&["cluster", "status", "--json", "--metadata", metadata]).await?)?)
 }
 
-/// No shard counts on a node: it leads none, and none waits for it.
+/// Checks that `node` is not in the in-sync set of any shard, so that no write waits for it.
 async fn left_out(metadata: &str, node: u64) -> Result<()> {
     let status = status(metadata).await?;
     let shards = status["shards"].as_array().context("no shards")?;
@@ -52,7 +54,7 @@ async fn left_out(metadata: &str, node: u64) -> Result<()> {
     Ok(())
 }
 
-/// All shards have all their copies in sync and a primary, as metadata sees it.
+/// Checks that the metadata group reports a primary and a full in-sync set for every shard.
 pub(crate) async fn healthy(metadata: &str) -> Result<()> {
     let status = status(metadata).await?;
     let shards = status["shards"].as_array().context("no shards")?;
@@ -65,7 +67,7 @@ pub(crate) async fn healthy(metadata: &str) -> Result<()> {
     Ok(())
 }
 
-/// Ingester and proxy of a local cluster.
+/// Returns clients for the ingester and the proxy of a local cluster.
 fn faces(cluster: &LocalCluster) -> Result<(Client, Client)> {
     Ok((cluster.ingester()?, cluster.proxy()?))
 }

@@ -7,7 +7,7 @@ mod modules;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
 
-/// A directed graph: each crate or module with those that it imports.
+/// Maps each crate or module to the crates or modules that it imports.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
 /// Runs Cargo in the workspace and returns its output.

@@ -1,4 +1,4 @@
-//! Rules that Tricord evaluates itself: results, alerts on their way to an Alertmanager, and what is left after a kill.
+//! Tests of the ruler: recorded series, alert notifications and recovery after a kill.
 
 mod alertmanager;
 mod backfill;
@@ -22,14 +22,14 @@ use alertmanager::Alertmanager;
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Writes a file with rules; answers its path.
+/// Writes a file into `dir` and returns its path.
 fn write(dir: &Path, name: &str, text: &str) -> Result<PathBuf> {
     let path = dir.join(name);
     std::fs::write(&path, text)?;
     Ok(path)
 }
 
-/// The rule of that name, as the API tells it.
+/// Returns the rule with this name from the rules API.
 async fn rule(client: &Client, name: &str) -> Result<Value> {
     let groups = client.get("/api/v1/rules", &[("rule_name[]", name)]).await?.success()?.json()?;
     let rule = groups["data"]["groups"][0]["rules"][0].clone();
@@ -37,7 +37,7 @@ async fn rule(client: &Client, name: &str) -> Result<Value> {
     Ok(rule)
 }
 
-/// All samples of the last minutes, with their times in milliseconds.
+/// Returns the samples of the last ten minutes, sorted by their timestamps in milliseconds.
 async fn samples(client: &Client, selector: &str) -> Result<Vec<(i64, f64)>> {
     let data = client.api("/api/v1/query", &[("query", &format!("{selector}[10m]"))]).await?;
     let mut found = Vec::new();
@@ -84,7 +84,7 @@ async fn results_are_series_and_files_are_read_again() -> Result<()> {
         Ok(())
     })
     .await?;
-    // A rule sees what the one before it wrote in the same round.
+    // A rule sees the output of the previous rule in the same evaluation.
     let twice = samples(&client, "now:twice").await?;
     ensure!(!twice.is_empty(), "no results");
     for (time_ms, value) in twice {
@@ -93,7 +93,7 @@ async fn results_are_series_and_files_are_read_again() -> Result<()> {
     let shown = rule(&client, "now:twice").await?;
     ensure!(shown["health"] == "ok" && shown["query"] == "now:seconds * 2", "{shown}");
 
-    // What is broken changes nothing; then a new rule comes, and the old ones go on.
+    // An invalid file keeps the previous rules active. A valid file then adds a rule.
     let reload = "tricord_rule_files_last_reload_successful";
     std::fs::write(&file, "groups: [{name: chain, rules: [{record: a, expr: 'up('}]}]")?;
     eventually(LIMIT, || metric(&client, reload, "0")).await?;
@@ -128,7 +128,7 @@ groups:
     annotations: { summary: "{{ $value }} broken at {{ $externalLabels.site }}" }
 "#;
 
-/// The state of the one alert.
+/// Returns the state of the only alert, or `none`.
 async fn state(client: &Client) -> Result<String> {
     let alerts = client.get("/api/v1/alerts", &[]).await?.success()?.json()?;
     match alerts["data"]["alerts"].as_array().map(Vec::as_slice) {
@@ -171,7 +171,7 @@ async fn an_alert_lives_through_a_kill() -> Result<()> {
 
     client.import("broken 2\n").await?;
     becomes(&client, "pending").await?;
-    // It is pending when the process dies, and is not so anew after that.
+    // The process is killed while the alert is pending. The restart must not reset its `for` timer.
     tricord.kill().await?;
     tricord.restart().await?;
     becomes(&client, "firing").await?;
@@ -184,7 +184,7 @@ async fn an_alert_lives_through_a_kill() -> Result<()> {
     tricord.kill().await?;
     tricord.restart().await?;
 
-    // No round is missing, none has a second value, and the alert is one from its begin to its end.
+    // No evaluation is missing or duplicated, and the alert keeps its original start time.
     let from = Instant::now();
     eventually(LIMIT, || async {
         let rounds = samples(&client, "tricord_rule_group_completed").await?;
@@ -222,7 +222,7 @@ async fn groups_are_changed_over_http_and_files_stay() -> Result<()> {
         Single::builder(BINARY).flags([format!("--rule-files={}", rules.display())]).start().await?;
     let client = tricord.client();
     for (base, name) in [("/prometheus/config/v1/rules", "one"), ("/loki/api/v1/rules", "two")] {
-        // By this Grafana finds out whether it can offer to change them.
+        // Grafana sends this request to detect whether rules are editable.
         let probe = client.get(&format!("{base}/test/test"), &[]).await?;
         ensure!(probe.status == 404 && probe.text().contains("group does not exist"), "{}", probe.text());
 
@@ -238,7 +238,7 @@ async fn groups_are_changed_over_http_and_files_stay() -> Result<()> {
         .await?;
         let all = client.get(base, &[]).await?.success()?.text();
         ensure!(all.contains("by/hand:") && all.contains("rules.yaml:"), "{all}");
-        // Grafana refuses lists with fields that it does not know.
+        // Grafana rejects a listing with unknown fields.
         ensure!(!all.contains("language"), "{all}");
 
         for (namespace, group, status, why) in [
@@ -251,7 +251,7 @@ async fn groups_are_changed_over_http_and_files_stay() -> Result<()> {
             ensure!(refused.status == status && refused.text().contains(why), "{}", refused.text());
         }
     }
-    // They outlive a restart, as all that metadata keeps.
+    // The groups are stored in the metadata group, so they survive a restart.
     let mut tricord = tricord;
     tricord.kill().await?;
     tricord.restart().await?;
@@ -274,7 +274,7 @@ async fn another_proxy_goes_on_when_one_dies() -> Result<()> {
     let flags = vec!["--own-telemetry=false".to_owned(), format!("--rule-files={}", rules.display())];
     let mut cluster = LocalCluster::start(BINARY, &Shape { proxies: 2, flags, ..Shape::default() }).await?;
     let (first, second) = (cluster.proxy()?, Client::new(&cluster.member("proxy-2")?.http));
-    // Each tells the state of all, whoever evaluates them.
+    // Each proxy reports the state of all groups, including those that the other proxy evaluates.
     for proxy in [&first, &second] {
         eventually(LIMIT, || async {
             for name in names {

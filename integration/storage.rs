@@ -1,4 +1,4 @@
-//! Tests of stored data: deletes, retention, corruption and the formats of released builds.
+//! Tests of stored data: deletes, retention, corruption and the formats of released versions.
 
 mod check;
 mod deletes;

@@ -1,10 +1,10 @@
-//! Compiles the messages of remote read and the gRPC services for traces with protox, so that no `protoc` is needed.
+//! Compiles the remote read messages and the gRPC trace services with protox, so that `protoc` is not needed.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     let files = ["proto/remote_read.proto", "proto/tempo.proto", "proto/jaeger_storage.proto"];
     let descriptors = protox::compile(files, ["proto"])?;
-    // Filters come as JSON too.
+    // Jaeger filters also arrive as JSON, so their messages derive `Deserialize`.
     let mut builder = tonic_prost_build::configure()
         .message_attribute(
             ".jaeger.storage.v2.Expression",

@@ -1,4 +1,5 @@
-//! Tests that need the data of Jaeger's storage suite are ignored where it is missing, and say so.
+//! Sets `cfg(jaeger_fixtures)` if the fixtures of Jaeger's storage test suite are present. Without them, the
+//! tests that need them are reported as ignored.
 
 #![allow(clippy::print_stdout, reason = "build scripts speak to cargo so")]
 

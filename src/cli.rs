@@ -53,27 +53,28 @@ Then send something and ask for it:
   echo 'hello{from=\"me\"} 42' | curl --data-binary @- http://127.0.0.1:7300/api/v1/import/prometheus
   curl 'http://127.0.0.1:7300/api/v1/query?query=hello'";
 
-/// Metrics, traces and logs in one store: OTLP, Prometheus remote write and log shippers in, Grafana out
+/// Stores metrics, traces and logs from OTLP, Prometheus remote write and log shippers, and serves them to
+/// Grafana
 #[derive(Debug, Parser)]
 #[command(name = "tricord", version, after_help = EXAMPLES, disable_help_subcommand = true, max_term_width = 120)]
 pub(crate) struct Cli {
-    /// Without one, all roles run in one process.
+    /// The subcommand. If absent, all roles run in one process.
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
 }
 
-/// What `tricord` can do.
+/// The subcommands of `tricord`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Runs all roles in one process (the default)
     All(Parent),
-    /// Receives writes and sends them to the data nodes; keeps nothing
+    /// Runs a stateless ingester, which accepts writes and forwards them to the data nodes
     Ingester(Parent),
-    /// A data node: stores shards and runs query fragments
+    /// Runs a data node, which stores shards and executes query fragments
     Querier(Parent),
-    /// Answers queries: plans, asks the data nodes, merges; keeps nothing
+    /// Runs a stateless query proxy, which plans queries and merges the results from the data nodes
     Proxy(Parent),
-    /// A member of the metadata group: nodes and the shard map
+    /// Runs a member of the metadata group, which tracks the data nodes and the shard map
     Metadata(Parent),
     LocalCluster(local_cluster::Arguments),
     Cluster(cluster::Arguments),
@@ -88,14 +89,14 @@ pub(crate) enum Command {
     Generate(generate::Arguments),
     /// Prints the effective settings as YAML
     Config {
-        /// Print the page of the documentation that lists all settings instead
+        /// Print the configuration reference as Markdown instead
         #[arg(long, hide = true)]
         page: bool,
     },
 }
 
-// Set by `local-cluster` so that its child processes exit with it, even if it is killed. Not a doc comment: that would
-// become the help of the commands.
+// Set by `local-cluster` so that its child processes exit with it, even if it is killed. Not a doc comment:
+// that would become the help of the commands.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(crate) struct Parent {
     #[arg(long = "parent-pid", hide = true)]
@@ -106,7 +107,7 @@ pub(crate) struct Parent {
 // commands.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct TimeoutArguments {
-    /// How long to wait for the metadata group
+    /// Timeout for requests to the metadata group
     #[arg(long, visible_alias = "timeout-s", value_name = "DURATION", default_value = "30s", value_parser = seconds)]
     pub(crate) timeout: Duration,
 }
@@ -136,7 +137,8 @@ pub fn run() -> ExitCode {
 fn run_blocking(cli: Cli, overrides: &CliOverrides) -> Result<ExitCode> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start threads")?;
-    // Blocking tasks that outlive the shutdown, such as the scan of a cancelled query, must not keep the process alive.
+    // Blocking tasks that outlive the shutdown, such as the scan of a canceled query, must not keep the
+    // process alive.
     let result =
         runtime.block_on(dispatch(cli.command.unwrap_or(Command::All(Parent::default())), overrides));
     runtime.shutdown_timeout(Duration::from_secs(5));
@@ -233,7 +235,7 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
     read.map(Duration::from).map_err(|error| error.to_string())
 }
 
-/// Returns a parser for byte sizes that rejects values below `least`.
+/// Returns a parser for byte sizes that rejects values below `minimum`.
 pub(crate) fn at_least(least: ByteSize) -> impl Fn(&str) -> Result<ByteSize, String> + Clone {
     move |text| match text.parse::<ByteSize>() {
         Ok(size) if size >= least => Ok(size),

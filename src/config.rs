@@ -1,4 +1,4 @@
-//! Settings, and the configuration files that they name.
+//! Settings, and the configuration files that they reference.
 //!
 //! This module reads and validates. The `server` module applies the results to a running process and reloads
 //! files that change.

@@ -38,7 +38,8 @@ use self::process::Process;
 pub(crate) use self::role::Role;
 use crate::config::{AccessFile, LogRulesFile, Settings, TraceRulesFile, WebConfigFile, web_config};
 
-/// The listeners of a process. They are bound first, so that a port conflict is reported before the WAL replay.
+/// The listeners of a process. They are bound first, so that a port conflict is reported before the WAL
+/// replay.
 struct Sockets {
     http: TcpListener,
     rpc: Option<TcpListener>,
@@ -100,7 +101,8 @@ impl Sockets {
         Ok(())
     }
 
-    /// Returns the address that other processes use: the advertised host with the ports that were actually bound.
+    /// Returns the address that other processes use: the advertised host with the ports that were actually
+    /// bound.
     fn address(&self, role: Role, settings: &Settings) -> Result<NodeAddress> {
         let http = self.http.local_addr()?;
         let listen = match &self.rpc {
@@ -218,8 +220,8 @@ async fn start(
     if matches!(role, Role::All | Role::Querier) {
         grpc = grpc.add_service(DataNodeServer::service(door.service()));
     }
-    // Serve RPCs now. Metadata members may wait for `cluster init`, and a data node may wait for a metadata group that is
-    // recovered from the node's shard map. Both need this listener to make progress.
+    // Serve RPCs now. Metadata members may wait for `cluster init`, and a data node may wait for a metadata
+    // group that is recovered from the node's shard map. Both need this listener to make progress.
     serve_rpc(process, rpc, grpc);
     let (mut local, mut replay_check) = (None, None);
     if matches!(role, Role::All | Role::Querier) {

@@ -44,7 +44,7 @@ pub struct BackupFinding {
     pub advice: String,
 }
 
-/// Returns whether `named` is a URL, or a directory with backups, including unfinished ones.
+/// Returns whether `target` is a URL, or a directory with backups, including unfinished ones.
 pub async fn is_backup(named: &Path) -> bool {
     if location::is_url(named) {
         return true;
@@ -67,8 +67,8 @@ struct CheckState {
     damaged: BTreeMap<String, (String, Vec<(String, u32)>)>,
 }
 
-/// Verifies the backup that `named` refers to, or all backups in it. Files shared by several backups are read
-/// once.
+/// Verifies `target`, which is either one backup or a location with several. Files that several backups share
+/// are read once.
 ///
 /// # Errors
 /// If there is no finished backup, or the manifest of the only backup is unusable.

@@ -2,10 +2,10 @@
 //! does not change.
 //!
 //! The stream is a sequence of items; see `docs/internals/format.md`. A generation of a window is immutable,
-//! so each generation starts a new chunk, as does each range of series rows and of WAL entries. Items that
-//! change with every backup (the shard's own row, manifest records, running totals) are collected into chunks
-//! that come first. The order of items is otherwise irrelevant, except that retention classes must precede
-//! windows and WAL entries must come last.
+//! so each generation starts a new chunk, as does each range of series rows and of WAL entries. Volatile
+//! items, which change with every backup (the shard's state row, manifest records, running totals), are
+//! collected into chunks that come first. The order of items is otherwise irrelevant, except that retention
+//! classes must precede windows and WAL entries must come last.
 
 use anyhow::{Context, Result};
 use tricord_model::codec::{CodecError, Reader, split_varint};
@@ -26,7 +26,7 @@ const GENERATION_BYTES: usize = 13;
 /// The key byte after the generation prefix that marks a manifest record.
 const MANIFEST_RECORD: u8 = 0;
 
-/// The items that may share a chunk.
+/// Items may share a chunk only if they are in the same group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Group {
     /// Items that change with every backup.
@@ -182,7 +182,8 @@ mod tests {
         let before = cut(&old, 1 << 20, 1_000);
         let after = cut(&new, 1 << 20, 777);
         let same = after.iter().filter(|piece| before.contains(piece)).count();
-        // The first series range and three windows are unchanged. The rows, the last range and the entry are new.
+        // The first series range and three windows are unchanged. The rows, the last range and the entry are
+        // new.
         assert_eq!((after.len(), same), (7, 4));
         // The chunks contain every item, in an order that a restore accepts.
         let mut pieces = cut(&new, 1 << 20, 4_096);

@@ -1,9 +1,10 @@
-//! Chooses one WAL position per shard at which a backup ends.
+//! Chooses the WAL position at which a backup ends for each shard.
 //!
-//! Shards are copied one after another, so their copies end at different times. Span metrics need more than that:
-//! a shard counts its spans and writes the counts to other shards. A backup that holds the counts but not the end
-//! of their period counts those spans twice after a restore, and the reverse loses counts. The backup therefore
-//! extends every copy with WAL entries up to the positions that all shards had at one moment.
+//! Shards are copied one after another, so their copies end at different times. Span metrics need a
+//! consistent cut, because a shard counts its spans and writes the counts to other shards. If a backup
+//! contains the counts but not the entry that ends their period, those spans are counted twice after a
+//! restore. In the opposite case, counts are lost. The backup therefore extends every copy with WAL entries,
+//! up to the positions that all shards had at one point in time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,9 +15,9 @@ use tricord_wire::proto::datanode as pb;
 
 use crate::node_status;
 
-/// A data node that takes longer to report its status is ignored.
+/// Timeout of a status request. A data node that exceeds it is ignored.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Attempts to find a moment at which no period ends, and the pause between them.
+/// Maximum number of attempts to read all positions while no span metrics period ends.
 const MAX_ATTEMPTS: usize = 20;
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -31,8 +32,9 @@ type ClusterProgress = BTreeMap<u32, ShardProgress>;
 
 /// Returns the committed position of every shard that a data node reports.
 ///
-/// Reading the positions is not atomic. They are consistent if no span metrics period ended while they were read,
-/// which the reads before and after establish. If periods end too often for that, the last positions are used.
+/// Reading the positions is not atomic. They are consistent if no span metrics period ended during the read,
+/// which one read before and one after verify. If all attempts fail, the positions of the last attempt are
+/// returned.
 pub(crate) async fn find(cluster: &Cluster) -> BTreeMap<u32, u64> {
     let mut point = ClusterProgress::new();
     for _ in 0..MAX_ATTEMPTS {

@@ -33,12 +33,12 @@ const MAX_PART_BYTES: ByteSize = ByteSize::mib(64);
 pub struct BackupOptions {
     /// Skip shards that no replica can supply, instead of failing.
     pub allow_partial: bool,
-    /// Afterwards delete all but this many of the cluster's backups. The newest backup with all shards is
-    /// always kept.
+    /// The number of the cluster's backups to retain after this one succeeds. The newest backup with all
+    /// shards is always retained.
     pub keep: Option<usize>,
     /// Rate limit for reading data, or 0 for none.
     pub max_bytes_per_s: u64,
-    /// Maximum size of a file before compression. Values above 64 MiB are lowered to that.
+    /// Maximum size of a file before compression. Values above 64 MiB are capped.
     pub part_bytes: ByteSize,
     /// Timeout for fetching rule groups from the metadata group. `None` omits them, for backups without a
     /// metadata group.
@@ -169,7 +169,8 @@ async fn rule_groups(
 }
 
 impl Job<'_> {
-    /// Returns the shard copies and the skipped shards, both sorted. Shards are skipped only if `allow_missing` is set.
+    /// Returns the shard copies and the skipped shards, both sorted. Shards are skipped only if
+    /// `allow_missing` is set.
     async fn copy_all(&self, shards: u32, allow_missing: bool) -> Result<(Vec<ShardBackup>, Vec<u32>)> {
         let copying = (0..shards).map(|shard| async move { (shard, self.copy(shard).await) });
         let mut copying = futures::stream::iter(copying).buffer_unordered(MAX_CONCURRENT_TRANSFERS);
@@ -242,7 +243,8 @@ impl Job<'_> {
         Ok(false)
     }
 
-    /// Copies a shard from any in-sync replica, with retries. The error lists each node's failure in the last attempt.
+    /// Copies a shard from any in-sync replica, with retries. The error lists each node's failure in the last
+    /// attempt.
     async fn copy(&self, shard: u32) -> Result<ShardBackup, CopyError> {
         let mut failed = Error::new(ErrorKind::Unavailable, "it has no in-sync replica that lives");
         for attempt in 0..MAX_ATTEMPTS {
@@ -330,8 +332,9 @@ impl Job<'_> {
     }
 }
 
-/// Returns the live in-sync replicas in order of preference. The source of the previous backup comes first, because other
-/// replicas store the same data in different files. The primary comes next, because it has the latest commit position.
+/// Returns the live in-sync replicas in order of preference. The source of the previous backup comes first,
+/// because other replicas store the same data in different files. The primary comes next, because it has the
+/// latest commit position.
 fn sources(map: &ShardMap, shard: u32, last: Option<NodeId>) -> Vec<NodeId> {
     let Some(config) = map.shard(ShardId(shard)) else { return Vec::new() };
     let mut nodes: Vec<NodeId> = config.in_sync.clone();

@@ -4,11 +4,11 @@
 //! directory or a prefix in object storage. [`restore_backup`] loads a backup into an empty cluster, and
 //! [`check_backups`] verifies backups without a cluster.
 //!
-//! A backup is a directory with checksummed files and a [`Manifest`], which is written last. Backups are
-//! incremental: a manifest may refer to files of earlier backups in the same location.
+//! A backup is a directory with checksummed files and a [`BackupManifest`], which is written last. Backups
+//! are incremental: a manifest may refer to files of earlier backups in the same location.
 //!
-//! This crate prints nothing. It passes progress and notices to the caller's [`Reporter`]. Its errors are
-//! `anyhow` chains, because callers only display them.
+//! This crate prints nothing. It passes progress reports and messages to the caller's [`ProgressReporter`].
+//! Its errors are `anyhow` chains, because callers only display them.
 
 mod check;
 mod chunker;

@@ -66,12 +66,14 @@ impl BackupLocation {
     /// configure object storage.
     ///
     /// # Errors
-    /// If the URL is not that of a supported object storage, or the variables for that storage are invalid.
+    /// If the URL is invalid, contains credentials or has an unsupported scheme, or if the variables are
+    /// invalid.
     pub fn open(named: &Path, variables: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Self> {
         let Some(text) = named.to_str().filter(|_| is_url(named)) else {
             return Ok(Self { shown: named.display().to_string(), backend: Backend::Dir(named.to_owned()) });
         };
-        // Keep credentials out of the error. This splits the raw text, because a slash in a secret breaks URL parsing.
+        // Keep credentials out of the error. This splits the raw text, because a slash in a secret breaks URL
+        // parsing.
         let hidden = text.split_once("://").map_or(text, |(_, rest)| rest.rsplit('@').next().unwrap_or(rest));
         let url: Url = text.parse().with_context(|| format!("…{hidden} is no URL"))?;
         ensure!(
@@ -129,7 +131,8 @@ impl BackupLocation {
         format!("{}/{name}", self.shown)
     }
 
-    /// Lists the names of the top-level files and directories. The list is empty if the location does not exist.
+    /// Lists the names of the top-level files and directories. The list is empty if the location does not
+    /// exist.
     pub(crate) async fn names(&self) -> Result<Vec<String>> {
         let listed = match &self.backend {
             Backend::Dir(dir) => {
@@ -149,7 +152,7 @@ impl BackupLocation {
         listed.with_context(|| format!("cannot look at {}", self.shown))
     }
 
-    /// Lists the files in the directory `folder`.
+    /// Lists the files in a subdirectory of the location.
     pub(crate) async fn files(&self, folder: &str) -> Result<Vec<ObjectInfo>> {
         let listed = match &self.backend {
             Backend::Dir(dir) => {
@@ -199,7 +202,7 @@ impl BackupLocation {
         }
     }
 
-    /// Reads a whole file, and fails if it is larger than `most` bytes. Returns `None` if it does not exist.
+    /// Reads an entire file, and fails if it is larger than `max_bytes`. Returns `None` if it does not exist.
     pub(crate) async fn read_all(&self, name: &str, most: u64) -> Result<Option<Vec<u8>>> {
         let shown = self.shown_file(name);
         let all = match &self.backend {
@@ -275,8 +278,8 @@ fn key(prefix: &Key, name: &str) -> Key {
     name.split('/').fold(prefix.clone(), |key, part| key.join(part))
 }
 
-/// Whether `object` is the empty object `prefix/`, which storage consoles create to represent a directory. The client
-/// removes the trailing slash from its key.
+/// Whether `object` is the empty object `prefix/`, which storage consoles create to represent a directory.
+/// The client removes the trailing slash from its key.
 fn is_directory_marker(object: &ObjectMeta, prefix: &Key) -> bool {
     object.location == *prefix
 }

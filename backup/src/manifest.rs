@@ -68,7 +68,8 @@ pub(crate) struct StoredRuleGroup {
     pub(crate) text: String,
 }
 
-/// The copy of one shard. Concatenating the content of its files gives the stream in `docs/internals/format.md`.
+/// The copy of one shard. Concatenating the content of its files gives the stream in
+/// `docs/internals/format.md`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ShardBackup {
     pub(crate) shard: u32,
@@ -171,7 +172,7 @@ impl Manifest {
         self.copies.len()
     }
 
-    /// Returns the total size of its files.
+    /// Returns the total size of the backup's files in bytes.
     pub fn bytes(&self) -> u64 {
         self.distinct().map(|file| file.bytes).sum()
     }
@@ -198,8 +199,8 @@ impl Manifest {
         if name.is_empty() { FILE.to_owned() } else { format!("{name}/{FILE}") }
     }
 
-    /// Writes the manifest to the backup's directory, which commits the backup. Then replaces the top-level manifest, which
-    /// describes the newest backup.
+    /// Writes the manifest to the backup's directory, which commits the backup. Then replaces the top-level
+    /// manifest, which describes the newest backup.
     pub(crate) async fn write(&self, location: &BackupLocation) -> Result<()> {
         let backup = serde_json::to_value(self)?;
         let envelope =

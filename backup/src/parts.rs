@@ -23,13 +23,14 @@ use crate::location::{BackupLocation, CHUNK_BYTES};
 use crate::manifest::{Content, PartFile, ShardBackup, part_name};
 use crate::progress::Progress;
 
-/// Shards that are copied, or files that are verified, concurrently. Each needs a few MiB of memory.
+/// Maximum number of concurrent shard transfers or file verifications. Each needs a few MiB of memory.
 pub(crate) const MAX_CONCURRENT_TRANSFERS: usize = 4;
-/// Attempts to transfer a shard while its replicas change, and the delay between them.
+/// Maximum number of attempts to transfer a shard. Retries cover changes of its replicas.
 pub(crate) const MAX_ATTEMPTS: usize = 20;
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(500);
 const READ_AHEAD_CHUNKS: usize = 4;
-/// Interval of empty chunks while a read is retried. A data node aborts a restore after a minute without a chunk.
+/// Interval of empty chunks while a read is retried. A data node aborts a restore after a minute without a
+/// chunk.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The zstd level. Data blocks are already compressed, but keys and labels are not.
 const LEVEL: i32 = 1;
@@ -50,7 +51,8 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// Creates a writer for the backup `name`. The files in `known` must exist until the backup is finished.
+    /// Creates a writer for the backup `backup_name`. The files in `reusable` must exist until the backup is
+    /// finished.
     pub(crate) fn new(location: BackupLocation, name: String, known: HashMap<String, PartFile>) -> Self {
         Self { location, name, known: Mutex::new(known), number: AtomicU64::new(0) }
     }
@@ -115,8 +117,8 @@ impl<'a> ShardWriter<'a> {
     }
 }
 
-/// Reads a part file and passes its uncompressed data to `take`, until `take` returns false. Fails if the size or the
-/// checksum differs from the manifest.
+/// Reads a part file and passes its uncompressed data to `on_data`, until `on_data` returns false. Fails if
+/// the size or the checksum differs from the manifest.
 async fn read_part<F: Future<Output = bool>>(
     location: &BackupLocation,
     part: &PartFile,
@@ -175,8 +177,8 @@ pub(crate) async fn verify(location: &BackupLocation, part: &PartFile, progress:
     .await
 }
 
-/// Streams a shard to a data node, with `header` in the first chunk. The final chunk is sent only after all files have
-/// passed verification. Otherwise the returned task yields the error.
+/// Streams a shard to a data node, with `header` in the first chunk. The final chunk is sent only after all
+/// files have passed verification. Otherwise the returned task yields the error.
 pub(crate) fn read(
     location: BackupLocation,
     copy: ShardBackup,

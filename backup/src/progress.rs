@@ -1,4 +1,4 @@
-//! Progress reports and notices of long operations.
+//! Progress reports and messages of long-running operations.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -26,17 +26,17 @@ pub enum Event {
 pub struct ProgressReport {
     /// The running phase.
     pub phase: Phase,
-    /// Shards that have completed the phase.
+    /// The number of shards that have completed the phase.
     pub shards: u64,
-    /// All shards of the phase.
+    /// The number of shards that the phase processes.
     pub total_shards: usize,
     /// Uncompressed bytes processed.
     pub bytes: u64,
-    /// All uncompressed bytes of the phase, if known.
+    /// The number of uncompressed bytes that the phase processes, if known.
     pub total_bytes: Option<u64>,
 }
 
-/// A long step of an operation.
+/// A long-running step of a backup, check or restore.
 #[derive(Clone, Copy, Debug)]
 pub enum Phase {
     /// A backup copies shards from data nodes.

@@ -1,9 +1,10 @@
-//! The backups of a location, one directory each, and how concurrent processes share them without locks.
+//! Manages the backups in a location, one directory each. Concurrent processes share a location without
+//! locks.
 //!
-//! A backup reuses files of earlier backups, which must not be deleted meanwhile. A process therefore writes
-//! an in-progress marker to its directory before it lists the location, and renews the marker until its
-//! manifest is written. Cleanup first deletes manifests, then looks for markers, and deletes no other file if
-//! it finds one. A backup writes only to its own directory, whose name is unique.
+//! A backup reuses files of earlier backups, which must not be deleted while it runs. A process therefore
+//! writes an in-progress marker to its directory before it lists the location, and renews the marker until
+//! its manifest is written. Cleanup first deletes manifests, then checks for markers of other processes, and
+//! deletes no other file if it finds one. A backup writes only to its own directory, whose name is unique.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, SystemTime};
@@ -20,8 +21,9 @@ use crate::manifest_cache::ManifestCache;
 
 /// The file name of an [`InProgressMarker`].
 const MARKER: &str = "running";
-/// The renewal interval of a marker, and the age at which its process is presumed dead.
+/// Interval between renewals of a marker.
 const RENEW_EVERY: Duration = Duration::from_secs(60);
+/// The age at which a marker expires, because its process is presumed dead.
 const DEAD_AFTER: Duration = Duration::from_secs(3_600);
 /// Directories that a file system creates in its root. A location with only these counts as empty.
 const NO_CONTENT: [&str; 1] = ["lost+found"];
@@ -44,7 +46,8 @@ impl BackupDirectory {
         self.file(manifest::FILE).is_some()
     }
 
-    /// Returns whether it has the marker of a process that writes or reads backups, or that was interrupted.
+    /// Returns whether the directory has an in-progress marker. The process that wrote it is either still
+    /// running or was interrupted.
     pub fn is_in_progress(&self) -> bool {
         self.file(MARKER).is_some()
     }
@@ -77,11 +80,12 @@ pub async fn newest_backup_time(
     Ok(None)
 }
 
-/// Returns the backup whose directory is `named`, or the newest backup if `named` is a location.
+/// Returns the backup whose directory is `target`, or the newest backup if `target` is a location.
 ///
 /// # Errors
-/// If there is no backup, its manifest is unusable, or the location has backups of several clusters. After a data loss, the
-/// newest backup could be that of the empty replacement cluster.
+/// If there is no backup, its manifest is unusable, or the location has backups of several clusters. In the
+/// last case the user must choose, because after a data loss the newest backup could belong to the empty
+/// replacement cluster.
 pub(crate) async fn find(named: &BackupLocation) -> Result<(BackupLocation, Manifest)> {
     let (location, names) = named_by(named).await?;
     let manifest = Manifest::read(&location, names.last().map_or("", String::as_str)).await?;
@@ -103,18 +107,18 @@ pub(crate) async fn find(named: &BackupLocation) -> Result<(BackupLocation, Mani
     Ok((location, manifest))
 }
 
-/// Runs `work` while a marker keeps other processes from deleting files of the backups in `named`.
+/// Runs `work` while a marker keeps other processes from deleting files of the backups in `target`.
 pub(crate) async fn with_files_pinned<T>(named: &BackupLocation, work: impl Future<Output = T>) -> T {
     let marker = pin_files(named).await;
     let done = work.await;
     if let Some(marker) = marker {
-        // If this fails, the marker expires after `DEAD_AFTER`.
+        // If this fails, the marker expires after `MARKER_TTL`.
         let _ = marker.end().await;
     }
     done
 }
 
-/// Sets a marker that protects the files of the backups in `named`. Returns `None` if the location is not
+/// Writes a marker that protects the files of the backups in `target`. Returns `None` if the location is not
 /// writable, in which case the files are unprotected.
 async fn pin_files(named: &BackupLocation) -> Option<InProgressMarker> {
     let (location, names) = named_by(named).await.ok()?;
@@ -124,8 +128,9 @@ async fn pin_files(named: &BackupLocation) -> Option<InProgressMarker> {
     InProgressMarker::set(&location, &manifest::new_name(jiff::Timestamp::now())).await.ok()
 }
 
-/// Resolves `named` to a location and the names of its finished backups, oldest first. If `named` is a backup directory,
-/// only that backup is returned. If there are none, the single empty name refers to a possible backup in the legacy layout.
+/// Resolves `target` to a location and the names of its finished backups, oldest first. If `target` is a
+/// backup directory, only that backup is returned. If there are no backups, the result is a single empty
+/// name, which refers to a possible backup in the legacy layout.
 pub(crate) async fn named_by(named: &BackupLocation) -> Result<(BackupLocation, Vec<String>)> {
     if let Some((parent, name)) = named.parent().filter(|(_, name)| manifest::is_name(name)) {
         return Ok((parent, vec![name]));
@@ -138,7 +143,8 @@ pub(crate) async fn named_by(named: &BackupLocation) -> Result<(BackupLocation, 
     Ok((named.clone(), names))
 }
 
-/// Rejects a non-empty location that is not a backup repository. It may hold unrelated files or a legacy backup.
+/// Rejects a non-empty location that is not a backup repository. It may hold unrelated files or a legacy
+/// backup.
 pub(crate) async fn check_usable(location: &BackupLocation) -> Result<()> {
     let names = location.names().await?;
     let mut is_used = names.iter().any(|name| manifest::is_name(name));
@@ -164,7 +170,8 @@ pub(crate) struct InProgressMarker {
 }
 
 impl InProgressMarker {
-    /// Writes a marker to the directory `name`. The caller must do this before it looks for reusable files.
+    /// Writes a marker to the directory `name`. The caller must do this before it searches for reusable
+    /// files.
     pub(crate) async fn set(location: &BackupLocation, name: &str) -> Result<Self> {
         let file = format!("{name}/{MARKER}");
         let text = Bytes::from_static(b"backups are being written or read here\n");
@@ -183,7 +190,8 @@ impl InProgressMarker {
         Ok(Self { location: location.clone(), name: name.to_owned(), renewing, renewed, stop })
     }
 
-    /// Fails if the marker is close to expiring or has expired, for example because the machine was suspended.
+    /// Fails if the marker is close to expiring or has expired, for example because the machine was
+    /// suspended.
     pub(crate) fn check(&self) -> Result<()> {
         let since = self.renewed.borrow().elapsed().unwrap_or_default();
         ensure!(
@@ -216,7 +224,8 @@ pub(crate) async fn abandon(location: &BackupLocation, name: &str) -> Result<()>
 pub(crate) struct ReusableFiles {
     /// Files by the SHA-256 of their uncompressed content.
     pub(crate) files: HashMap<String, PartFile>,
-    /// The source node of each shard's latest copy. Other replicas divide the same data into different generations.
+    /// The source node of each shard's latest copy. Other replicas divide the same data into different
+    /// generations.
     pub(crate) nodes: HashMap<u32, u64>,
 }
 
@@ -256,8 +265,8 @@ struct RetentionCandidate {
     is_complete: bool,
 }
 
-/// Returns the expired backups among `backups`, which belong to one cluster and are sorted oldest first. The last `keep`
-/// backups and the newest backup with all shards never expire.
+/// Returns the expired backups among `backups`, which belong to one cluster and are sorted oldest first. The
+/// last `keep` backups and the newest backup with all shards never expire.
 fn past(backups: &[RetentionCandidate], keep: usize) -> BTreeSet<&str> {
     let last_complete = backups.iter().rposition(|backup| backup.is_complete);
     let old = backups.iter().enumerate().take(backups.len().saturating_sub(keep.max(1)));
@@ -289,14 +298,15 @@ pub(crate) async fn clean_up(
         remaining.insert(folder.name.clone(), manifest);
     }
     let mut past = keep.map(|keep| past(&backups, keep)).unwrap_or_default();
-    // Never delete this process's own backup. If another process has finished a newer one, its cleanup decides.
+    // Never delete this process's own backup. If another process has finished a newer one, its cleanup
+    // decides.
     past.remove(marker.name.as_str());
     for name in &past {
         location.remove(&Manifest::file_of(name)).await?;
         remaining.remove(*name);
     }
-    // The order matters: check markers, then list new manifests. A process that read one of the deleted manifests either
-    // still has its marker or has already written its own manifest.
+    // The order matters: check markers, then list new manifests. A process that read one of the deleted
+    // manifests either still has its marker or has already written its own manifest.
     if is_anybody_else_there(&list_backups(location).await?, &marker.name) {
         return Ok(past.len());
     }
@@ -321,8 +331,8 @@ pub(crate) async fn clean_up(
     Ok(past.len())
 }
 
-/// Returns whether another process has an unexpired marker. The modification time of the caller's marker serves as the
-/// current time, so that only the storage system's clock is used.
+/// Returns whether another process has an unexpired marker. The modification time of the caller's marker
+/// serves as the current time, so that only the storage system's clock is used.
 fn is_anybody_else_there(folders: &[BackupDirectory], own: &str) -> bool {
     let marks: Vec<(&str, Duration)> = folders
         .iter()

@@ -44,8 +44,8 @@ struct Job<'a> {
     reporter: Reporter,
 }
 
-/// Restores the backup that `from` names, or the newest backup in it. Calling it again resumes an interrupted
-/// restore.
+/// Restores the backup `from`, or the newest backup if `from` is a location. Calling this function again
+/// resumes an interrupted restore.
 ///
 /// Returns the manifest, without the shards that were skipped.
 pub async fn restore_backup(
@@ -125,7 +125,8 @@ impl Job<'_> {
     /// Enters the restoring state, then checks that no client write arrived since the first check.
     async fn begin(&self) -> Result<()> {
         let is_supported = |map: &ShardMap| map.format_level >= RestoreState::FORMAT_LEVEL;
-        // A new cluster raises its format level within seconds. Otherwise metadata names the outdated processes.
+        // A new cluster raises its format level within seconds. If it does not, the next call fails with an
+        // error that lists the outdated processes.
         let _ = self.cluster.wait_for(self.timeout, is_supported).await;
         self.cluster.set_restoring(&self.manifest.name, true, self.timeout).await?;
         let checked = self.wait_for_state(true).await.and_then(|statuses| self.check_nodes(&statuses));

@@ -1,8 +1,9 @@
-//! Retries of object storage requests, so that a short outage or a stalled connection does not abort a backup or a
-//! restore.
+//! Retries object storage requests, so that a short outage or a stalled connection does not abort a backup or
+//! a restore.
 //!
-//! The storage client has retries of its own, but they end after a few seconds, are silent, and skip deletes that time
-//! out and listings that break off. All requests of a backup are idempotent, so [`Retrier`] repeats them as a whole.
+//! The storage client has built-in retries, but they stop after a few seconds, are not logged, and do not
+//! cover deletes that time out or listings that are interrupted. All requests of a backup are idempotent, so
+//! [`RequestRetrier`] repeats the entire request.
 
 use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,23 +13,26 @@ use backon::{BackoffBuilder, ExponentialBuilder};
 use object_store::client::HttpError;
 use tokio::time::{sleep, timeout};
 
-/// A request is retried for this long after its first failure. Data nodes wait 10 minutes for a backup to continue.
+/// Maximum time to retry a request after its first failure. It is shorter than the 10 minutes that data nodes
+/// wait for a stalled backup.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 const MIN_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(15);
 /// Timeout of the first attempt, without the time to transfer the data. It doubles whenever it expires.
 const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
-/// The transfer rate that the first attempt allows for.
+/// The transfer rate that the timeout of the first attempt assumes.
 const MIN_BYTES_PER_S: u64 = 128 << 10;
-/// The size that the first attempt allows for at most, because readers may know only a generous upper bound.
+/// Cap on the transfer size that the timeout of the first attempt assumes, because readers may know only a
+/// generous upper limit.
 const MAX_EXPECTED_BYTES: u64 = 8 << 20;
 
-/// Repeats the requests to one object store after transient errors.
+/// Retries the requests to one object store after transient errors.
 #[derive(Debug)]
 pub(crate) struct Retrier {
     retry_timeout: Duration,
-    /// Set when a request has exhausted its retries, cleared by the next success. Meanwhile requests get one attempt, so
-    /// that a lasting outage does not cost the retry timeout again for each remaining file.
+    /// Set when a request has exhausted its retries, and cleared by the next success. While it is set, each
+    /// request gets one attempt, so that a long outage does not cost the full retry timeout for each
+    /// remaining file.
     is_exhausted: AtomicBool,
 }
 
@@ -39,8 +43,8 @@ impl Default for Retrier {
 }
 
 impl Retrier {
-    /// Runs `request` until it succeeds, fails permanently or has exhausted its retries. It transfers at most `bytes` of
-    /// file data. `url` names its target in the log.
+    /// Runs `request` until it succeeds, fails permanently or has exhausted its retries. `bytes` is the
+    /// maximum amount of file data that it transfers, and `url` identifies its target in log messages.
     pub(crate) async fn run<T, F>(
         &self,
         url: &str,
@@ -83,11 +87,11 @@ impl Retrier {
     }
 }
 
-/// Whether a retry can succeed: after network errors, server errors and throttling, but not after errors in the request
-/// or its credentials.
+/// Whether a retry can succeed: after network errors, server errors and throttling, but not after errors in
+/// the request or its credentials.
 fn is_transient(error: &object_store::Error) -> bool {
-    // The client exposes the HTTP status and S3's error code only in its message. S3 sends `RequestTimeout` with status
-    // 400, and the other two codes also with status 200.
+    // The client exposes the HTTP status and S3's error code only in its message. S3 sends `RequestTimeout`
+    // with status 400, and the other two codes also with status 200.
     const MARKERS: [&str; 9] = [
         "status code: 408",
         "status code: 429",
@@ -127,7 +131,8 @@ mod tests {
         object_store::Error::Generic { store: "S3", source: "status code: 403 Forbidden".into() }
     }
 
-    /// Runs a request that fails `failures` times, and returns whether it succeeded and the number of attempts.
+    /// Runs a request that fails `failures` times, and returns whether it succeeded and the number of
+    /// attempts.
     async fn run(retrier: &Retrier, failures: u32, error: fn() -> object_store::Error) -> (bool, u32) {
         let attempts = Cell::new(0);
         let request = || {

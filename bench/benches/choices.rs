@@ -1,6 +1,7 @@
-//! What two decisions of the storage rest on: which log takes entries, and in which order series fill blocks.
+//! Measures the alternatives for two storage design decisions: the WAL implementation, and the order of
+//! series in blocks.
 //!
-//! `make bench-choices` prints both tables; docs/internals/decisions.md quotes one run.
+//! `make bench-choices` prints both tables. docs/internals/decisions.md quotes one run.
 
 #![expect(clippy::print_stdout, reason = "tables for people are what this is for")]
 #![expect(clippy::expect_used, reason = "a fresh directory that fails ends the benchmark")]
@@ -25,11 +26,11 @@ fn main() {
     layouts();
 }
 
-/// Bytes of an entry: about what a request of 2,000 samples leaves for its shards.
+/// Entry size: approximately the encoded size of a request with 2,000 samples.
 const ENTRY_BYTES: usize = 24 << 10;
 const ENTRIES: u64 = 4000;
 
-/// Processor time of this process so far.
+/// Returns the CPU time that this process has used.
 fn cpu() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
@@ -61,7 +62,7 @@ fn logs() {
     }
 }
 
-/// Takes entries and does nothing.
+/// Discards all WAL entries.
 struct Nowhere;
 
 impl Sink for Nowhere {
@@ -70,7 +71,7 @@ impl Sink for Nowhere {
     }
 }
 
-/// A log as the store has it, with a sync before each answer.
+/// Opens a WAL that syncs every append before acknowledging it, as the store does.
 fn open_log(dir: &Path) -> Log {
     let config = LogConfig { dir: dir.to_owned(), fsync: FsyncMode::Always, segment_bytes: 64 << 20 };
     let opened = Opened::open(config, Arc::new(RealFiles)).expect("a directory");
@@ -99,11 +100,11 @@ fn measure(name: &str, writers: u32, append: &(dyn Fn(u32, u64) + Sync)) {
     println!("| {name} | {writers} | {rate:.0} | {wait:.0?} | {:.0?} |", used / ENTRIES as u32);
 }
 
-/// Targets of a shard, and metrics of each.
 const TARGETS: usize = 64;
 const METRICS: usize = 200;
 
-/// The samples of a metric of one target, as machines have them.
+/// Generates the values of one series. `metric` selects one of five patterns that are typical of host
+/// metrics.
 fn column(rng: &mut StdRng, metric: usize, samples: usize) -> Vec<f64> {
     let mut value = f64::from(rng.random_range(0..1_000_000_u32));
     let mut step = |rng: &mut StdRng| match metric % 5 {
@@ -154,7 +155,8 @@ fn layouts() {
     }
 }
 
-/// Columns of equal length as blocks with their numbers of columns, in the order given; `is_long` as in merged windows.
+/// Encodes columns of equal length in the given order, and returns each block with its column count.
+/// `is_compacted` selects the sliced layout of compacted windows.
 fn encode_blocks(columns: &[&[f64]], is_long: bool) -> Vec<(usize, Vec<u8>)> {
     let mut builder = if is_long { BlockBuilder::sliced() } else { BlockBuilder::default() };
     let mut blocks = Vec::new();
@@ -169,7 +171,7 @@ fn encode_blocks(columns: &[&[f64]], is_long: bool) -> Vec<(usize, Vec<u8>)> {
     blocks
 }
 
-/// Reads some columns of blocks, by their places in ascending order; answers how many blocks that took.
+/// Decodes the columns at `positions`, which must be ascending. Returns the number of blocks opened.
 fn read_blocks(
     blocks: &[(usize, Vec<u8>)],
     wanted: &[usize],
@@ -196,7 +198,8 @@ fn read_blocks(
     Ok(opened)
 }
 
-/// How long reading some columns takes, and how many blocks.
+/// Times reading the columns at `positions`, and formats the fastest of 20 runs with the number of blocks
+/// opened.
 fn read_time(blocks: &[(usize, Vec<u8>)], wanted: &[usize], times: &[i64]) -> String {
     let mut points = Points::default();
     let mut best = Duration::MAX;

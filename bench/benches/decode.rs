@@ -1,7 +1,7 @@
-//! Decoding bodies of 2,000 series with a sample each: remote write 1.0 and 2.0, of senders that are known and of new
-//! ones. Decompression is not part of the time.
+//! Benchmarks decoding of remote write 1.0 and 2.0 requests with 2,000 series of one sample each, both for
+//! cached and for new label sets. Decompression is not timed.
 //!
-//! `make bench-parts` runs all of it, `ARGS=--quick` hardly more than once each.
+//! Run it with `make bench-parts`. Add `ARGS=--quick` for a minimal number of iterations.
 
 #![expect(missing_docs, reason = "criterion_group makes a public function without documentation")]
 #![expect(clippy::expect_used, reason = "a body of this file that does not decode is a mistake in it")]
@@ -17,7 +17,8 @@ use tricord_testkit::{RemoteSeries, remote_write_body, remote_write_v2_body};
 const SERIES: usize = 2_000;
 const T_MS: i64 = 1_700_000_000_000;
 
-/// Counts what comes; one that `knows` its senders never asks for labels.
+/// Counts series and samples. With `is_cached`, every label cache lookup is a hit, so labels are never
+/// decoded.
 #[derive(Default)]
 struct Count {
     knows: bool,

@@ -1,6 +1,8 @@
-//! Decoding 5,000 log records in each of their protocols, without decompression and without what a data node is sent.
+//! Benchmarks decoding of 5,000 log records as OTLP, Loki JSON push and Elasticsearch bulk requests. Neither
+//! decompression nor encoding for the data nodes is timed.
 //!
-//! `make bench-parts` runs all of it, `ARGS=--quick` hardly more than once each.
+//! Run it with `cargo bench --profile release -p tricord-bench --bench decode_logs`. Add `-- --quick` for a
+//! minimal number of iterations.
 
 #![expect(missing_docs, reason = "criterion_group makes a public function without documentation")]
 #![expect(clippy::expect_used, reason = "a body of this file that does not decode is a mistake in it")]

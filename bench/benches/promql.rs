@@ -1,8 +1,9 @@
-//! The engine over series in memory: 1,000 and 100,000 of them, at one instant and over 1,000 steps.
+//! Benchmarks PromQL evaluation over 1,000 and 100,000 in-memory series, as instant queries and as range
+//! queries with 1,000 steps.
 //!
-//! `make bench-promql` runs all of it, which takes most of an hour; `make bench-promql ARGS=range/1000/` a part, and
-//! `ARGS=--quick` hardly more than once each. Reading is part of the time, as the engine is given samples of its own to
-//! hold; what a data node adds to that is not.
+//! `make bench-promql` runs all cases, which takes almost an hour. `ARGS=range/1000/` selects cases, and
+//! `ARGS=--quick` runs a minimal number of iterations. The times include copying the selected samples,
+//! because the evaluator takes ownership of them. They exclude the other work of a data node.
 
 #![expect(missing_docs, reason = "criterion_group makes a public function without documentation")]
 #![expect(clippy::expect_used, reason = "a query of this file that does not parse is a mistake in it")]
@@ -19,13 +20,13 @@ use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{Selection, Storage, StorageError};
 use tricord_promql::value::Grid;
 
-/// The first sample, and the distance of samples and steps, in milliseconds.
+/// Timestamp of the first sample.
 const START_MS: i64 = 1_700_000_000_000;
 const SCRAPE_MS: i64 = 60_000;
 const STEP_MS: i64 = 15_000;
 const STEPS: i64 = 1_000;
 
-/// Each runs over all series; `%` is their number of instances.
+/// Benchmark names and their queries. Each query selects all series of its metric.
 const QUERIES: [(&str, &str); 13] = [
     ("select", "requests_total"),
     ("rate", "rate(requests_total[5m])"),
@@ -42,7 +43,8 @@ const QUERIES: [(&str, &str); 13] = [
     ("histogram_quantile", "histogram_quantile(0.99, sum by (le, instance) (rate(latency_bucket[5m])))"),
 ];
 
-/// Series that all have the same few shapes.
+/// Counter and bucket series. To save memory, each series is an index into a small set of shared sample
+/// patterns.
 struct Fleet {
     counters: Vec<(Labels, usize)>,
     buckets: Vec<(Labels, usize)>,
@@ -67,7 +69,8 @@ impl Fleet {
             let mut value = 0.0;
             let samples = (0..samples).map(|n| {
                 let increase = f64::from(rng.random_range(0..1024_u32)) + 100.0 * shape as f64;
-                // A counter that is reset now and then; later shapes grow faster, as buckets with higher bounds do.
+                // A counter with occasional resets. Later patterns grow faster, like buckets with a higher
+                // `le`.
                 value = if rng.random_ratio(1, 128) { 0.0 } else { value + increase };
                 Sample::float(START_MS + n * SCRAPE_MS, value)
             });
@@ -107,7 +110,7 @@ fn bench(criterion: &mut Criterion, kind: &str, series: usize, grid: Grid) {
         let expr = parse(query, &ParserOptions::default()).expect("the queries of this file parse");
         let options = EvalOptions { max_samples: u64::MAX, ..EvalOptions::new(grid) };
         group.bench_with_input(BenchmarkId::from_parameter(name), &expr, |bencher, expr| {
-            // A refusal would be a very fast answer.
+            // Check the result, because a rejected query would look very fast.
             bencher.iter(|| {
                 black_box(evaluate(expr, grid, &fleet, &NoSources, &options))
                     .expect("the queries have answers")

@@ -1,6 +1,8 @@
-//! The store in parts: codecs of columns, timestamps and sets of series, writing into the head, and selecting series.
+//! Microbenchmarks of the storage engine: the codecs for values, timestamps and postings, writes to the head,
+//! and series selection.
 //!
-//! `make bench-parts` runs all of it; `ARGS=head` a part, and `ARGS=--quick` hardly more than once each.
+//! Run them with `make bench-parts`. `ARGS=head` selects cases, and `ARGS=--quick` runs a minimal number of
+//! iterations.
 
 #![expect(missing_docs, reason = "criterion_group makes a public function without documentation")]
 #![expect(clippy::expect_used, reason = "a store in a fresh directory that fails ends the benchmark")]
@@ -20,12 +22,12 @@ use tricord_model::{
 use tricord_storage::block::{floats, postings, times};
 use tricord_storage::{Entry, FsyncMode, Store, StoreConfig};
 
-/// The first sample, the distance of samples, both in milliseconds, and how many fill a window.
+/// Timestamp of the first sample, aligned to a 30-minute window.
 const START_MS: i64 = 1_700_000_000_000 / 1_800_000 * 1_800_000;
 const SCRAPE_MS: i64 = 15_000;
 const SAMPLES: usize = 120;
 
-/// Columns as scrapes bring them.
+/// Returns named value columns with patterns that are typical of scraped metrics.
 fn columns() -> [(&'static str, Vec<f64>); 5] {
     let mut rng = StdRng::seed_from_u64(1);
     let mut walk = |step: &mut dyn FnMut(&mut StdRng, f64) -> f64| {
@@ -104,7 +106,7 @@ fn sets_of_series(c: &mut Criterion) {
     }
 }
 
-/// A scrape of so many series, all at one time.
+/// Encodes the `n`-th scrape as a batch with one sample for each of `series` series.
 fn scrape(series: u32, n: i64) -> Vec<u8> {
     let of = |at: u32| {
         let instance = format!("10.0.{}.{}:9100", at / 25_600, at / 100 % 256);
@@ -121,10 +123,10 @@ fn scrape(series: u32, n: i64) -> Vec<u8> {
     Batch { series: (0..series).map(of).collect(), ..Batch::default() }.encode()
 }
 
-/// The one shard of the store.
+/// The store's only shard.
 const SHARD: ShardId = ShardId(0);
 
-/// A store of one shard, whose log is not waited for.
+/// Opens a store with one shard. Writes do not wait for the WAL to be synced.
 fn open(dir: &Path) -> Arc<Store> {
     let mut config = StoreConfig::new(dir);
     config.fsync = FsyncMode::Interval(60_000);
@@ -148,7 +150,7 @@ fn write(store: &Store, batch: &[u8]) {
     store.commit(SHARD, seq);
 }
 
-/// How many series satisfy the matchers.
+/// Returns the number of series that match `matchers`.
 fn count(store: &Arc<Store>, matchers: &[Matcher]) -> u64 {
     let reader = store.reader(&[SHARD], &Tenant::default(), i64::MIN);
     reader.estimate(&[matchers.to_vec()], i64::MIN, i64::MAX).expect("a sound index").series
@@ -171,7 +173,7 @@ fn head(c: &mut Criterion) {
         let dir = tempfile::tempdir().expect("a directory");
         let head = open(dir.path());
         let mut n = 0;
-        // A full window is written out now and then, as it would be.
+        // Flush after each full window, as a server would.
         let next = || {
             n += 1;
             if n % SAMPLES as i64 == 0 {

@@ -5,15 +5,17 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-/// The first line that a program prints for `--version`.
+/// Returns the first non-empty line that a binary prints for `--version`. `name` is the flag that sets the
+/// binary's path.
 ///
 /// # Errors
-/// When it cannot be run; `name` is that of its flag.
+/// Fails if the binary cannot be run.
 pub(crate) fn version(name: &str, program: &Path) -> Result<String> {
     let output = Command::new(program).arg("--version").output().with_context(|| {
         format!("cannot run {}: give its path with --{name}, or leave it out of --servers", program.display())
     })?;
-    // VictoriaMetrics prints it to standard error, and an empty line where its build was given no version.
+    // VictoriaMetrics prints its version to stderr, and prints an empty line if it was built without a
+    // version.
     let printed = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&printed);
     let line = text.lines().map(str::trim).find(|line| !line.is_empty()).filter(|_| output.status.success());

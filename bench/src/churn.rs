@@ -1,5 +1,5 @@
-//! A day in which every pod is renewed each hour, beside hosts that stay: what memory does over the hours, and whether
-//! queries over the hosts become slower.
+//! Part `churn`: simulates a day with stable hosts and with pods that are replaced every hour. Measures
+//! memory over time, and whether queries of the stable series slow down.
 
 use std::path::Path;
 
@@ -13,33 +13,33 @@ use crate::proc;
 use crate::queries::{self, Query};
 use crate::server::{Kind, Programs, Server};
 
-/// Hours, and scrapes in each of them.
+/// Length of the simulation.
 const HOURS: i64 = 24;
 const TICKS: i64 = 30;
-/// The hosts that stay.
+/// Hosts whose series stay the same all day.
 const QUIET: Scenario =
     Scenario { name: "churn", series: 20_000, ticks: HOURS * TICKS, interval_ms: 3_600_000 / TICKS };
-/// The pods beside them.
+/// Pods whose series are replaced every hour.
 const RENEWED: Renewed = Renewed { series: 20_000, life: TICKS, first: TICKS };
-/// Questions before those that count.
+/// Untimed runs of each query before the timed runs.
 const UNCOUNTED: usize = 2;
 
-/// A server behind an hour.
+/// A server's resource usage at the end of a simulated hour.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Hour {
     pub(crate) server: &'static str,
     pub(crate) kind: &'static str,
     pub(crate) hour: i64,
-    /// Distinct series so far.
+    /// Distinct series written since the start.
     pub(crate) series: usize,
-    /// Those that it holds in memory; only Tricord tells.
+    /// Series that the server holds in memory. Only Tricord reports this.
     pub(crate) series_in_memory: Option<u64>,
     pub(crate) cpu_s: f64,
     pub(crate) anonymous_bytes: u64,
     pub(crate) highest_memory_bytes: u64,
 }
 
-/// What a question over the last hour of the hosts took behind an hour.
+/// Timings of a query over the last hour of the stable series, taken at the end of `hour`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Quiet {
     pub(crate) query: &'static str,
@@ -50,15 +50,16 @@ pub(crate) struct Quiet {
     pub(crate) wall_ms: Vec<f64>,
 }
 
-/// How long the day is, in milliseconds.
+/// Returns the length of the simulated day.
 pub(crate) const fn span_ms() -> i64 {
     HOURS * 3_600_000
 }
 
-/// Writes the day to a fresh server. After each hour it is told to write out what it holds, as it would by the clock.
+/// Writes the day to a new server. Flushes the server after each simulated hour, as its own timer would in
+/// real time.
 ///
 /// # Errors
-/// When the server does not start, does not take a request, or does not answer.
+/// Fails if the server does not start, or if a write or query fails.
 pub(crate) async fn run(
     kind: Kind,
     programs: &Programs,
@@ -107,14 +108,14 @@ pub(crate) async fn run(
     Ok((hours, quiet))
 }
 
-/// How many series a server says that it holds.
+/// Reads the number of in-memory series from the server's metrics.
 async fn series_in_memory(server: &Server) -> Result<Option<u64>> {
     let metrics = server.client().get("/metrics", &[]).await?.success()?.text();
     let mut found = metrics.lines().filter_map(|line| line.strip_prefix("tricord_querier_series_in_memory "));
     Ok(found.next().and_then(|count| count.trim().parse().ok()))
 }
 
-/// Questions over the hour before a time.
+/// Returns the queries for the hour that ends at `end_ms`.
 fn questions(end_ms: i64) -> Vec<Query> {
     let (start, end) = (end_ms / 1000 - 3_600, end_ms / 1000 - 1);
     let query = |name, path, list: &[(&'static str, &str)]| {

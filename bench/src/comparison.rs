@@ -1,4 +1,5 @@
-//! A load that goes to Tricord and to peers by turns, then questions that all are asked: what that took.
+//! The shared driver of the log and trace benchmarks. It writes one load to Tricord and to each peer in turn,
+//! then times the same queries on all of them. A peer is another backend that Tricord is compared with.
 
 pub(crate) mod peer;
 pub(crate) mod report;
@@ -19,13 +20,15 @@ use self::result_digest::Said;
 use crate::proc;
 use crate::server::post;
 
-/// Questions before those that count.
+/// Untimed runs of each query before the timed runs.
 const UNCOUNTED: usize = 2;
-/// Questions in a row by which the processor's share of one is told: so many, or as many as fit into this time.
+/// CPU time per query is averaged over this many consecutive runs, or as many as fit in
+/// `MAX_CPU_RUNS_DURATION`.
 const IN_A_ROW: u32 = 20;
 const IN_A_ROW_FOR: Duration = Duration::from_secs(4);
 
-/// The servers of a part that are there, each with a folder of its own.
+/// The servers that a part compares, each with its own data directory. Servers whose binary is missing are
+/// skipped.
 #[derive(Debug)]
 pub(crate) struct Turns<'a> {
     recipes: Vec<Recipe>,
@@ -52,15 +55,16 @@ impl<'a> Turns<'a> {
         self.dir.join(format!("{}-{}", self.part, recipe.name.to_lowercase()))
     }
 
-    /// Writes everything to fresh servers, which leave their folders in order.
+    /// Writes the load to a new instance of each server, `rounds` times. The data of the last round stays on
+    /// disk, flushed and compacted.
     ///
     /// # Errors
-    /// When a server does not start, refuses the load or does not end.
+    /// Fails if a server does not start, rejects the load or does not shut down.
     pub(crate) async fn write(&self, load: &Load, rounds: usize) -> Result<Vec<Written>> {
         let mut all = Vec::new();
         for round in 0..rounds {
             let count = self.recipes.len();
-            // Whoever comes first is another one each time.
+            // Rotate the order, so that a different server goes first in each round.
             for recipe in self.recipes.iter().cycle().skip(round % count.max(1)).take(count) {
                 crate::wait_for_idle::wait_for_quiet().await;
                 let data = self.folder(recipe);
@@ -73,10 +77,10 @@ impl<'a> Turns<'a> {
         Ok(all)
     }
 
-    /// All servers on what was written.
+    /// Starts all servers on the data of the last round.
     ///
     /// # Errors
-    /// When one does not start.
+    /// Fails if a server does not start.
     pub(crate) async fn start_all(&self) -> Result<Vec<Peer>> {
         let mut servers = Vec::new();
         for recipe in &self.recipes {
@@ -86,10 +90,10 @@ impl<'a> Turns<'a> {
     }
 }
 
-/// Ends servers in order.
+/// Shuts down all servers.
 ///
 /// # Errors
-/// When one cannot be ended.
+/// Fails if a server can be neither terminated nor killed.
 pub(crate) async fn stop_all(servers: Vec<Peer>) -> Result<()> {
     for server in servers {
         server.end().await?;
@@ -97,18 +101,18 @@ pub(crate) async fn stop_all(servers: Vec<Peer>) -> Result<()> {
     Ok(())
 }
 
-/// What is sent: the bodies of each sender, and how much they hold.
+/// A load as encoded request bodies, with its total size.
 #[derive(Debug, Default)]
 pub(crate) struct Load {
     pub(crate) name: String,
     pub(crate) senders: Vec<Arc<[Vec<u8>]>>,
-    /// Lines or spans.
+    /// Number of log lines or spans.
     pub(crate) items: u64,
-    /// Of their text, or of their requests.
+    /// Total size of the log lines, or of the request bodies for spans.
     pub(crate) bytes: u64,
 }
 
-/// What writing has shown.
+/// Measurements of writing one load to one server.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Written {
     pub(crate) server: &'static str,
@@ -116,39 +120,40 @@ pub(crate) struct Written {
     pub(crate) items: u64,
     pub(crate) bytes: u64,
     pub(crate) wall_s: f64,
-    /// Processor until all is acknowledged, and until everything is written out and in order.
+    /// Server CPU time until the last acknowledgement. `settled_cpu_s` also includes the flush and
+    /// compaction.
     pub(crate) cpu_s: f64,
     pub(crate) settled_cpu_s: f64,
     pub(crate) ack_p50_ms: f64,
     pub(crate) ack_p99_ms: f64,
     pub(crate) highest_memory_bytes: u64,
     pub(crate) disk_bytes: u64,
-    /// Processor that everything else on the machine used until all was acknowledged, the senders among it.
+    /// CPU time of all other processes until the last acknowledgement, including the load generator.
     pub(crate) others_s: f64,
 }
 
-/// What a question took.
+/// Timings of one query on one server.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Asked {
     pub(crate) query: &'static str,
     pub(crate) server: &'static str,
     pub(crate) load: String,
     pub(crate) wall_ms: Vec<f64>,
-    /// Processor that the server used for one.
+    /// Server CPU time per run.
     pub(crate) cpu_ms: f64,
     pub(crate) said: Said,
-    /// Whether the answer is that of the others.
+    /// Whether all servers returned the same result.
     pub(crate) agrees: bool,
 }
 
-/// All that was measured.
+/// All measurements of a part.
 #[derive(Debug, Default)]
 pub(crate) struct Results {
     pub(crate) written: Vec<Written>,
     pub(crate) asked: Vec<Asked>,
 }
 
-/// Writes everything to a server, which leaves its folder in order.
+/// Writes the load to a server, flushes and compacts its data, and stops it.
 async fn write(server: Peer, load: &Load) -> Result<Written> {
     let pid = server.pid();
     let (started, cpu, machine) = (Instant::now(), proc::cpu_s(pid)?, proc::machine_s());
@@ -178,7 +183,7 @@ async fn write(server: Peer, load: &Load) -> Result<Written> {
     })
 }
 
-/// Sends each sender's bodies over a connection of its own; answers how many milliseconds each request took.
+/// Sends the bodies of all clients concurrently, and returns the latency of each request in milliseconds.
 async fn send(server: &Peer, load: &Load) -> Result<Vec<f64>> {
     let (mut senders, mut taken) = (JoinSet::new(), Vec::new());
     for bodies in &load.senders {
@@ -199,10 +204,11 @@ async fn send(server: &Peer, load: &Load) -> Result<Vec<f64>> {
     Ok(taken)
 }
 
-/// Asks all servers the same by turns, then each in a row for the processor's share.
+/// Times a query on all servers and compares their results. Wall time is measured with the servers
+/// interleaved, and CPU time over consecutive runs on each server.
 ///
 /// # Errors
-/// When one does not answer, or in an unknown form.
+/// Fails if a query fails or its response cannot be parsed.
 pub(crate) async fn ask_all(
     servers: &[Peer],
     (query, load, asks): (&'static str, &str, usize),
@@ -240,10 +246,10 @@ pub(crate) async fn ask_all(
     Ok(all)
 }
 
-/// Asks once; answers the milliseconds and the body.
+/// Sends a GET request, and returns its latency in milliseconds and the response body.
 ///
 /// # Errors
-/// When the server does not answer, or refuses.
+/// Fails if the request fails or the response has an error status.
 pub(crate) async fn get(
     client: &Client,
     path: &str,

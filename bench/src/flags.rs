@@ -1,4 +1,4 @@
-//! The command line. `main` acts on it.
+//! The command-line definition, and parsers for flag values.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
-//! A made-up fleet of hosts whose metrics look like those of a node exporter and a web service: counters, gauges,
-//! constants and classic histograms. The same seed gives the same samples.
+//! Simulated hosts with the metrics of a node exporter and a web service: counters, gauges, constants and
+//! classic histograms. Samples are deterministic for each host number.
 
 mod high_cardinality;
 
@@ -12,7 +12,6 @@ use tricord_testkit::prompb::{Label, TimeSeries};
 
 pub(crate) use self::high_cardinality::Crowd;
 
-/// Series of one host.
 pub(crate) const SERIES_PER_HOST: usize = 200;
 
 const MODES: [&str; 8] = ["user", "nice", "system", "idle", "iowait", "irq", "softirq", "steal"];
@@ -24,41 +23,42 @@ const BOUNDS: [&str; 12] =
     ["0.005", "0.01", "0.025", "0.05", "0.1", "0.25", "0.5", "1", "2.5", "5", "10", "+Inf"];
 const HANDLERS: [&str; 3] = ["/api/items", "/api/orders", "/healthz"];
 
-/// How a series moves from one scrape to the next.
+/// The way a series' value changes between scrapes. The payload limits the change per scrape.
 #[derive(Clone, Copy, Debug)]
 enum Course {
-    /// Never.
+    /// Never changes.
     Constant,
-    /// By up to so much, never down, in steps of a hundredth.
+    /// Increases in multiples of 0.01.
     Counter(f64),
-    /// By whole numbers up to so much, never down.
+    /// Increases by an integer.
     Whole(u64),
-    /// Up and down by up to so much.
+    /// Random walk in multiples of 0.01.
     Gauge(f64),
-    /// As [`Course::Whole`], and never less than the bucket before it.
+    /// A cumulative histogram bucket. Increases like [`SeriesPattern::IntegerCounter`], plus the increase of
+    /// the previous bucket.
     Bucket(u64),
 }
 
-/// One series of a host.
+/// One series of a host, with its current value.
 #[derive(Clone, Debug)]
 struct Line {
     labels: Vec<(String, String)>,
-    /// The labels as remote write 1.0 has them.
+    /// The labels, encoded for remote write 1.0.
     encoded: Vec<u8>,
     course: Course,
     value: f64,
 }
 
-/// A host with the values of its last scrape.
+/// A host and the values of its latest scrape.
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
     lines: Vec<Line>,
     random: SplitMix64,
-    /// When within the interval it is scraped, as a share of it.
+    /// Offset of this host's scrapes, as a fraction of the scrape interval.
     shift: f64,
 }
 
-/// A number that looks random and depends on nothing but its input (the finaliser of splitmix64).
+/// Hashes a seed with the SplitMix64 finalizer.
 pub(crate) fn mix(seed: u64) -> u64 {
     let seed = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let seed = (seed ^ (seed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -66,7 +66,7 @@ pub(crate) fn mix(seed: u64) -> u64 {
 }
 
 impl Host {
-    /// A host by its number.
+    /// Creates the host with this number, which also seeds its values.
     pub(crate) fn new(number: usize) -> Self {
         let mut host = Self::bare(number);
         host.lines.reserve_exact(SERIES_PER_HOST);
@@ -80,7 +80,7 @@ impl Host {
         host
     }
 
-    /// The same without series.
+    /// Creates a host with its seed and scrape offset, but no series.
     fn bare(number: usize) -> Self {
         let seed = mix(number as u64 + 1);
         Self {
@@ -193,7 +193,7 @@ impl Host {
         }
     }
 
-    /// Moves all series on by one scrape.
+    /// Advances all series by one scrape.
     pub(crate) fn scrape(&mut self) {
         let mut lower = 0.0;
         for at in 0..self.lines.len() {
@@ -206,7 +206,7 @@ impl Host {
                 Course::Whole(most) => line.value += (random % (most + 1)) as f64,
                 Course::Gauge(most) => line.value = hundredths(line.value + (share - 0.5) * most),
                 Course::Bucket(most) => {
-                    // All that fell into the buckets below fell into this one too.
+                    // Buckets are cumulative, so add the observations of all lower buckets.
                     let begins = line.labels.iter().any(|(name, value)| name == "le" && value == BOUNDS[0]);
                     lower = if begins { 0.0 } else { lower };
                     lower += (random % (most + 1)) as f64;
@@ -216,25 +216,25 @@ impl Host {
         }
     }
 
-    /// When its scrape of a tick is, in milliseconds.
+    /// Returns the timestamp of this host's scrape number `tick`.
     pub(crate) fn time(&self, start_ms: i64, interval_ms: i64, tick: i64) -> i64 {
         start_ms + tick * interval_ms + (self.shift * interval_ms as f64) as i64
     }
 
-    /// The encoded labels and the value of some of its series.
+    /// Returns the encoded labels and current value of each series in `range`.
     pub(crate) fn encoded(&self, range: Range<usize>) -> impl Iterator<Item = (&[u8], f64)> {
         let lines = &self.lines[range.start..range.end.min(self.lines.len())];
         lines.iter().map(|line| (line.encoded.as_slice(), line.value))
     }
 
-    /// The labels and the value of some of its series.
+    /// Returns the labels and current value of each series in `range`.
     pub(crate) fn lines(&self, range: Range<usize>) -> impl Iterator<Item = (&[(String, String)], f64)> {
         let lines = &self.lines[range.start..range.end.min(self.lines.len())];
         lines.iter().map(|line| (line.labels.as_slice(), line.value))
     }
 }
 
-/// The label `instance` of a host.
+/// Returns the value of a host's `instance` label.
 pub(crate) fn instance(number: usize) -> String {
     format!("host-{number:05}:9100")
 }

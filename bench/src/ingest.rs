@@ -1,4 +1,4 @@
-//! One round of writing: a fresh server, a whole scenario, and what that cost.
+//! One ingestion round: writes a complete scenario to a new server and measures the cost.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,41 +13,42 @@ use crate::proc;
 use crate::request::Request;
 use crate::server::{Kind, Programs, Server};
 
-/// Connections that send at the same time.
+/// Number of concurrent write connections.
 pub(crate) const CONNECTIONS: usize = 4;
-/// Scrapes after which the connections wait for each other: a server need not take what is hours apart.
+/// The connections wait for each other after this many scrapes. Otherwise they could drift hours apart, and a
+/// server may reject such old samples.
 pub(crate) const TICKS_TOGETHER: i64 = 60;
 
-/// What a round has shown.
+/// Measurements of one ingestion round.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Round {
     pub(crate) server: &'static str,
     pub(crate) scenario: &'static str,
     pub(crate) wire: &'static str,
     pub(crate) samples: u64,
-    /// From the first request to the last acknowledgement.
+    /// Time from the first request to the last acknowledgement.
     pub(crate) wall_s: f64,
-    /// Processor that the server used in that time.
+    /// Server CPU time during `wall_s`.
     pub(crate) cpu_s: f64,
     pub(crate) cpu_s_per_million: f64,
-    /// Processor for the first scrape, in microseconds per series.
+    /// CPU time for the first scrape, in microseconds per series.
     pub(crate) new_series_us: f64,
     pub(crate) samples_per_s: f64,
     pub(crate) ack_p50_ms: f64,
     pub(crate) ack_p99_ms: f64,
     pub(crate) highest_memory_bytes: u64,
     pub(crate) anonymous_bytes_per_series: f64,
-    /// All files once everything is in the form in which it stays; not known of a round that ends before.
+    /// Disk usage after flush and compaction. `None` if the round skips them.
     pub(crate) disk_bytes: Option<u64>,
     pub(crate) disk_bytes_per_sample: Option<f64>,
-    /// Processor that everything else on the machine used meanwhile, the sender among it.
+    /// CPU time of all other processes during the round, including the load generator.
     pub(crate) others_s: f64,
 }
 
-/// A scenario in the making: what each connection sends, stretch by stretch.
+/// Generates the requests of a scenario batch by batch, for all connections.
 pub(crate) struct Load(Vec<Part>);
 
-/// For each connection the requests of a stretch of scrapes.
+/// The requests of some consecutive scrapes, with one list per connection.
 type Stretch = Vec<Vec<Request>>;
 
 impl Load {
@@ -56,21 +57,22 @@ impl Load {
         Self((0..CONNECTIONS).map(part).collect())
     }
 
-    /// The next so many scrapes; `None` at the end.
+    /// Returns the requests for the next `ticks` scrapes, or `None` at the end of the scenario.
     ///
     /// # Errors
-    /// When a body cannot be made.
+    /// Fails if a request cannot be encoded.
     pub(crate) fn next(&mut self, ticks: i64) -> Result<Option<Stretch>> {
         let stretch = self.0.iter_mut().map(|part| part.next(ticks)).collect::<Result<Stretch>>()?;
         Ok(if stretch.iter().all(Vec::is_empty) { None } else { Some(stretch) })
     }
 }
 
-/// All requests of a scenario.
+/// Builds all requests of a scenario in advance.
 fn requests(scenario: Scenario, wire: Wire, start_ms: i64) -> Result<Vec<Stretch>> {
     let mut load = Load::new(scenario, wire, start_ms);
     let mut stretches = Vec::new();
-    // The first scrape alone makes the series.
+    // The first scrape creates the series. It gets its own batch, so that its cost can be measured
+    // separately.
     let mut ticks = 1;
     while let Some(stretch) = load.next(ticks)? {
         stretches.push(stretch);
@@ -79,16 +81,16 @@ fn requests(scenario: Scenario, wire: Wire, start_ms: i64) -> Result<Vec<Stretch
     Ok(stretches)
 }
 
-/// What was acknowledged.
+/// Statistics of acknowledged writes.
 #[derive(Default)]
 pub(crate) struct Acked {
     pub(crate) samples: u64,
-    /// How long each request took.
+    /// The latency of each request.
     taken: Vec<Duration>,
 }
 
 impl Acked {
-    /// How long half of the requests took at most, and 99 of 100, in milliseconds.
+    /// Returns the p50 and p99 request latency in milliseconds.
     pub(crate) fn quantiles(mut self) -> (f64, f64) {
         self.taken.sort_unstable();
         let at = |share: f64| {
@@ -99,18 +101,18 @@ impl Acked {
     }
 }
 
-/// Sends one stretch over all connections.
+/// Sends a batch to a server over all connections concurrently.
 ///
 /// # Errors
-/// When a request is not acknowledged.
+/// Fails if a request is not acknowledged.
 pub(crate) async fn send(server: &Server, wire: Wire, stretch: Stretch, acked: &mut Acked) -> Result<()> {
     send_to(&server.writer(wire), wire, stretch, acked).await
 }
 
-/// As [`send`], to whoever takes the wire.
+/// Like [`send_batch`], but uses the given client.
 ///
 /// # Errors
-/// As [`send`].
+/// Fails if a request is not acknowledged.
 pub(crate) async fn send_to(client: &Client, wire: Wire, stretch: Stretch, acked: &mut Acked) -> Result<()> {
     let mut connections = JoinSet::new();
     for requests in stretch {
@@ -134,10 +136,11 @@ pub(crate) async fn send_to(client: &Client, wire: Wire, stretch: Stretch, acked
     Ok(())
 }
 
-/// Writes a scenario to a fresh server, which is still running afterwards; `settle` has it put its data in order too.
+/// Writes a scenario to a new server, and returns the running server with the measurements. With
+/// `should_compact`, also flushes and compacts the data and measures disk usage.
 ///
 /// # Errors
-/// When the server does not start, or does not take a request.
+/// Fails if the server does not start or does not acknowledge every sample.
 pub(crate) async fn round(
     kind: Kind,
     programs: &Programs,

@@ -1,4 +1,4 @@
-//! Lists of names, values and series over a day in which very many series came and went, and counts of them.
+//! Part `lists`: label, series and cardinality queries over a day with high series churn.
 
 use std::path::Path;
 
@@ -12,59 +12,59 @@ use crate::proc;
 use crate::queries::{self, Query};
 use crate::server::{Kind, Programs, Server};
 
-/// Scrapes of the day, and the time between them.
 const TICKS: i64 = 144;
 const INTERVAL_MS: i64 = 600_000;
-/// Scrapes that a pod lives for: half an hour.
+/// Each pod lives for half an hour.
 const LIFE: i64 = 3;
-/// What Grafana asks for.
+/// The `limit` parameter that Grafana sends.
 const LIMIT: &str = "40000";
 
-/// What writing the day took.
+/// Measurements of writing the day to one server.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Day {
     pub(crate) server: &'static str,
     pub(crate) kind: &'static str,
     pub(crate) series: usize,
     pub(crate) samples: u64,
-    /// Processor for all of it, putting the data in order among it.
+    /// Total server CPU time, including flush and compaction.
     pub(crate) cpu_s: f64,
     pub(crate) highest_memory_bytes: u64,
-    /// When all is in the form in which it stays.
+    /// Anonymous memory after flush and compaction.
     pub(crate) anonymous_bytes: u64,
     pub(crate) disk_bytes: u64,
 }
 
-/// What a question took on a server.
+/// Timings of one query on one server.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Asked {
     pub(crate) query: &'static str,
     pub(crate) server: &'static str,
     pub(crate) kind: &'static str,
     pub(crate) items: usize,
-    /// The first time that it was asked.
+    /// Latency of the first run.
     pub(crate) first_ms: f64,
     pub(crate) wall_ms: Vec<f64>,
-    /// How far memory rose at most above where it was before.
+    /// Peak increase in resident memory during the runs.
     pub(crate) grew_bytes: u64,
 }
 
-/// How long the day is, in milliseconds.
+/// Returns the length of the simulated day.
 pub(crate) const fn span_ms() -> i64 {
     TICKS * INTERVAL_MS
 }
 
-/// The pods of a day with so many series.
+/// Returns pods that produce about `series` distinct series over the day.
 fn renewed(series: usize) -> Renewed {
     let mut renewed = Renewed { series: 0, life: LIFE, first: LIFE };
     renewed.series = (series / (TICKS / LIFE) as usize).max(1);
     renewed
 }
 
-/// Writes a day with about so many series to a fresh server, which is still running afterwards.
+/// Writes a day with about `series` distinct series to a new server, and returns the running server with the
+/// measurements.
 ///
 /// # Errors
-/// When the server does not start, or does not take a request.
+/// Fails if the server does not start or rejects a request.
 pub(crate) async fn write(
     kind: Kind,
     programs: &Programs,
@@ -98,7 +98,7 @@ pub(crate) async fn write(
     Ok((server, day))
 }
 
-/// The questions over a day that begins at a time.
+/// Returns the queries for the day that starts at `start_ms`.
 pub(crate) fn questions(series: usize, start_ms: i64) -> Vec<Query> {
     let (start, end) = (start_ms / 1000, (start_ms + span_ms() - INTERVAL_MS) / 1000);
     let list = |name, path, more: &[(&'static str, &str)]| {
@@ -152,10 +152,11 @@ pub(crate) fn questions(series: usize, start_ms: i64) -> Vec<Query> {
     ]
 }
 
-/// Asks a server a question, once and then some times more; `None` where it does not have what is asked.
+/// Times the first run of a query, then `query_runs` further runs. Returns `None` if the server does not
+/// support the endpoint.
 ///
 /// # Errors
-/// When it does not answer.
+/// Fails if the query fails or the server's memory usage cannot be read.
 pub(crate) async fn ask(server: &Server, query: &Query, asks: usize) -> Result<Option<Asked>> {
     if server.kind != Kind::Tricord && query.path.contains("/cardinality/")
         || server.kind == Kind::Prometheus && query.path.contains("/status/")

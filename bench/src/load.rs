@@ -1,4 +1,4 @@
-//! The load of a scenario, as requests that are ready to be sent.
+//! Metrics load scenarios, and their encoding as write requests.
 
 use anyhow::Result;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
@@ -18,14 +18,14 @@ use tricord_testkit::{prompb, remote_write_v2_body};
 use crate::fleet::{Host, SERIES_PER_HOST, instance};
 use crate::request::{Request, SAMPLES_PER_REQUEST};
 
-/// How samples are sent.
+/// The protocol that samples are written with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wire {
     /// Remote write 1.0.
     V1,
     /// Remote write 2.0.
     V2,
-    /// OTLP over HTTP, protobuf, not compressed.
+    /// OTLP over HTTP, as uncompressed protobuf.
     Otlp,
 }
 
@@ -38,7 +38,7 @@ impl Wire {
         }
     }
 
-    /// The path that its requests are posted to, and their headers.
+    /// Returns the URL path and the headers of a write request.
     pub(crate) fn endpoint(self) -> (&'static str, Vec<(&'static str, &'static str)>) {
         let remote_write = |version, content| {
             let version = ("X-Prometheus-Remote-Write-Version", version);
@@ -52,7 +52,7 @@ impl Wire {
     }
 }
 
-/// How much there is to send.
+/// The size of a load: `series` series, scraped `ticks` times at `interval_ms`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scenario {
     pub(crate) name: &'static str,
@@ -62,29 +62,29 @@ pub(crate) struct Scenario {
 }
 
 impl Scenario {
-    /// Ten thousand series over six hours: queries are asked of it too.
+    /// 10,000 series over six hours. The query benchmarks also use this data.
     pub(crate) const A: Self = Self { name: "A", series: 10_000, ticks: 1_440, interval_ms: 15_000 };
-    /// A hundred thousand series over half an hour.
+    /// 100,000 series over half an hour.
     pub(crate) const B: Self = Self { name: "B", series: 100_000, ticks: 120, interval_ms: 15_000 };
-    /// A million series, some scrapes each.
+    /// A million series with four samples each.
     pub(crate) const MILLION: Self = Self { name: "1M", series: 1_000_000, ticks: 4, interval_ms: 15_000 };
-    /// A million series over half an hour: a whole window, all of it in memory and in the log.
+    /// A million series over half an hour: one full window, all of it unflushed and in the WAL.
     pub(crate) const WINDOW: Self =
         Self { name: "1M window", series: 1_000_000, ticks: 120, interval_ms: 15_000 };
-    /// Six hundred series over thirty days, once a minute.
+    /// 600 series over 30 days, scraped once a minute.
     pub(crate) const MONTH: Self = Self { name: "30d", series: 600, ticks: 43_200, interval_ms: 60_000 };
 
     pub(crate) fn samples(self) -> u64 {
         self.series as u64 * self.ticks as u64
     }
 
-    /// How long the scenario lasts, in milliseconds.
+    /// Returns the time range that the scenario covers.
     pub(crate) fn span_ms(self) -> i64 {
         self.ticks * self.interval_ms
     }
 }
 
-/// One connection's part of a scenario: some of the hosts, in order of time.
+/// One connection's share of a scenario: the scrapes of a subset of the hosts, in time order.
 pub(crate) struct Part {
     hosts: Vec<(usize, Host)>,
     scenario: Scenario,
@@ -94,17 +94,17 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    /// The part of connection `number` of `of`.
+    /// Creates the load for one of `connections` connections. Hosts are assigned round-robin.
     pub(crate) fn new(scenario: Scenario, wire: Wire, start_ms: i64, (number, of): (usize, usize)) -> Self {
         let hosts = scenario.series.div_ceil(SERIES_PER_HOST);
         let hosts = (number..hosts).step_by(of).map(|host| (host, Host::new(host))).collect();
         Self { hosts, scenario, wire, start_ms, tick: 0 }
     }
 
-    /// The requests of the next so many scrapes; none at the end.
+    /// Returns the requests for the next `ticks` scrapes. The list is empty at the end of the scenario.
     ///
     /// # Errors
-    /// When a body cannot be made.
+    /// Fails if a request cannot be encoded.
     pub(crate) fn next(&mut self, ticks: i64) -> Result<Vec<Request>> {
         let mut requests = Vec::new();
         let until = (self.tick + ticks).min(self.scenario.ticks);
@@ -113,7 +113,7 @@ impl Part {
             for (number, host) in &mut self.hosts {
                 host.scrape();
                 let t_ms = host.time(self.start_ms, self.scenario.interval_ms, self.tick);
-                // The last host may have fewer, so that the number of series is exact.
+                // The last host may send fewer series, so that the total is exact.
                 let series =
                     self.scenario.series.saturating_sub(*number * SERIES_PER_HOST).min(SERIES_PER_HOST);
                 batch.add(host, series, t_ms);
@@ -122,7 +122,7 @@ impl Part {
                 }
             }
             self.tick += 1;
-            // What a series costs when it is new is told by the first scrape alone.
+            // End the request after the first scrape, which is used to measure the cost of new series.
             if batch.samples > 0 && (self.tick == 1 || self.tick == until) {
                 requests.push(batch.take()?);
             }
@@ -131,10 +131,10 @@ impl Part {
     }
 }
 
-/// A request in the making.
+/// Accumulates scrapes into one write request. Only the buffer of `protocol` is used.
 struct Batch {
     wire: Wire,
-    /// A write request in the making, before compression.
+    /// The encoded remote write 1.0 request, before compression.
     v1: Vec<u8>,
     v2: Vec<(Labels, Points)>,
     otlp: Vec<ResourceMetrics>,
@@ -175,8 +175,8 @@ impl Batch {
     }
 }
 
-/// Appends a series with one sample to a write request. Its labels are encoded already: fields of a message may simply
-/// follow each other.
+/// Appends a series with one sample to an encoded write request. `labels` is already encoded, which works
+/// because protobuf fields can be concatenated.
 pub(crate) fn push(request: &mut Vec<u8>, labels: &[u8], t_ms: i64, value: f64) {
     let samples = vec![prompb::Sample::new(t_ms, value)];
     let rest = prompb::TimeSeries { samples, ..prompb::TimeSeries::default() }.encode_to_vec();
@@ -186,10 +186,11 @@ pub(crate) fn push(request: &mut Vec<u8>, labels: &[u8], t_ms: i64, value: f64) 
     request.extend_from_slice(&rest);
 }
 
-/// A full request of remote write 1.0 with `up` of as many hosts. It reaches every shard, which all series of a few hosts do not.
+/// Builds a full-size remote write 1.0 request with one `up` sample per host. It reaches every shard, unlike
+/// a request with all series of a few hosts.
 ///
 /// # Errors
-/// When the body cannot be made.
+/// Fails if the request cannot be compressed.
 pub(crate) fn hosts_up(t_ms: i64) -> Result<Vec<u8>> {
     let mut request = Vec::new();
     for number in 0..SAMPLES_PER_REQUEST {
@@ -207,7 +208,8 @@ fn text(key: &str, value: &str) -> KeyValue {
     KeyValue { key: key.to_owned(), value, ..KeyValue::default() }
 }
 
-/// A host's scrape as an SDK would send it: the target as the resource, neighbours of one name as one metric.
+/// Converts a host's scrape to OTLP as an SDK would send it. The target becomes the resource, and consecutive
+/// series with the same name become one metric.
 fn resource_metrics(host: &Host, series: usize, t_ms: i64) -> ResourceMetrics {
     let mut metrics: Vec<Metric> = Vec::new();
     let mut resource = Resource::default();

@@ -1,4 +1,5 @@
-//! Part `logs`: the same lines to Tricord and to its peers by Loki's push, then the same questions by turns.
+//! Part `logs`: writes the same lines to Tricord, VictoriaLogs and Loki with Loki's push API, then times the
+//! same queries on each.
 
 mod lines;
 mod push;
@@ -15,7 +16,7 @@ use crate::comparison::peer::Peer;
 use crate::comparison::report::{Figure, Must, Table};
 use crate::comparison::{self, Load, Results, Turns};
 
-/// Senders at the same time.
+/// Number of concurrent write clients.
 const SENDERS: usize = 4;
 const HOUR_MS: i64 = 3_600_000;
 const GB: f64 = 1e9;
@@ -32,18 +33,18 @@ const FIGURES: [Figure; 5] = [
     ("MB/s", |written| written.bytes as f64 / 1e6 / written.wall_s, Must::Nothing),
 ];
 
-/// How the results are shown.
+/// The layout of the result tables.
 pub(crate) const TABLE: Table<'static> =
     Table { servers: ["Tricord", "VictoriaLogs", "Loki"], figures: &FIGURES };
 
-/// What a run of this part is to do.
+/// Parameters of the log benchmark.
 #[derive(Debug)]
 pub(crate) struct Plan<'a> {
-    /// Tricord's and those of its peers.
+    /// The binaries of Tricord, VictoriaLogs and Loki.
     pub(crate) programs: [PathBuf; 3],
     pub(crate) dir: &'a Path,
     pub(crate) megabytes: usize,
-    /// Over which they are spread.
+    /// The time range of the lines, which ends at `start_ms`.
     pub(crate) hours: usize,
     pub(crate) streams: Vec<usize>,
     pub(crate) rounds: usize,
@@ -51,10 +52,10 @@ pub(crate) struct Plan<'a> {
     pub(crate) start_ms: i64,
 }
 
-/// Writes and asks for each number of streams.
+/// Runs the ingestion rounds and the queries for each stream count.
 ///
 /// # Errors
-/// When a server does not start, refuses lines or does not answer.
+/// Fails if a server does not start, or if a write or query fails.
 pub(crate) async fn run(plan: &Plan<'_>) -> Result<Results> {
     let turns = Turns::new(server::recipes(plan.programs.clone()), ("logs", plan.dir), TABLE);
     let mut results = Results::default();
@@ -87,7 +88,7 @@ pub(crate) async fn run(plan: &Plan<'_>) -> Result<Results> {
     Ok(results)
 }
 
-/// What all senders send.
+/// Combines the requests of all clients into one load.
 fn load(streams: usize, parts: Vec<Part>) -> Load {
     let mut load = Load { name: format!("logs of {streams} streams"), ..Load::default() };
     for part in parts {

@@ -1,5 +1,12 @@
-//! Runs Tricord beside VictoriaMetrics and Prometheus on this machine, by turns and with the same load, and prints
-//! tables of medians and ratios. docs/benchmarks.md says what is measured and how to read it.
+//! Benchmarks Tricord against VictoriaMetrics, Prometheus and other backends on one machine, and prints
+//! Markdown tables of medians and ratios. docs/benchmarks.md describes the method and the results.
+//!
+//! A run consists of parts, which `--parts` selects. Each part starts real server processes, writes the same
+//! seeded load to each server in turn, and times requests. CPU time and memory usage are read from `/proc`.
+//! Every measurement is also appended to `raw.jsonl`.
+//!
+//! `suites` drives the parts. `fleet`, `pods` and `load` generate metrics, and `server` controls the metrics
+//! servers. The `logs` and `traces` parts have their own generators, and share the driver in `comparison`.
 
 mod binaries;
 mod churn;
@@ -116,7 +123,7 @@ async fn run(matches: &ArgMatches) -> Result<()> {
     Ok(())
 }
 
-/// The table of the versions that the parts will measure.
+/// Returns a table with the version of each server that the selected parts use.
 fn versions(bench: &mut Bench, parts: &[String], matches: &ArgMatches) -> Result<String> {
     let mut versions = Vec::new();
     for kind in Kind::ALL {
@@ -126,7 +133,7 @@ fn versions(bench: &mut Bench, parts: &[String], matches: &ArgMatches) -> Result
     }
     for (part, peers) in [("logs", ["victoria-logs", "loki"]), ("traces", ["victoria-traces", "tempo"])] {
         if parts.iter().any(|given| given == part) {
-            // These are left out where they are missing.
+            // Log and trace servers are optional, so skip a missing binary.
             let version = |name| binaries::version(name, matches.get_one::<PathBuf>(name)?).ok();
             versions.extend(peers.into_iter().filter_map(|name| Some((name, version(name)?))));
         }
@@ -139,12 +146,12 @@ fn versions(bench: &mut Bench, parts: &[String], matches: &ArgMatches) -> Result
     Ok(table)
 }
 
-/// Progress, beside the result.
+/// Prints a progress line to stderr.
 fn say(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
-/// The result. A reader that went away is nobody's problem.
+/// Prints results to stdout. Write errors, such as a closed pipe, are ignored.
 fn print(text: &str) {
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
 }

@@ -1,6 +1,8 @@
-//! A tenant that sends far more than it may and asks the worst that it can. Its queries come from a process of its own: reading
-//! their answers is not the server's cost, so the system prefers it less than those who are measured. Its writes have to keep
-//! their rate, which such a process cannot, and come from this one.
+//! A noisy tenant that writes far above its rate limit and runs expensive queries.
+//!
+//! The queries come from a child process at idle priority, so that reading their responses does not take CPU
+//! time from the server or the measured tenant. The writes come from this process, because an idle-priority
+//! process cannot sustain their rate.
 
 use std::process::Stdio;
 use std::sync::Arc;
@@ -15,10 +17,9 @@ use tokio::task::JoinSet;
 use tricord_testkit::Client;
 
 const WRITERS: usize = 8;
-/// Writes without an answer at most; each takes a connection.
+/// Each in-flight write uses one connection.
 const MAX_UNDER_WAY: usize = 500;
 const ASKERS: usize = 16;
-/// Samples of each request.
 const SAMPLES: usize = 2_000;
 
 const WORST: [&str; 4] = [
@@ -28,48 +29,47 @@ const WORST: [&str; 4] = [
     "stddev_over_time(rate(load[10m])[2h:30s])",
 ];
 
-/// A flood under way.
+/// A running flood of writes and queries.
 pub(crate) struct Flood {
     asking: Child,
     writing: JoinSet<()>,
-    /// Writes that were taken, and those that were refused.
     writes: Counts,
     since: Instant,
 }
 
-/// Requests that succeeded, and those that did not.
+/// Counts of successful (index 0) and failed (index 1) requests.
 type Counts = Arc<[AtomicU64; 2]>;
 
-/// Reads both counts, and starts them anew.
+/// Returns both counts and resets them to zero.
 fn take(counts: &Counts) -> [u64; 2] {
     counts.each_ref().map(|count| count.swap(0, Ordering::Relaxed))
 }
 
-/// What became of its requests.
+/// The outcomes of a flood's writes and queries.
 #[derive(Debug, Serialize)]
 pub(crate) struct Sent {
     pub(crate) taken: u64,
     pub(crate) refused: u64,
     pub(crate) answered: u64,
     pub(crate) unanswered: u64,
-    /// The time in which they were counted.
+    /// The length of the counting period.
     pub(crate) seconds: f64,
 }
 
 impl Sent {
-    /// Samples that it offered per second, taken or not.
+    /// Returns the rate of samples sent, whether accepted or rejected.
     pub(crate) fn offered_per_s(&self) -> f64 {
         (self.taken + self.refused) as f64 * SAMPLES as f64 / self.seconds
     }
 
-    /// Samples that were taken per second.
+    /// Returns the rate of accepted samples.
     pub(crate) fn taken_per_s(&self) -> f64 {
         self.taken as f64 * SAMPLES as f64 / self.seconds
     }
 }
 
 impl Flood {
-    /// Starts it.
+    /// Starts the query process and the write task.
     pub(crate) fn begin(server: &str, tenant: &str, samples_per_s: f64) -> Result<Self> {
         let program = std::env::current_exe()?;
         let mut command = Command::new("chrt");
@@ -81,7 +81,7 @@ impl Flood {
         Ok(Self { asking, writing, writes, since: Instant::now() })
     }
 
-    /// Has it forget what it has counted so far.
+    /// Resets the write and query counts, and starts a new counting period.
     pub(crate) async fn count_from_now(&mut self) -> Result<()> {
         take(&self.writes);
         self.since = Instant::now();
@@ -89,7 +89,7 @@ impl Flood {
         input.write_all(b"\n").await.context("the flood has ended")
     }
 
-    /// Ends it.
+    /// Stops the flood and returns its counts.
     pub(crate) async fn end(mut self) -> Result<Sent> {
         let ([taken, refused], seconds) = (take(&self.writes), self.since.elapsed().as_secs_f64());
         self.writing.shutdown().await;
@@ -101,7 +101,8 @@ impl Flood {
     }
 }
 
-/// Sends by the clock, without waiting for answers: the server delays refusals, which would slow a sender that waits.
+/// Writes at a fixed rate without waiting for responses. The server delays rejections, which would slow down
+/// a client that waits.
 async fn write(client: Client, samples_per_s: f64, counts: Counts) {
     let body = |at| (0..SAMPLES).map(|n| format!("load{{n=\"{n}\",w=\"{at}\"}} 1\n")).collect();
     let bodies: Vec<String> = (0..WRITERS).map(body).collect();
@@ -115,7 +116,7 @@ async fn write(client: Client, samples_per_s: f64, counts: Counts) {
         }
         let (client, counts, body) = (client.clone(), Arc::clone(&counts), body.clone().into_bytes());
         under_way.spawn(async move {
-            // What the server has not answered does not count as offered.
+            // A request that gets no response does not count as offered.
             if let Ok(answer) =
                 client.post("/api/v1/import/prometheus", &[("Content-Type", "text/plain")], body).await
             {
@@ -125,7 +126,8 @@ async fn write(client: Client, samples_per_s: f64, counts: Counts) {
     }
 }
 
-/// What the process does, until its standard input ends. Each byte of that input starts the counts anew.
+/// The body of the query process. Runs queries until stdin closes, then prints the counts as JSON. Each byte
+/// on stdin resets the counts.
 pub(crate) async fn run(server: &str, tenant: &str) -> Result<()> {
     let (counts, mut greedy) = (Counts::default(), JoinSet::new());
     for at in 0..ASKERS {
@@ -134,9 +136,10 @@ pub(crate) async fn run(server: &str, tenant: &str) -> Result<()> {
         let counts = Arc::clone(&counts);
         greedy.spawn(async move {
             loop {
-                // What is refused or takes too long is tried again at once.
+                // Retry immediately after a rejection or timeout.
                 let answer = client.get("/api/v1/query", &[("query", WORST[at % WORST.len()])]).await;
-                // It is not parsed: that would take a third of a processor, which a real sender has of its own.
+                // Do not parse the response. That would use a third of a core, which a real client would not
+                // share with the server.
                 let answer = answer.and_then(|answer| answer.success());
                 counts[usize::from(answer.is_err())].fetch_add(1, Ordering::Relaxed);
             }

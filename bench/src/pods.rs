@@ -1,5 +1,5 @@
-//! A made-up cluster whose pods are renewed again and again: each time all of them get new names and addresses, so that
-//! every series of theirs is new. The same numbers give the same samples.
+//! A simulated Kubernetes cluster whose pods are replaced periodically. Replacement pods have new names and
+//! addresses, so all of their series are new. The samples are deterministic.
 
 use anyhow::Result;
 use prost::Message;
@@ -8,13 +8,12 @@ use tricord_testkit::prompb::{self, Label, TimeSeries};
 use crate::load::push;
 use crate::request::{Request, SAMPLES_PER_REQUEST};
 
-/// Series of one pod.
 pub(crate) const SERIES_PER_POD: usize = 25;
 
-/// Workloads that pods belong to; each has one namespace.
+/// Number of workloads. Each pod belongs to one workload, and each workload to one namespace.
 pub(crate) const WORKLOADS: usize = 100;
 const NAMESPACES: usize = 20;
-/// Nodes that pods run on.
+/// Number of nodes that the pods run on.
 const NODES: usize = 300;
 
 const PLAIN: [&str; 10] = [
@@ -32,18 +31,18 @@ const PLAIN: [&str; 10] = [
 const CODES: [&str; 5] = ["200", "304", "404", "500", "503"];
 const BOUNDS: [&str; 8] = ["0.01", "0.05", "0.1", "0.25", "0.5", "1", "5", "+Inf"];
 
-/// Pods that are renewed all at once.
+/// A set of pods that are all replaced at the same time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Renewed {
-    /// Series in force at any time.
+    /// Number of active series at any time.
     pub(crate) series: usize,
-    /// Scrapes until all are renewed.
+    /// Number of scrapes between replacements.
     pub(crate) life: i64,
-    /// Scrapes after start at which the first renewal is.
+    /// Number of scrapes before the first replacement.
     pub(crate) first: i64,
 }
 
-/// What a pod's labels are made of.
+/// The identity and target labels of one pod.
 struct Pod {
     name: String,
     labels: Vec<(&'static str, String)>,
@@ -51,20 +50,20 @@ struct Pod {
 }
 
 impl Renewed {
-    /// Which renewal a scrape belongs to, from 0.
+    /// Returns the number of replacements up to scrape `tick`.
     fn generation(&self, tick: i64) -> usize {
         ((tick - self.first).div_euclid(self.life) + 1).max(0) as usize
     }
 
-    /// Distinct series over so many scrapes.
+    /// Returns the number of distinct series in the first `ticks` scrapes.
     pub(crate) fn distinct(&self, ticks: i64) -> usize {
         (self.generation(ticks - 1) - self.generation(0) + 1) * self.series
     }
 
-    /// The requests of one scrape of all pods, for each of some connections.
+    /// Scrapes all pods once, and returns a list of requests for each connection.
     ///
     /// # Errors
-    /// When a body cannot be made.
+    /// Fails if a request cannot be compressed.
     pub(crate) fn scrape(&self, tick: i64, t_ms: i64, connections: usize) -> Result<Vec<Vec<Request>>> {
         let pods = self.series.div_ceil(SERIES_PER_POD);
         let first = self.generation(tick) * pods;
@@ -91,19 +90,19 @@ impl Renewed {
     }
 }
 
-/// The name of a workload by its number.
+/// Returns the name of the workload that pod `number` belongs to.
 pub(crate) fn workload(number: usize) -> String {
     format!("service-{:03}", number % WORKLOADS)
 }
 
-/// The namespace of a workload.
+/// Returns the namespace of pod `number`.
 pub(crate) fn namespace(number: usize) -> String {
     format!("team-{:02}", number % WORKLOADS % NAMESPACES)
 }
 
-/// The name of a pod by its number, over all renewals.
+/// Returns the name of pod `number`. Pod numbers are unique across replacements.
 pub(crate) fn pod(number: usize) -> String {
-    // An odd factor takes 2^32 numbers to as many others: names are distinct, and in no order.
+    // Multiplying by an odd number permutes the `u32` values, so the names are unique but not ordered.
     let random = (number as u32).wrapping_mul(0x9e37_79b1);
     format!("{}-{random:08x}", workload(number))
 }
@@ -122,7 +121,7 @@ impl Pod {
         Self { name, labels, number }
     }
 
-    /// Visits the first so many series, as remote write has their labels, each with its value.
+    /// Calls `visit` with the encoded remote write labels and the value of each of the first `series` series.
     fn scrape(&self, series: usize, tick: i64, visit: &mut dyn FnMut(&[u8], f64)) {
         let plain = PLAIN.iter().map(|name| (*name, None));
         let codes = CODES.iter().map(|code| ("http_requests_total", Some(("code", *code))));

@@ -1,4 +1,5 @@
-//! A set of queries as dashboards ask them, over scenario A and over thirty days of history; warm by turns, and cold.
+//! Typical dashboard queries over scenario A and over 30 days of history, and their timing with warm and cold
+//! caches.
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -11,11 +12,11 @@ use crate::load::Scenario;
 use crate::proc;
 use crate::server::{Kind, Programs, Server};
 
-/// Questions before those that count.
+/// Untimed runs of each query before the timed runs.
 const UNCOUNTED: usize = 2;
-/// Questions in a row by which the processor's share of one is told.
+/// CPU time per query is averaged over this many consecutive runs.
 const IN_A_ROW: usize = 30;
-/// A query: its name, and what is sent.
+/// A named request to the Prometheus HTTP API.
 #[derive(Clone, Debug)]
 pub(crate) struct Query {
     pub(crate) name: &'static str,
@@ -23,7 +24,7 @@ pub(crate) struct Query {
     pub(crate) parameters: Vec<(&'static str, String)>,
 }
 
-/// What a query took on a server.
+/// Timings of one query on one server.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Timing {
     pub(crate) query: &'static str,
@@ -31,13 +32,13 @@ pub(crate) struct Timing {
     /// `warm` or `cold`.
     pub(crate) kind: &'static str,
     pub(crate) wall_ms: Vec<f64>,
-    /// Processor that the server used for one, in milliseconds; not known where it was restarted.
+    /// Server CPU time per run. `None` for cold queries, which restart the server.
     pub(crate) cpu_ms: Option<f64>,
-    /// Series of the answer, or its items.
+    /// Number of series or label values in the result.
     pub(crate) items: usize,
 }
 
-/// The queries over a scenario that begins at a time.
+/// Returns the queries for a scenario that starts at `start_ms`.
 pub(crate) fn of(scenario: Scenario, start_ms: i64) -> Vec<Query> {
     let (start, end) = (start_ms / 1000, (start_ms + scenario.span_ms()) / 1000 - 15);
     let instant = |name, query: &str| Query {
@@ -117,14 +118,14 @@ pub(crate) fn of(scenario: Scenario, start_ms: i64) -> Vec<Query> {
     ]
 }
 
-/// Where answers have their list.
+/// JSON pointers to the result array in the responses of the different endpoints. The first match is used.
 const LISTS: [&str; 5] =
     ["/data/result", "/data", "/data/seriesCountByMetricName", "/cardinality", "/labels"];
 
-/// Asks once; answers the milliseconds and how many items came.
+/// Runs a query once, and returns its latency in milliseconds and the number of items in the result.
 ///
 /// # Errors
-/// When there is no answer, or one with nothing in it.
+/// Fails if the query fails or its result is empty.
 pub(crate) async fn ask(client: &Client, kind: Kind, query: &Query) -> Result<(f64, usize)> {
     let mut parameters: Vec<(&str, &str)> =
         query.parameters.iter().map(|(name, value)| (*name, value.as_str())).collect();
@@ -141,12 +142,12 @@ pub(crate) async fn ask(client: &Client, kind: Kind, query: &Query) -> Result<(f
     Ok((taken, items))
 }
 
-/// A server or a cluster that is asked.
+/// A server or cluster that receives queries.
 pub(crate) struct Answerer {
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
     pub(crate) client: Client,
-    /// The processes whose processor time counts.
+    /// The processes whose CPU time is measured.
     pub(crate) pids: Vec<u32>,
 }
 
@@ -165,18 +166,19 @@ impl Answerer {
     }
 }
 
-/// Asks the servers by turns.
+/// Times a query on running servers with warm caches.
 ///
 /// # Errors
-/// When one does not answer, or they answer different numbers of items.
+/// Fails if a query fails or its result is empty.
 pub(crate) async fn warm(servers: &[Server], query: &Query, asks: usize) -> Result<Vec<Timing>> {
     by_turns(&servers.iter().map(Answerer::of).collect::<Vec<_>>(), query, asks).await
 }
 
-/// As [`warm`], of whoever answers.
+/// Times a query on each target after a warm-up. Wall time is measured with the targets interleaved, and CPU
+/// time over consecutive runs.
 ///
 /// # Errors
-/// When one does not answer.
+/// Fails if a query fails or its result is empty.
 pub(crate) async fn by_turns(servers: &[Answerer], query: &Query, asks: usize) -> Result<Vec<Timing>> {
     let mut timings = Vec::new();
     for server in servers {
@@ -202,10 +204,11 @@ pub(crate) async fn by_turns(servers: &[Answerer], query: &Query, asks: usize) -
     Ok(timings)
 }
 
-/// Asks servers by turns, each just started with nothing of its files in memory.
+/// Times a query with cold caches. Before each run, the server's files are dropped from the page cache and
+/// the server is restarted.
 ///
 /// # Errors
-/// When one does not start or answer.
+/// Fails if a server does not start or a query fails.
 pub(crate) async fn cold(
     servers: &[(Kind, PathBuf)],
     programs: &Programs,

@@ -1,4 +1,5 @@
-//! What copies cost: the same load through a cluster that keeps one copy of each shard, and one that keeps three.
+//! Part `copies`: measures the cost of replication by writing the same load to clusters with one and with
+//! three replicas per shard.
 
 use std::path::Path;
 use std::time::Instant;
@@ -11,35 +12,34 @@ use crate::ingest::{self, Acked, Load, TICKS_TOGETHER};
 use crate::load::{Scenario, Wire};
 use crate::proc;
 
-/// Data nodes of the clusters.
 const DATA_NODES: u16 = 3;
 
-/// What a round has shown.
+/// Measurements of one ingestion round on a cluster.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Copies {
-    /// Copies of each shard.
+    /// Replicas per shard.
     pub(crate) copies: u32,
     pub(crate) samples: u64,
     pub(crate) wall_s: f64,
-    /// Processor of all processes of the cluster together, per million samples.
+    /// CPU time of all cluster processes, per million samples.
     pub(crate) cpu_s_per_million: f64,
-    /// Of these the data nodes' part.
+    /// The data nodes' share of `cpu_s_per_million`.
     pub(crate) data_nodes_s_per_million: f64,
     pub(crate) samples_per_s: f64,
     pub(crate) ack_p50_ms: f64,
     pub(crate) ack_p99_ms: f64,
 }
 
-/// Processor that the members of a role have used, of all where it is empty.
+/// Returns the total CPU time of the members with `role`, or of all members if `role` is empty.
 fn cpu_s(cluster: &LocalCluster, role: &str) -> Result<f64> {
     let members = cluster.members().filter(|member| role.is_empty() || member.role == role);
     members.map(|member| proc::cpu_s(member.pid)).sum()
 }
 
-/// Starts a cluster of three data nodes that keeps so many copies.
+/// Starts a cluster of three data nodes with `replicas` replicas per shard.
 ///
 /// # Errors
-/// When it does not start.
+/// Fails if the cluster does not start.
 pub(crate) async fn start(tricord: &Path, copies: u32) -> Result<LocalCluster> {
     let shape = Shape {
         data_nodes: DATA_NODES,
@@ -52,10 +52,10 @@ pub(crate) async fn start(tricord: &Path, copies: u32) -> Result<LocalCluster> {
     LocalCluster::start(tricord, &shape).await
 }
 
-/// Writes a scenario to a cluster of three data nodes that keeps so many copies.
+/// Writes a scenario to a new cluster with `replicas` replicas per shard, and measures the cost.
 ///
 /// # Errors
-/// When the cluster does not start, or does not take a request.
+/// Fails if the cluster does not start or does not acknowledge every sample.
 pub(crate) async fn round(tricord: &Path, copies: u32, scenario: Scenario, start_ms: i64) -> Result<Copies> {
     let cluster = start(tricord, copies).await?;
     let ingester: Client = cluster.ingester()?;

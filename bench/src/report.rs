@@ -1,4 +1,4 @@
-//! Tables of medians, with what each is of VictoriaMetrics'.
+//! Markdown tables for the metrics benchmarks: medians, and ratios to VictoriaMetrics.
 
 use std::fmt::Write as _;
 
@@ -10,7 +10,7 @@ use crate::replication::Copies;
 use crate::restart::{Answer, Restart};
 use crate::server::Kind;
 
-/// The median; `None` of nothing.
+/// Returns the median, or `None` if there are no values.
 pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<f64> = values.into_iter().collect();
     values.sort_by(f64::total_cmp);
@@ -32,7 +32,7 @@ pub(crate) fn ratio(own: Option<f64>, other: Option<f64>) -> String {
     number(own.zip(other).filter(|(_, other)| *other > 0.0).map(|(own, other)| own / other))
 }
 
-/// A column of the table of writing.
+/// A column of the ingestion table: its header, and the function that extracts its value.
 type Column = (&'static str, fn(&Round) -> Option<f64>);
 
 const COLUMNS: [Column; 8] = [
@@ -46,7 +46,7 @@ const COLUMNS: [Column; 8] = [
     ("disk B/sample", |round| round.disk_bytes_per_sample),
 ];
 
-/// Medians over all rounds of a scenario, wire and server.
+/// Renders the medians over all rounds of each scenario, protocol and server.
 pub(crate) fn writing(rounds: &[Round]) -> String {
     let mut out = String::from("| scenario | wire | server | rounds |");
     for (head, _) in COLUMNS {
@@ -77,7 +77,8 @@ pub(crate) fn writing(rounds: &[Round]) -> String {
     out
 }
 
-/// Medians of each query in milliseconds, and Tricord's share of VictoriaMetrics' and Prometheus'.
+/// Renders the median latency of each query in milliseconds, and Tricord's ratios to VictoriaMetrics and
+/// Prometheus.
 pub(crate) fn asking(timings: &[Timing], kind: &str) -> String {
     let mut out = format!(
         "| query, {kind} | tricord ms | victoria-metrics ms | prometheus ms | × victoria-metrics | × its CPU | × prometheus |\n|{}\n",
@@ -124,7 +125,7 @@ pub(crate) fn asking(timings: &[Timing], kind: &str) -> String {
     out
 }
 
-/// Restarts after `kill -9`.
+/// Renders the measurements of restarts after `kill -9`.
 pub(crate) fn restarts(restarts: &[Restart]) -> String {
     let mut out = format!(
         "| restart after kill -9 | series | samples in memory | anonymous B/series | memory high MiB | ready after s | first write s | first complete answer s | acknowledged samples | memory high until then MiB |\n|{}\n",
@@ -150,7 +151,7 @@ pub(crate) fn restarts(restarts: &[Restart]) -> String {
     out
 }
 
-/// What has become of the samples that were acknowledged before a kill.
+/// Describes how many of the samples that were acknowledged before the kill are missing.
 fn survivors(Answer { acknowledged, found, incomplete_before, .. }: Answer) -> String {
     let state = match acknowledged.saturating_sub(found) {
         0 => "all there".to_owned(),
@@ -162,7 +163,7 @@ fn survivors(Answer { acknowledged, found, incomplete_before, .. }: Answer) -> S
     }
 }
 
-/// Medians of what a cluster costs with one and with three copies.
+/// Renders the median ingestion cost of a cluster with one and with three replicas.
 pub(crate) fn copies(rounds: &[Copies]) -> String {
     let mut out = format!(
         "| copies | rounds | CPU-s per M samples | of these data nodes | samples/s | ack p50 ms | ack p99 ms |\n|{}\n",
@@ -185,7 +186,8 @@ pub(crate) fn copies(rounds: &[Copies]) -> String {
     out
 }
 
-/// Lists over a day of very many series: for each server the items, the first time, the median, and memory.
+/// Renders the tables of part `lists`: the ingestion cost, then each query's result size, first and median
+/// latency, and memory growth.
 pub(crate) fn lists(days: &[Day], asked: &[Asked]) -> String {
     let mib = |bytes: u64| number(Some(bytes as f64 / 1_048_576.0));
     let mut out = format!(
@@ -229,10 +231,10 @@ pub(crate) fn lists(days: &[Day], asked: &[Asked]) -> String {
     out
 }
 
-/// Hours at the end of which memory is shown.
+/// The simulated hours after which the churn table reports memory usage.
 const SHOWN_HOURS: [i64; 5] = [1, 6, 12, 18, 24];
 
-/// Memory over the hours of a day in which series are renewed, and questions over those that stay.
+/// Renders the tables of part `churn`: memory over the day, and the latency of queries of the stable series.
 pub(crate) fn churn(hours: &[Hour], quiet: &[Quiet]) -> String {
     let mib = |bytes: u64| number(Some(bytes as f64 / 1_048_576.0));
     let mut servers: Vec<&str> = hours.iter().map(|hour| hour.server).collect();

@@ -1,4 +1,4 @@
-//! What a start after `kill -9` takes, with everything in memory and in the log.
+//! Measures a restart after `kill -9`, when all data is unflushed and in the WAL.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,49 +13,49 @@ use crate::load::{Scenario, Wire, hosts_up};
 use crate::proc;
 use crate::server::{Kind, Programs, Server};
 
-/// How often a server that starts is asked whether it is ready.
+/// Interval between readiness checks of a starting server.
 const POLL: Duration = Duration::from_millis(2);
-/// What a peer's answer lacks for so many seconds is lost.
+/// For servers other than Tricord, samples count as lost if they are still missing after this many seconds.
 const LOST_AFTER_S: f64 = 5.0;
 
-/// What a restart has shown.
+/// Measurements of one restart.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Restart {
     pub(crate) server: &'static str,
     pub(crate) scenario: &'static str,
     pub(crate) series: usize,
     pub(crate) samples: u64,
-    /// Memory before it was killed.
+    /// Anonymous memory before the kill.
     pub(crate) anonymous_bytes: u64,
-    /// The most that was resident before it was killed.
+    /// Peak resident memory before the kill.
     pub(crate) highest_before_bytes: u64,
-    /// From the start of the process until it says that it is ready.
+    /// Time from process start until the server reports that it is ready.
     pub(crate) ready_s: f64,
-    /// The same until it has acknowledged a write.
+    /// Time from process start until the first acknowledged write.
     pub(crate) first_write_s: f64,
     pub(crate) answer: Answer,
-    /// The most that was resident from the start until it had done all three.
+    /// Peak resident memory from process start until all three probes have succeeded.
     pub(crate) highest_memory_bytes: u64,
 }
 
-/// The first answer with all that a server still has of one metric of all hosts.
+/// The first query result that counts all surviving samples of one metric on all hosts.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Answer {
-    /// Since the start of the process.
+    /// Time since process start.
     pub(crate) after_s: f64,
-    /// Samples of that metric that were acknowledged before the kill.
+    /// Samples of the metric that were acknowledged before the kill.
     pub(crate) acknowledged: u64,
-    /// Those that it counts.
+    /// Samples that the query found.
     pub(crate) found: u64,
-    /// Earlier answers that counted another number.
+    /// Number of earlier responses, which had an incomplete count.
     pub(crate) incomplete_before: usize,
 }
 
-/// Writes a scenario to a fresh server as fast as it takes it, each scrape being made while the one before is sent: it may
-/// be more than fits into memory beside the server.
+/// Writes a scenario to a new server as fast as the server accepts it. Each scrape is generated while the
+/// previous one is sent, because the entire load may not fit in memory together with the server.
 ///
 /// # Errors
-/// When the server does not start, or does not take a request.
+/// Fails if the server does not start or does not acknowledge every sample.
 pub(crate) async fn fill(
     kind: Kind,
     programs: &Programs,
@@ -82,11 +82,14 @@ pub(crate) async fn fill(
     Ok(server)
 }
 
-/// Kills a server without warning, and starts it again on the same data; with `again` it is killed once more, so that its
-/// folder stays as it was found, but for one request. The scenario ended at `end_ms`.
+/// Kills a server with `SIGKILL`, restarts it on the same data, and times its recovery. `end_ms` is the end
+/// of the scenario.
+///
+/// With `keep_data`, the restarted server is also killed instead of shut down. Its data directory then stays
+/// as the first kill left it, except for one write request.
 ///
 /// # Errors
-/// When it does not come back, or Tricord has lost samples.
+/// Fails if the server does not recover, or if Tricord has lost samples.
 pub(crate) async fn measure(
     mut server: Server,
     programs: &Programs,
@@ -126,13 +129,14 @@ pub(crate) async fn measure(
     })
 }
 
-/// The pause between writes or queries. Refusing them takes processor from the start that is measured, so it grows to a
-/// hundredth of the time so far.
+/// Returns the delay between write or query attempts. Rejecting them takes CPU time from the recovery that is
+/// being measured, so the delay grows to 1% of the elapsed time.
 fn pause(server: &Server) -> Duration {
     POLL.max(server.started.elapsed() / 100)
 }
 
-/// Tries until it succeeds; answers that, and the seconds since the start of the process.
+/// Retries `attempt` until it succeeds or the startup timeout expires. Returns its result and the seconds
+/// since process start.
 async fn first<T>(
     server: &Server,
     pause: fn(&Server) -> Duration,

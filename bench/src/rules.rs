@@ -1,4 +1,4 @@
-//! Part `rules`: ten thousand rules each 15 seconds, and what they cost.
+//! Part `rules`: measures the cost of evaluating 10,000 rules every 15 seconds.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,24 +12,24 @@ use crate::server::{Kind, Programs, Server};
 
 const GROUPS: usize = 100;
 const RULES_EACH: usize = 100;
-/// One rule of so many is an alert.
+/// One in this many rules is an alerting rule. The others are recording rules.
 const ALERT_EACH: usize = 10;
-/// Each rule is over the series of one team.
+/// Each rule queries the series of one team.
 const TEAMS: usize = 1_000;
 const SERIES_EACH: usize = 10;
 const EVERY: Duration = Duration::from_secs(15);
-/// Rounds before those that count, and those.
+/// Evaluation intervals before the measurement starts.
 const WARM_UP: u32 = 5;
 const ROUNDS: u32 = 12;
 
-/// What the rules cost a server.
+/// The resources that one server used to evaluate the rules.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Cost {
     server: &'static str,
     kind: &'static str,
-    /// Processors that were busy with it on average.
+    /// Average number of busy CPU cores.
     processors: f64,
-    /// How long a group took on average.
+    /// Average evaluation time of a rule group.
     group_ms: f64,
     evaluated: f64,
     missed: f64,
@@ -37,7 +37,7 @@ pub(crate) struct Cost {
     memory_bytes: u64,
 }
 
-/// The rule file, as both read it.
+/// Generates the rule file, which both Tricord and Prometheus load.
 fn file() -> String {
     let mut text = "groups:\n".to_owned();
     for group in 0..GROUPS {
@@ -53,10 +53,10 @@ fn file() -> String {
     text
 }
 
-/// Measures a server with the rules.
+/// Runs a new server with the rules, and measures their cost.
 ///
 /// # Errors
-/// When it does not start, or does not take the data.
+/// Fails if the server does not start, rejects a write or fails to evaluate the rules.
 pub(crate) async fn run(kind: Kind, programs: &Programs, data: &Path) -> Result<Cost> {
     if data.exists() {
         std::fs::remove_dir_all(data).with_context(|| format!("cannot remove {}", data.display()))?;
@@ -96,7 +96,7 @@ pub(crate) async fn run(kind: Kind, programs: &Programs, data: &Path) -> Result<
     Ok(cost)
 }
 
-/// What a server counts under the names of Prometheus.
+/// A server's `prometheus_rule_*` metrics, summed over all rule groups.
 struct Counts {
     evaluated: f64,
     failed: f64,
@@ -122,7 +122,7 @@ impl Counts {
     }
 }
 
-/// A scrape of all series.
+/// Writes one sample of every series.
 async fn write(client: &Client, round: u64) -> Result<()> {
     let now_ms = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis() as i64;
     for team in (0..TEAMS).step_by(200) {
@@ -136,7 +136,7 @@ async fn write(client: &Client, round: u64) -> Result<()> {
     Ok(())
 }
 
-/// The table.
+/// Renders the results as a Markdown table.
 pub(crate) fn table(costs: &[Cost]) -> String {
     let row = |cost: &Cost| {
         format!(

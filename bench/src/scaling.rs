@@ -1,5 +1,6 @@
-//! Part `growth`: whether a sample, a series and a point cost Tricord more at ten times the series or ten times the time.
-//! This chooses the steps and makes the table; `step` measures one.
+//! Part `growth`: checks whether Tricord's cost per sample and per series rises with ten times the series or
+//! ten times the time range. This module chooses the loads and renders the table, and `step` measures each
+//! load.
 
 mod step;
 
@@ -16,17 +17,19 @@ use crate::say;
 use crate::suites::Bench;
 use crate::wait_for_idle::wait_for_quiet;
 
-/// Samples of each series while the series grow: few, so that ten million are written within minutes.
+/// Kept small in the steps that add series, so that ten million series can be written within minutes.
 const TICKS: i64 = 5;
-/// With fewer series than these, so few samples take too little processor to be measured well.
+/// Below this number of series, a load of `SAMPLES_PER_SERIES` scrapes uses too little CPU time to measure
+/// accurately.
 const BASE_SERIES: usize = 100_000;
-/// The least `--series`: a tenth of it fills one request.
+/// Minimum value of `--series`, so that a tenth of it fills one request.
 const MIN_SERIES: usize = 20_000;
-/// An hour of few series, so that ten times the time is many windows. Each connection has one full request a scrape.
+/// One hour of few series, so that ten times the time range spans many windows. Each connection sends one
+/// full request per scrape.
 const HOUR: Scenario = Scenario { name: "growth", series: 8_000, ticks: 240, interval_ms: 15_000 };
 const HOUR_MS: i64 = 3_600_000;
 
-/// A column of the table.
+/// A column of the table: its header, and the function that extracts its value.
 type Column = (&'static str, fn(&Step) -> f64);
 
 const COLUMNS: [Column; 6] = [
@@ -38,7 +41,8 @@ const COLUMNS: [Column; 6] = [
     ("query of one host ns/point", |step| step.one_host_ns),
 ];
 
-/// A base load, that with ten times the time, and that with ten times the series again and again up to `most`.
+/// Returns a base load, the base load with ten times the time range, and loads with ten times more series
+/// each, up to `max_series`.
 fn loads(most: usize) -> Vec<Scenario> {
     let load =
         |series: usize| Scenario { series: series / SERIES_PER_HOST * SERIES_PER_HOST, ticks: TICKS, ..HOUR };
@@ -52,13 +56,14 @@ fn loads(most: usize) -> Vec<Scenario> {
     loads
 }
 
-/// Measures it up to so many series, and answers the table.
+/// Runs all steps up to `max_series` series, and returns the result tables.
 ///
 /// # Errors
-/// When they are too few, or a step fails.
+/// Fails if `max_series` is below `MIN_SERIES` or a step fails.
 pub(crate) async fn run(bench: &mut Bench, most: usize) -> Result<String> {
     ensure!(most >= MIN_SERIES, "part growth needs --series of at least {MIN_SERIES}");
-    // On the hour, so that each run has as many windows; hours ago, so that a write of now leaves them behind.
+    // End on a full hour, so that every run has the same number of windows. End two hours in the past, so
+    // that a write with the current time makes these series idle.
     let end_ms = (bench.start_ms / HOUR_MS - 2) * HOUR_MS;
     let (data, mut groups) = (bench.dir.join("tricord-growth"), Vec::new());
     wait_for_quiet().await;
@@ -66,7 +71,8 @@ pub(crate) async fn run(bench: &mut Bench, most: usize) -> Result<String> {
         let mut rounds = vec![Vec::new(); loads.len()];
         for _ in 0..bench.rounds {
             for (load, steps) in loads.iter().zip(&mut rounds) {
-                // Small steps take too little processor for one round to tell; the largest takes a quarter of an hour.
+                // Small steps use too little CPU time for one round to be reliable. The largest step takes 15
+                // minutes, so it runs only once.
                 let is_largest = load.series + SERIES_PER_HOST > most;
                 if is_largest && !steps.is_empty() {
                     continue;
@@ -83,7 +89,7 @@ pub(crate) async fn run(bench: &mut Bench, most: usize) -> Result<String> {
     Ok(table(&groups))
 }
 
-/// Each step beside the first of its group.
+/// Renders each step with its ratios to the first step of its group.
 fn table(groups: &[Vec<Step>]) -> String {
     let heads = COLUMNS.map(|(head, _)| head).join(" | ");
     let mut out =
@@ -113,7 +119,7 @@ fn table(groups: &[Vec<Step>]) -> String {
     out
 }
 
-/// The table of memory as series go idle, of the step that has measured it.
+/// Renders the table of memory usage as series become idle. Returns `None` if `step` did not measure it.
 fn idle(step: &Step) -> Option<String> {
     let idle = step.idle.as_ref()?;
     let bytes = [step.bytes_per_series * step.series as f64, idle.before_bytes as f64, idle.bytes as f64];

@@ -1,4 +1,4 @@
-//! The servers that are measured: how each is started, told to put its data in order, and asked.
+//! Starts, flushes and stops the servers of the metrics benchmarks: Tricord, VictoriaMetrics and Prometheus.
 
 mod victoria;
 
@@ -12,13 +12,13 @@ use tricord_testkit::{Client, Process, START_LIMIT, eventually, free_base_port};
 use crate::load::Wire;
 use crate::proc;
 
-/// How long a server may have no room for what is written.
+/// Maximum time to retry a write that the server rejects with 429 or 503.
 const NO_ROOM_LIMIT: Duration = Duration::from_secs(300);
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(500);
-/// How long putting data in order may take.
+/// Timeout for flushing and compacting all data.
 pub(crate) const SETTLE_LIMIT: Duration = Duration::from_secs(600);
 
-/// Which server.
+/// A metrics backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Tricord,
@@ -42,18 +42,19 @@ impl Kind {
         found.with_context(|| format!("no server named {name}: tricord, victoria-metrics or prometheus"))
     }
 
-    /// Whether the packaged version takes a wire.
+    /// Returns whether this server is benchmarked with `protocol`. The other servers receive only remote
+    /// write 1.0.
     pub(crate) fn takes(self, wire: Wire) -> bool {
         self == Self::Tricord || wire == Wire::V1
     }
 
-    /// Parameters that keep a query's answer from coming out of a cache of answers.
+    /// Returns the query parameters that bypass the server's result cache.
     pub(crate) fn uncached(self) -> &'static [(&'static str, &'static str)] {
         if self == Self::Victoria { &[("nocache", "1")] } else { &[] }
     }
 }
 
-/// The servers of metrics: each a path, or a name that is looked for on `PATH`.
+/// The binaries of the metrics servers. Each is a path, or a name to search for on `PATH`.
 pub(crate) struct Programs {
     pub(crate) tricord: PathBuf,
     pub(crate) victoria: PathBuf,
@@ -70,32 +71,33 @@ impl Programs {
     }
 }
 
-/// A server that runs.
+/// A running metrics server.
 pub(crate) struct Server {
     pub(crate) kind: Kind,
     pub(crate) process: Process,
     pub(crate) data: PathBuf,
-    /// When its process was started.
+    /// The time at which the process was started.
     pub(crate) started: Instant,
-    /// A client that was made before that.
+    /// A client that was created before the process started, so that its setup is not timed.
     pub(crate) probe: Client,
     http: String,
     otlp: String,
 }
 
 impl Server {
-    /// Starts a server on a folder, and waits until it is ready.
+    /// Starts a server on a data directory, and waits until it is ready.
     ///
     /// # Errors
-    /// When it does not start.
+    /// Fails if the server does not start or does not become ready.
     pub(crate) async fn start(kind: Kind, programs: &Programs, data: &Path) -> Result<Self> {
         Self::start_with_rules(kind, programs, data, None).await
     }
 
-    /// The same, with a file of rules to evaluate; VictoriaMetrics has another program for that.
+    /// Like [`Self::start`], with an optional rule file. VictoriaMetrics ignores the file, because a separate
+    /// program (vmalert) evaluates its rules.
     ///
     /// # Errors
-    /// When it does not start.
+    /// Fails if the server does not start or does not become ready.
     pub(crate) async fn start_with_rules(
         kind: Kind,
         programs: &Programs,
@@ -105,10 +107,10 @@ impl Server {
         Self::spawn(kind, programs, data, rules, &[])?.once_ready().await
     }
 
-    /// Waits until it is ready.
+    /// Waits until the server is ready.
     ///
     /// # Errors
-    /// When it is not in time.
+    /// Fails if the startup timeout expires.
     pub(crate) async fn once_ready(self) -> Result<Self> {
         eventually(START_LIMIT, || self.ready())
             .await
@@ -116,10 +118,10 @@ impl Server {
         Ok(self)
     }
 
-    /// Starts the process with further flags, and does not wait for it.
+    /// Starts the process with additional `flags`, without waiting for it to become ready.
     ///
     /// # Errors
-    /// When the program cannot be run.
+    /// Fails if the binary cannot be run.
     pub(crate) fn spawn(
         kind: Kind,
         programs: &Programs,
@@ -168,17 +170,17 @@ impl Server {
             args.push(format!("--rule-files={}", rules.display()));
         }
         args.extend_from_slice(flags);
-        // Making a client takes time that is not the server's.
+        // Create the client first, so that its setup does not count as startup time.
         let (probe, started) = (Client::new(&http).without_compression(), Instant::now());
         let process =
             Process::start_as_given(kind.name(), programs.of(kind), &args, &data.with_extension("log"))?;
         Ok(Self { kind, process, data: data.to_owned(), started, probe, http, otlp })
     }
 
-    /// Asks once whether it is ready.
+    /// Sends one readiness check.
     ///
     /// # Errors
-    /// When it is not.
+    /// Fails if the server is not ready.
     pub(crate) async fn ready(&self) -> Result<()> {
         let path = match self.kind {
             Kind::Tricord => "/health/ready",
@@ -196,25 +198,25 @@ impl Server {
         self.process.pid()
     }
 
-    /// Sends one request, and waits for the acknowledgement. A server that has no room is asked again, as senders do: the
-    /// time that takes counts.
+    /// Sends one write request and waits for its acknowledgement. Retries after 429 and 503 count toward the
+    /// request's latency.
     ///
     /// # Errors
-    /// When it is not acknowledged.
+    /// Fails if the request is not acknowledged.
     pub(crate) async fn write(client: &Client, wire: Wire, body: Vec<u8>) -> Result<()> {
         let (path, headers) = wire.endpoint();
         post(client, path, &headers, body).await
     }
 
-    /// A client for what is sent on a wire.
+    /// Returns a client for the port that receives `protocol`.
     pub(crate) fn writer(&self, wire: Wire) -> Client {
         Client::new(if wire == Wire::Otlp { &self.otlp } else { &self.http })
     }
 
-    /// Has it write out what it holds in memory; Prometheus does that by itself alone.
+    /// Flushes the server's in-memory data to disk. Does nothing for Prometheus, which has no flush API.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// Fails if the server rejects the request.
     pub(crate) async fn write_out(&self) -> Result<()> {
         let client = self.client().within(SETTLE_LIMIT);
         match self.kind {
@@ -225,10 +227,10 @@ impl Server {
         Ok(())
     }
 
-    /// Puts everything into the form in which it stays on disk, and answers how many bytes that is.
+    /// Flushes and compacts all data, and returns the disk usage in bytes.
     ///
     /// # Errors
-    /// When the server refuses.
+    /// Fails if the server rejects a request or does not finish in time.
     pub(crate) async fn settle(&self) -> Result<u64> {
         let client = self.client().within(SETTLE_LIMIT);
         match self.kind {
@@ -239,7 +241,7 @@ impl Server {
             }
             Kind::Victoria => victoria::settle(self, &client).await,
             Kind::Prometheus => {
-                // Its head cannot be flushed; a snapshot writes all of it as blocks.
+                // The Prometheus head cannot be flushed, but a snapshot writes all of it as blocks.
                 let answer =
                     client.post("/api/v1/admin/tsdb/snapshot", &[], vec![]).await?.success()?.json()?;
                 let name =
@@ -252,28 +254,28 @@ impl Server {
         }
     }
 
-    /// Ends it in order.
+    /// Shuts the server down gracefully.
     ///
     /// # Errors
-    /// When it does not end within a minute.
+    /// Fails if the server does not exit within a minute.
     pub(crate) async fn stop(mut self) -> Result<()> {
         self.process.terminate(Duration::from_secs(60)).await.map(drop)
     }
 }
 
-/// The value of one of a server's own metrics that has no labels; `None` where it has no such metric.
+/// Reads a metric without labels from a server's `/metrics`. Returns `None` if the metric is absent.
 ///
 /// # Errors
-/// When it does not answer.
+/// Fails if the request fails.
 pub(crate) async fn metric(client: &Client, name: &str) -> Result<Option<f64>> {
     let metrics = client.get("/metrics", &[]).await?.success()?.text();
     Ok(metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok()))
 }
 
-/// Posts a request until it is taken: a server that has no room is asked again, as senders do.
+/// Posts a request, and retries after 429 and 503 as real clients do.
 ///
 /// # Errors
-/// When it is refused, or there is no room for minutes.
+/// Fails on any other error, or if the server still rejects the request after `BACKPRESSURE_TIMEOUT`.
 pub(crate) async fn post(client: &Client, path: &str, headers: &[(&str, &str)], body: Vec<u8>) -> Result<()> {
     let deadline = Instant::now() + NO_ROOM_LIMIT;
     loop {

@@ -1,4 +1,5 @@
-//! The course of each part: which servers in which order, and what is kept. Measuring is left to a module for each.
+//! Drives the benchmark parts: chooses the servers and their order, and records the results. The measuring
+//! code is in a separate module for each part.
 
 pub(crate) mod cluster;
 
@@ -21,7 +22,7 @@ use crate::{
     churn, ingest, label_queries, logs, queries, replication, report, restart, rules, say, tenants, traces,
 };
 
-/// Everything that a run needs to know.
+/// The settings, output file and accumulated results of a benchmark run.
 pub(crate) struct Bench {
     pub(crate) programs: Programs,
     pub(crate) dir: PathBuf,
@@ -34,7 +35,7 @@ pub(crate) struct Bench {
     pub(crate) measured: Measured,
 }
 
-/// What the parts have measured so far.
+/// The measurements that the final summary table is built from.
 #[derive(Default)]
 pub(crate) struct Measured {
     pub(crate) rounds: Vec<Round>,
@@ -44,7 +45,7 @@ pub(crate) struct Measured {
 }
 
 impl Bench {
-    /// The servers of metrics that a part runs.
+    /// Returns the metrics servers that a part uses.
     pub(crate) fn servers_of(&self, part: &str) -> Vec<Kind> {
         let without = |left_out| self.servers.iter().copied().filter(|kind| *kind != left_out).collect();
         match part {
@@ -55,7 +56,7 @@ impl Bench {
         }
     }
 
-    /// Rounds of writing, the servers by turns.
+    /// Part `ingest`: runs the ingestion rounds for each scenario, protocol and server.
     pub(crate) async fn ingest(&mut self, scenarios: &[Scenario], wires: &[Wire]) -> Result<String> {
         let mut rounds: Vec<Round> = Vec::new();
         for number in 0..self.rounds {
@@ -64,7 +65,7 @@ impl Bench {
             {
                 let mut kinds: Vec<Kind> =
                     self.servers.iter().copied().filter(|kind| kind.takes(wire)).collect();
-                // Whoever comes first is another one each time.
+                // Reverse the order in every other round, so that no server always goes first.
                 if number % 2 == 1 {
                     kinds.reverse();
                 }
@@ -108,7 +109,7 @@ impl Bench {
         self.dir.join(format!("{}-{}", kind.name(), scenario.name.replace(' ', "-")))
     }
 
-    /// The query set over a scenario that is written first.
+    /// Parts `query`, `cold` and `month`: writes a scenario to each server, then times the queries.
     pub(crate) async fn query(&mut self, scenario: Scenario, cold: bool) -> Result<String> {
         let mut servers = Vec::new();
         for kind in self.servers.clone() {
@@ -143,7 +144,7 @@ impl Bench {
         Ok(report::asking(&timings, if cold { "cold" } else { "warm" }))
     }
 
-    /// A million series: memory, and a restart with all of them in the head.
+    /// Part `million`: measures memory usage and restart time with a million series in the head.
     pub(crate) async fn million(&mut self) -> Result<String> {
         let scenario = Scenario::MILLION;
         let (mut rounds, mut restarts): (Vec<Round>, Vec<Restart>) = (Vec::new(), Vec::new());
@@ -155,9 +156,12 @@ impl Bench {
         Ok(format!("{}\n{}", report::writing(&rounds), report::restarts(&restarts)))
     }
 
-    /// A million series over a whole window, and a restart with all of it in the head. Prometheus is left out: it would take
-    /// half an hour to write. A heap that is garbage collected has another size at each look, so there are three rounds at most,
-    /// of five minutes each.
+    /// Part `window`: measures memory usage and restart time with a full window of a million series in the
+    /// head.
+    ///
+    /// Prometheus is skipped, because writing the load would take half an hour. The size of a
+    /// garbage-collected heap varies between measurements, so the part runs up to three rounds of about five
+    /// minutes each.
     pub(crate) async fn window(&mut self) -> Result<String> {
         let (scenario, mut restarts) = (Scenario::WINDOW, Vec::new());
         let start_ms = self.start_ms - scenario.span_ms();
@@ -170,7 +174,7 @@ impl Bench {
         Ok(report::restarts(&restarts))
     }
 
-    /// What one and three copies of each shard cost in a cluster.
+    /// Part `copies`: measures the ingestion cost of a cluster with one and with three replicas per shard.
     pub(crate) async fn copies(&mut self) -> Result<String> {
         let (scenario, mut all) = (Scenario::A, Vec::new());
         let start_ms = self.start_ms - scenario.span_ms();
@@ -197,7 +201,7 @@ impl Bench {
         Ok(restart)
     }
 
-    /// Lists over a day of very many series.
+    /// Part `lists`: times label and series queries over a day with `series` distinct series.
     pub(crate) async fn lists(&mut self, series: usize) -> Result<String> {
         let start_ms = self.start_ms - label_queries::span_ms();
         let questions = label_queries::questions(series, start_ms);
@@ -216,13 +220,13 @@ impl Bench {
             }
             server.stop().await?;
         }
-        // The servers' answers to a question stand beside each other.
+        // Group the timings by query, as the table expects.
         let place = |name: &str| questions.iter().position(|query| query.name == name);
         all.sort_by_key(|asked| place(asked.query));
         Ok(report::lists(&days, &all))
     }
 
-    /// A day in which pods are renewed each hour, beside hosts that stay.
+    /// Part `churn`: simulates a day with stable hosts and with pods that are replaced every hour.
     pub(crate) async fn churn(&mut self) -> Result<String> {
         let (mut hours, mut quiet) = (Vec::new(), Vec::new());
         for kind in self.servers.clone() {
@@ -239,7 +243,7 @@ impl Bench {
         Ok(report::churn(&hours, &quiet))
     }
 
-    /// One tenant beside the flood of another.
+    /// Part `tenants`: measures one tenant's latency while another floods the server.
     pub(crate) async fn tenants(&mut self) -> Result<String> {
         wait_for_quiet().await;
         let (seen, floods) = tenants::run(&self.programs.tricord, self.rounds).await?;
@@ -250,7 +254,7 @@ impl Bench {
         Ok(table)
     }
 
-    /// What many rules cost.
+    /// Part `rules`: measures the cost of evaluating 10,000 rules.
     pub(crate) async fn rules(&mut self) -> Result<String> {
         let mut costs = Vec::new();
         for kind in self.servers_of("rules") {
@@ -262,7 +266,7 @@ impl Bench {
         Ok(rules::table(&costs))
     }
 
-    /// Logs, beside peers of their own.
+    /// Part `logs`: compares Tricord with VictoriaLogs and Loki.
     pub(crate) async fn logs(
         &mut self,
         [victoria_logs, loki]: [PathBuf; 2],
@@ -277,7 +281,7 @@ impl Bench {
         Ok(logs::TABLE.tables(&results))
     }
 
-    /// Spans, beside peers of their own.
+    /// Part `traces`: compares Tricord with VictoriaTraces and Tempo.
     pub(crate) async fn traces(
         &mut self,
         [victoria_traces, tempo]: [PathBuf; 2],
@@ -297,7 +301,7 @@ impl Bench {
         results.asked.iter().try_for_each(|asked| self.note(asked))
     }
 
-    /// Keeps what was measured.
+    /// Appends a measurement to `raw.jsonl`.
     pub(crate) fn note(&mut self, what: &impl Serialize) -> Result<()> {
         let mut line = serde_json::to_vec(what)?;
         line.push(b'\n');

@@ -1,4 +1,5 @@
-//! One table of what a run has measured beside what Tricord means to reach, for whatever the chosen parts have measured.
+//! The final summary table, which compares the measurements of the selected parts with Tricord's performance
+//! targets.
 
 use std::fmt::Write as _;
 
@@ -11,23 +12,23 @@ use crate::server::Kind;
 use crate::suites::Measured;
 use crate::suites::cluster::Traffic;
 
-/// Those of the query set that are told by themselves too.
+/// Queries that get their own row in the summary.
 const ALONE: [&str; 3] = ["one series, 30 d", "one metric of all hosts, 6 h", "all metrics of one host, 6 h"];
 
-/// The most that a figure may be.
+/// The upper limit that Tricord should meet for a figure.
 #[derive(Clone, Copy)]
 enum Target {
-    /// Anything.
+    /// No limit.
     Open,
-    /// So much, in the unit of its line.
+    /// A limit in the unit of the row.
     Value(f64),
-    /// So many times VictoriaMetrics' figure.
+    /// A multiple of VictoriaMetrics' figure.
     Times(f64),
 }
 
 use Target::{Open, Times, Value};
 
-/// A line: what, in which unit, what it was, and what it must and should be at most.
+/// One figure for each server, with the target that Tricord must meet and a stricter goal that it aims for.
 struct Line {
     what: String,
     own: Option<f64>,
@@ -43,12 +44,13 @@ impl Line {
         Self { what, own, victoria, prometheus, must, aim }
     }
 
-    /// Of a figure that Tricord alone has.
+    /// Creates a row for a figure that only exists for Tricord.
     fn alone(what: String, (must, aim): (Target, Target), own: Option<f64>) -> Self {
         Self { what, own, victoria: None, prometheus: None, must, aim }
     }
 
-    /// Two cells: a target, and whether it is met where that can be told.
+    /// Formats two cells: the limit, and whether it is met. The second cell is empty if a required figure is
+    /// missing.
     fn cells(&self, target: Target) -> String {
         let (text, bound) = match target {
             Open => (String::new(), None),
@@ -60,7 +62,7 @@ impl Line {
     }
 }
 
-/// The median of a figure over the rounds of a scenario, wire and server.
+/// Returns the median of a figure over the rounds of one scenario, protocol and server.
 fn of_rounds(
     measured: &Measured,
     (scenario, wire): (Scenario, &str),
@@ -100,13 +102,14 @@ fn writing(measured: &Measured) -> Vec<Line> {
     lines
 }
 
-/// The median of a query, in milliseconds.
+/// Returns the median latency of a query in milliseconds.
 fn wall(measured: &Measured, (query, kind): (&str, &str), server: Kind) -> Option<f64> {
     let is_it = |timing: &&Timing| (timing.query, timing.kind, timing.server) == (query, kind, server.name());
     measured.timings.iter().find(is_it).and_then(|timing| median(timing.wall_ms.iter().copied()))
 }
 
-/// The query set as two lines: the median of its ratios to VictoriaMetrics, and the worst of them.
+/// Summarizes the queries in two rows: the median and the worst ratio to VictoriaMetrics. The 30-day queries
+/// are excluded.
 fn asking(measured: &Measured, kind: &str, of_median: (Target, Target), of_worst: Target) -> [Line; 2] {
     let mut names: Vec<&str> = measured.timings.iter().map(|timing| timing.query).collect();
     names.sort_unstable();
@@ -126,7 +129,7 @@ fn asking(measured: &Measured, kind: &str, of_median: (Target, Target), of_worst
     ]
 }
 
-/// Memory before a kill, and the start after it.
+/// Returns the rows for memory usage before a kill and for the restart after it.
 fn restarting(measured: &Measured, scenario: Scenario) -> [Line; 5] {
     let line = |what: &str, targets, figure: fn(&Restart) -> f64| {
         Line::new(format!("{what}, {}", scenario.name), targets, |server| {
@@ -162,7 +165,7 @@ fn lines(measured: &Measured) -> Vec<Line> {
     lines
 }
 
-/// The table; empty where nothing of it was measured.
+/// Renders the summary. Returns an empty string if none of its figures were measured.
 pub(crate) fn table(measured: &Measured) -> String {
     let lines = lines(measured);
     if lines.is_empty() {

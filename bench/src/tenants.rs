@@ -1,4 +1,5 @@
-//! Part `tenants`: what one tenant notices of another that sends ten times what it may and asks the worst that it can.
+//! Part `tenants`: measures the latency of a well-behaved tenant (`modest`) while a noisy tenant (`greedy`)
+//! writes at ten times its rate limit and runs expensive queries.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,23 +11,26 @@ use tricord_testkit::{Client, RemoteSeries, Single};
 use crate::noisy_tenant::{Flood, Sent};
 use crate::report::{median, number};
 
-/// The data that both have before: series with a point each 15 s over three hours.
+/// Both tenants start with three hours of data, at one sample every 15 seconds.
 const POINTS: i64 = 720;
 const STEP_MS: i64 = 15_000;
 const SERIES: [(&str, usize); 2] = [("modest", 1_000), ("greedy", 4_000)];
-/// Looks at the dashboard, and writes, in each phase: with and without the other one.
+/// Measured dashboard refreshes in each phase, with or without the flood. Each refresh is followed by one
+/// write.
 const LOOKS: usize = 200;
-/// Looks at each server before a quiet phase that do not count: caches fill, and what a flood has left behind ends.
+/// Untimed refreshes on each server before a baseline phase. They warm the caches and let the work of the
+/// previous flood finish.
 const UNCOUNTED: usize = 25;
-/// The other one is there for so long before that counts.
+/// The flood runs for this long before measurement starts.
 const WARM_UP: Duration = Duration::from_secs(10);
-/// How often the modest one looks at its dashboard.
+/// Interval between the well-behaved tenant's dashboard refreshes.
 const EVERY: Duration = Duration::from_millis(100);
-/// What the greedy one may send per second.
+/// The noisy tenant's rate limit, in samples per second.
 const RATE: u64 = 20_000;
-/// How many times that it has to offer at least.
+/// The flood must offer at least this multiple of the rate limit.
 const TIMES_LIMIT: f64 = 10.0;
-/// What it sends per second: a little more, as only what is answered within a phase counts.
+/// The flood's rate in samples per second. It is 10% above the minimum, because only requests that complete
+/// within a phase are counted.
 const SENT: f64 = 1.1 * TIMES_LIMIT * RATE as f64;
 
 const DASHBOARD: [&str; 6] = [
@@ -38,11 +42,12 @@ const DASHBOARD: [&str; 6] = [
     "quantile(0.9, load)",
 ];
 
-/// What the modest one has seen, in milliseconds.
+/// The well-behaved tenant's latency for one request type, in milliseconds, without (`quiet`) and with the
+/// flood.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Seen {
     what: &'static str,
-    /// How many there were alone, and as many beside the flood.
+    /// Number of requests without the flood. The number with the flood is the same.
     requests: usize,
     quiet_p50: f64,
     quiet_p99: f64,
@@ -50,19 +55,21 @@ pub(crate) struct Seen {
     flood_p99: f64,
 }
 
-/// How long each request of all phases of one kind took, in milliseconds.
+/// Request latencies in milliseconds, collected over either all baseline phases or all flood phases.
 #[derive(Default)]
 struct Times {
     panels: Vec<f64>,
     writes: Vec<f64>,
 }
 
-/// Measures quiet phases and floods by turns, so many of each; answers what each flood has sent too.
+/// Alternates baseline and flood phases `rounds` times. Returns the latencies and the statistics of each
+/// flood.
 ///
 /// # Errors
-/// When the server does not start, or the modest one is refused anything.
+/// Fails if a server does not start or rejects a request of the well-behaved tenant.
 pub(crate) async fn run(tricord: &Path, rounds: usize) -> Result<(Vec<Seen>, Vec<Sent>)> {
-    // Alone means on a server where the other one has never asked: where he has lately, a processor is kept free for him.
+    // The baseline uses a second server that is never flooded. A server keeps a core free for a while after a
+    // flood, which would slow the baseline.
     let (calm, server) = (filled(tricord).await?, filled(tricord).await?);
     let (alone, modest) = (calm.client().tenant("modest"), server.client().tenant("modest"));
     let (mut quiet, mut beside, mut floods) = (Times::default(), Times::default(), Vec::new());
@@ -90,7 +97,7 @@ pub(crate) async fn run(tricord: &Path, rounds: usize) -> Result<(Vec<Seen>, Vec
     Ok((vec![panels, seen("a write of 500 samples", &quiet.writes, &beside.writes)], floods))
 }
 
-/// A server with the data of both, and the limit of the greedy one.
+/// Starts a server with the data of both tenants and the noisy tenant's rate limit.
 async fn filled(tricord: &Path) -> Result<Single> {
     let flags = ["--own-telemetry=false", "--retention=0"];
     let mut server = Single::builder(tricord).flags(flags).start().await?;
@@ -109,15 +116,15 @@ async fn filled(tricord: &Path) -> Result<Single> {
     Ok(server)
 }
 
-/// How many times its limit the greedy one offered in its weakest round.
+/// Returns the lowest offered rate of any flood, as a multiple of the rate limit.
 fn least_offered(floods: &[Sent]) -> f64 {
     floods.iter().map(Sent::offered_per_s).fold(f64::INFINITY, f64::min) / RATE as f64
 }
 
-/// Checks that every round had a flood.
+/// Checks that the flood overloaded the noisy tenant's rate limit in every round.
 ///
 /// # Errors
-/// When the greedy one offered too little, or was never refused.
+/// Fails if a flood's rate was too low or none of its writes were rejected.
 pub(crate) fn check(floods: &[Sent]) -> Result<()> {
     let least = least_offered(floods);
     ensure!(
@@ -143,7 +150,7 @@ async fn fill(client: &Client, series: std::ops::Range<usize>, now_ms: i64) -> R
     }
 }
 
-/// Looks at the dashboard and writes so many times, and adds how long each took.
+/// Refreshes the dashboard and sends one write, `refreshes` times, and records the latencies.
 async fn look(client: &Client, looks: usize, Times { panels, writes }: &mut Times) -> Result<()> {
     let body: String = (0..500).map(|n| format!("seen{{n=\"{n}\"}} 1\n")).collect();
     for _ in 0..looks {
@@ -173,7 +180,7 @@ fn part(times: &[f64], part: f64) -> f64 {
         .unwrap_or(f64::NAN)
 }
 
-/// The table.
+/// Renders the results as a Markdown table, followed by the flood's rates.
 pub(crate) fn table(seen: &[Seen], floods: &[Sent]) -> String {
     let row = |of: &Seen| {
         format!(

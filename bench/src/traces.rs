@@ -1,4 +1,5 @@
-//! Part `traces`: the same spans to Tricord and to its peers by OTLP, then the same questions by turns.
+//! Part `traces`: writes the same spans to Tricord, VictoriaTraces and Tempo with OTLP, then times the same
+//! queries on each.
 
 mod queries;
 mod server;
@@ -13,9 +14,9 @@ use crate::comparison::peer::Peer;
 use crate::comparison::report::{Figure, Must, Table};
 use crate::comparison::{self, Load, Results, Turns};
 
-/// Senders at the same time.
+/// Number of concurrent write clients.
 const SENDERS: usize = 4;
-/// The time over which the spans are spread.
+/// The time range that the spans cover.
 const SPAN_MS: i64 = 3_600_000;
 const MILLION: f64 = 1e6;
 
@@ -34,14 +35,14 @@ const FIGURES: [Figure; 4] = [
     ("spans/s", |written| written.items as f64 / written.wall_s, Must::Nothing),
 ];
 
-/// How the results are shown.
+/// The layout of the result tables.
 pub(crate) const TABLE: Table<'static> =
     Table { servers: ["Tricord", "VictoriaTraces", "Tempo"], figures: &FIGURES };
 
-/// What a run of this part is to do.
+/// Parameters of the trace benchmark.
 #[derive(Debug)]
 pub(crate) struct Plan<'a> {
-    /// Tricord's and those of its peers.
+    /// The binaries of Tricord, VictoriaTraces and Tempo.
     pub(crate) programs: [PathBuf; 3],
     pub(crate) dir: &'a Path,
     pub(crate) spans: usize,
@@ -51,10 +52,10 @@ pub(crate) struct Plan<'a> {
     pub(crate) start_ms: i64,
 }
 
-/// Writes and asks for each number of services.
+/// Runs the ingestion rounds and the queries for each service count.
 ///
 /// # Errors
-/// When a server does not start, refuses spans or does not answer.
+/// Fails if a server does not start, or if a write or query fails.
 pub(crate) async fn run(plan: &Plan<'_>) -> Result<Results> {
     let turns = Turns::new(server::recipes(plan.programs.clone()), ("traces", plan.dir), TABLE);
     let mut results = Results::default();
@@ -87,7 +88,7 @@ pub(crate) async fn run(plan: &Plan<'_>) -> Result<Results> {
     Ok(results)
 }
 
-/// What all senders send.
+/// Combines the requests of all clients into one load.
 fn load(services: usize, parts: Vec<Part>) -> Load {
     let mut load = Load { name: format!("spans of {services} services"), ..Load::default() };
     for part in parts {

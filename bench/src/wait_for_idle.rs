@@ -1,24 +1,23 @@
-//! Waiting for a machine on which nothing else runs. The parts decide when.
+//! Waits for the machine to become idle, so that other processes do not disturb a measurement.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::{proc, say};
 
-/// A machine counts as quiet when it uses less than this many processors …
+/// The machine is idle if it uses fewer cores than this, averaged over `IDLE_PERIOD`.
 const QUIET: f64 = 0.08;
-/// … for so long; it is waited for at most so long.
 const QUIET_FOR: Duration = Duration::from_secs(3);
 const WAIT_FOR_QUIET: Duration = Duration::from_secs(60);
 
 static IS_SKIPPED: AtomicBool = AtomicBool::new(false);
 
-/// Has [`wait_for_quiet`] return at once for the rest of the run.
+/// Makes [`wait_for_idle_machine`] return immediately for the rest of the run.
 pub(crate) fn never_wait() {
     IS_SKIPPED.store(true, Ordering::Relaxed);
 }
 
-/// Waits until nothing else runs; a machine that never is quiet is measured all the same, and the rounds say so.
+/// Waits until the machine is idle. After `IDLE_TIMEOUT`, prints a warning and returns anyway.
 pub(crate) async fn wait_for_quiet() {
     if IS_SKIPPED.load(Ordering::Relaxed) {
         return;

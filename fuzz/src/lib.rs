@@ -1,10 +1,11 @@
 //! Fuzz targets for every decoder and parser that reads bytes from a client, a file or another process.
 //!
-//! A target must accept or reject any input without panicking, quickly and with little memory. If the format has an
-//! encoder, the target also checks the round trip.
+//! A target must accept or reject any input without panicking, quickly and with little memory. If the format
+//! has an encoder, the target also checks the round trip.
 //!
-//! Two drivers run the same [`targets`]. The unit test runs a fixed set of mutated seeds as part of `make test`. The
-//! binary, built with the `libfuzzer` feature, runs one target with coverage guidance; `make fuzz` builds and runs it.
+//! Two drivers run the same [`targets`]. The unit test runs a fixed set of mutated seeds as part of
+//! `make test`. The binary, built with the `libfuzzer` feature, runs one target with coverage guidance;
+//! `make fuzz` builds and runs it.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a panic is how a target reports a failure")]
 

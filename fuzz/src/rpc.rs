@@ -1,4 +1,5 @@
-//! Targets for messages between processes: batches, deletions, fragments, partials, WAL entries and snapshots.
+//! Targets for messages between processes: batches, deletions, fragments, partials, WAL entries and
+//! snapshots.
 
 use std::sync::{Arc, OnceLock};
 

@@ -14,7 +14,8 @@ pub struct Target {
     pub name: &'static str,
     /// The relative cost of one input. The seeded run divides its number of inputs by this value.
     pub cost: u64,
-    /// Returns valid inputs. Call this once before [`Target::run`], because it also sets up the target's state.
+    /// Returns valid inputs. Call this once before [`Target::run`], because it also sets up the target's
+    /// state.
     pub seeds: fn() -> Vec<Vec<u8>>,
     read: fn(&[u8]),
 }
@@ -30,8 +31,8 @@ impl Target {
 
     /// Runs the target on one input.
     ///
-    /// The input is first saved as `input` in the scratch directory, because a process that overflows its stack or
-    /// runs out of memory cannot report it.
+    /// The input is first saved as `input` in the scratch directory, because a process that overflows its
+    /// stack or runs out of memory cannot report it.
     ///
     /// # Panics
     /// If the code under test panics or violates an invariant.

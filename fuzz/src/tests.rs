@@ -1,6 +1,8 @@
-//! The short seeded run: every target reads its seeds and a fixed set of mutations within time and memory limits.
+//! The short seeded run: every target reads its seeds and a fixed set of mutations within time and memory
+//! limits.
 //!
-//! The targets run in a child process, so that a stack overflow, an abort or a hang is reported with its input.
+//! The targets run in a child process, so that a stack overflow, an abort or a hang is reported with its
+//! input.
 
 mod mutate;
 

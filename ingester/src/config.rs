@@ -11,33 +11,34 @@ use crate::error::Error;
 use crate::translate::Translation;
 use crate::utc_offset::UtcOffset;
 
-/// Settings of the ingester.
+/// Ingester settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Largest body of OTLP, of the text format or with logs, as sent and once decompressed.
+    /// Maximum size of an OTLP, text format or log request body, both before and after decompression.
     pub max_body_bytes: ByteSize,
-    /// Largest remote-write body, as sent and once decompressed.
+    /// Maximum size of a remote write request body, both before and after decompression.
     pub max_remote_write_bytes: ByteSize,
-    /// What one request may take in memory once decoded.
+    /// Maximum memory that one write request may use after decoding.
     pub max_decoded_bytes: ByteSize,
-    /// What all requests in flight may take together; more are answered 503.
+    /// Maximum total memory of all in-flight write requests. Further requests get status 503.
     pub max_in_flight_bytes: ByteSize,
-    /// What may be under way to one data node; more waits.
+    /// Maximum bytes in flight from this ingester to one data node. Further writes wait.
     pub max_in_flight_bytes_per_node: ByteSize,
-    /// How long a body may take to arrive.
+    /// Timeout for receiving the body of a write request.
     pub body_timeout: HumanDuration,
-    /// How long a write may take, retries included.
+    /// Timeout for a write request, including retries.
     pub request_timeout: HumanDuration,
-    /// Origins whose pages may send data here, as `https://app.example`; `*` stands for any part. None by default.
+    /// Origins from which browsers may send writes (CORS), such as `https://app.example`. `*` is a wildcard.
+    /// None by default.
     pub cors_origins: Vec<String>,
-    /// What one stream of logs may bring a shard per second; one that brings more is spread over several. 0 for never.
+    /// Bytes per second above which a log stream is spread over several shards. 0 disables spreading.
     pub spread_streams_above: ByteSize,
-    /// The offset from UTC of times in syslog messages that have none, as `+01:00`.
+    /// UTC offset for syslog timestamps that have no time zone, such as `+01:00`.
     pub syslog_offset: UtcOffset,
-    /// How OTLP metrics become Prometheus series.
+    /// Translation of OTLP metrics to Prometheus series.
     pub otlp: Translation,
-    /// What tenants may send.
+    /// Per-tenant ingestion limits.
     pub limits: Limits,
 }
 
@@ -61,10 +62,10 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Whether an ingester could work with these.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// [`Error::Invalid`] with the setting that makes no sense.
+    /// [`Error::Invalid`], naming the invalid setting.
     pub fn check(&self) -> Result<(), Error> {
         let bounds = [
             ("max_body_bytes", self.max_body_bytes.as_u64()),
@@ -81,46 +82,51 @@ impl Config {
         self.cors().check().map_err(Error::Invalid)
     }
 
-    /// Pages that send data mostly do so with `sendBeacon`, which asks for credentials.
+    /// Returns the CORS policy. It allows credentials because most web pages send data with `sendBeacon`,
+    /// which requires them.
     pub(crate) fn cors(&self) -> Cors<'_> {
         Cors { origins: &self.cors_origins, credentials: true }
     }
 }
 
-/// What tenants may send. Nobody is limited in rate unless it is said here: memory is bounded for all requests together,
-/// and a bound that ordinary senders meet costs them data.
+/// Per-tenant ingestion limits. There is no rate limit by default, because total request memory is already
+/// limited and clients can lose data when they reach a rate limit.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// The tenants `default` and `tricord`.
+    /// Limits for the built-in tenants `default` and `tricord`.
     pub unnamed: TenantLimits,
-    /// Every tenant that names itself.
+    /// Limits for every other tenant that has no entry in `tenants`.
     pub named: TenantLimits,
-    /// Tenants with limits of their own, by name.
+    /// Limits for individual tenants, by tenant name.
     pub tenants: BTreeMap<String, TenantLimits>,
 }
 
-/// One tenant's limits.
+/// Ingestion limits for one tenant.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TenantLimits {
-    /// Samples, spans and log records per second over time; 0 for no bound.
+    /// Sustained rate limit for samples, spans and log records combined, per second. 0 means unlimited.
     pub rate: f64,
-    /// Samples, spans and log records that may come at once on top.
+    /// Number of samples, spans and log records that a tenant may send in a burst above `rate`.
     pub burst: f64,
-    /// Labels of a series, its name included, or of a stream of logs; `target_info` may always have 256.
+    /// Maximum number of labels in a series (including the metric name) or a log stream. `target_info` may
+    /// always have 256.
     pub max_labels: usize,
-    /// Length of a label's name.
+    /// Maximum length of a label name.
     pub max_label_name_bytes: ByteSize,
-    /// Length of a label's value.
+    /// Maximum length of a label value.
     pub max_label_value_bytes: ByteSize,
-    /// Series in use, in the whole cluster; 0 for no bound. Those that are known go on when new ones are refused.
+    /// Maximum number of active series in the cluster. At the limit, new series are rejected and existing
+    /// series still accept samples. 0 means unlimited.
     pub max_series: u64,
-    /// Spans per second over time, and ten times as many at once; 0 for no bound beside `rate`.
+    /// Sustained rate limit for spans per second, with a burst of ten times this value. If 0, only `rate`
+    /// applies.
     pub span_rate: f64,
-    /// Log records per second over time, and ten times as many at once; 0 for no bound beside `rate`.
+    /// Sustained rate limit for log records per second, with a burst of ten times this value. If 0, only
+    /// `rate` applies.
     pub log_rate: f64,
-    /// How long data is kept: one of `retention_classes`; empty for what `retention` says.
+    /// Name of the tenant's retention class in `retention_classes`. If empty, `retention` applies.
     pub retention_class: String,
 }
 
@@ -129,8 +135,8 @@ impl Default for TenantLimits {
         Self {
             rate: 0.0,
             burst: 200_000.0,
-            // Wide enough for what Kubernetes makes of annotations and command lines, narrow enough that one series cannot
-            // fill a block.
+            // High enough for labels derived from Kubernetes annotations and command lines, but low enough
+            // that one series cannot fill a block.
             max_labels: 256,
             max_label_name_bytes: ByteSize::kib(1),
             max_label_value_bytes: ByteSize::kib(64),

@@ -1,8 +1,9 @@
-//! From bodies to batches: remote write 1.0 and 2.0, OTLP, the Prometheus text format, Zipkin's spans, and the protocols
-//! of logs.
+//! Decoders for request bodies: remote write 1.0 and 2.0, OTLP, the Prometheus text format, Zipkin and the
+//! log protocols.
 //!
-//! Everything here is a function of its input: no clock, no I/O. What is valid in a request is kept, what is not is
-//! counted with the first reasons for people to read. Decompression and transport are `receive`'s.
+//! Decoders are pure functions of their input, with no clock and no I/O. They keep the valid parts of a
+//! request, and count the invalid parts together with the first few human-readable reasons. `receive` handles
+//! transport and decompression.
 
 pub mod histogram;
 pub(crate) mod json;
@@ -20,30 +21,34 @@ use tricord_model::{Batch, Labels, MetricMetadata, SeriesBatch, SeriesData};
 use crate::error::Error;
 pub use crate::outcome::Rejected;
 
-/// Where decoded data goes: into memory, or straight into what is sent to the shards.
+/// Destination for decoded series: either an in-memory batch or the router, which writes directly into the
+/// shards' batches.
 pub trait Sink {
-    /// Takes a series. Its labels ascend strictly by name, have values, and a metric name is among them. `sent` is what
-    /// the sender wrote of them, where [`tricord_model::read_sent_labels`] may read it.
+    /// Adds a series. `labels` are sorted by name, have unique names and no empty values, and include the
+    /// metric name. `wire_labels` holds the same labels in the remote write 1.0 encoding, if available, for
+    /// [`tricord_model::read_sent_labels`].
     fn series(&mut self, labels: &[(&str, &str)], sent: Option<&[u8]>, data: &SeriesData<'_>);
-    /// Takes a series by what the sender wrote of its labels, if that is remembered; answers whether it was taken.
+    /// Adds a series by its encoded labels if they are in the label cache. Returns whether the series was
+    /// added.
     fn recall(&mut self, _sent: &[u8], _data: &SeriesData<'_>) -> bool {
         false
     }
-    /// Says whether the series that follow are only sides of a data point that another series stands for, such as the
-    /// buckets of a histogram: what is refused of them does not count as a point.
+    /// Sets whether the following series are auxiliary. An auxiliary series, such as a histogram bucket,
+    /// belongs to a data point that another series represents, so rejecting it does not count as a rejected
+    /// data point.
     fn sides(&mut self, _follow: bool) {}
-    /// Takes the metadata of a metric family.
+    /// Adds the metadata of a metric family.
     fn metadata(&mut self, family: String, metadata: MetricMetadata);
-    /// Where what is not valid is counted.
+    /// Returns the counters for invalid data.
     fn rejected(&mut self) -> &mut Rejected;
 }
 
-/// A decoded request of one tenant.
+/// A decoded write request for one tenant.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Decoded {
-    /// What is valid.
+    /// The valid data.
     pub batch: Batch,
-    /// What is not.
+    /// Counts and reasons for the invalid data.
     pub rejected: Rejected,
 }
 
@@ -66,7 +71,8 @@ impl Sink for Decoded {
     }
 }
 
-/// How much memory a request may take once decoded: an encoder that repeats two-byte messages is stopped here.
+/// Limits the memory that a request may use after decoding. Without it, a small body of repeated two-byte
+/// messages could exhaust memory.
 #[derive(Debug, Clone, Copy)]
 pub struct Allowance {
     left: usize,
@@ -74,16 +80,16 @@ pub struct Allowance {
 }
 
 impl Allowance {
-    /// An allowance of so many bytes.
+    /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Self {
         Self { left: limit, limit }
     }
 
-    /// Takes some of it.
+    /// Deducts `bytes` from the budget.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] when not enough is left.
+    /// [`Error::TooLarge`] if the remaining budget is too small.
     pub fn charge(&mut self, bytes: usize) -> Result<(), Error> {
         match self.left.checked_sub(bytes) {
             Some(left) => {
@@ -97,11 +103,12 @@ impl Allowance {
         }
     }
 
-    /// Charges for the items (labels, tags, list elements) of one line or span before they are built. An item of a few
-    /// bytes takes far more as a struct. Small inputs cannot expand by much, so `count_items` is not called for them.
+    /// Charges for the items (labels, tags, list elements) of one line or span before they are built. An item
+    /// of a few bytes uses far more memory as a struct. Small inputs cannot expand by much, so `count_items`
+    /// is not called for them.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] if the remaining allowance is too small.
+    /// [`Error::TooLarge`] if the remaining budget is too small.
     pub fn charge_items(
         &mut self,
         input_bytes: usize,
@@ -116,7 +123,7 @@ impl Allowance {
         }
     }
 
-    /// How many bytes are taken.
+    /// Returns the number of bytes charged so far.
     #[must_use]
     pub fn used(&self) -> usize {
         self.limit - self.left

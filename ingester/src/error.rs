@@ -1,8 +1,9 @@
-//! Why a write is refused, in one type that knows both its faces: HTTP status and gRPC code.
+//! The ingester's error type, and its mapping to HTTP statuses and gRPC codes.
 //!
-//! The codes are those after which senders do what is meant. Whatever may succeed later is 503 with `Retry-After`, and
-//! `UNAVAILABLE` with RetryInfo: all of them send that again. 429 and 408 say the same by the book, but Prometheus drops
-//! what gets either, the Collector what gets 408, and some SDKs what gets 429.
+//! The codes are chosen to make clients behave correctly. Any request that may succeed later gets 503 with
+//! `Retry-After`, or `UNAVAILABLE` with RetryInfo, which all clients retry. By the HTTP standard, 429 and 408
+//! also mean "retry later", but Prometheus drops the data on either code, the OpenTelemetry Collector drops
+//! it on 408, and some SDKs drop it on 429.
 
 use std::time::Duration;
 
@@ -13,62 +14,62 @@ use tricord_wire::ErrorKind;
 
 use crate::outcome::{Rejected, Written};
 
-/// A refused or failed write.
+/// A rejected or failed write.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// The request is wrong and will stay wrong.
+    /// The request is invalid, so a retry would fail too.
     #[error("{0}")]
     Invalid(String),
-    /// The request has nothing that could be written.
+    /// The request contains no data to write.
     #[error("{0}")]
     Nothing(String),
-    /// The body is larger than this server takes, as sent or decompressed.
+    /// The request exceeds a size limit, as sent, decompressed or decoded.
     #[error("{0}")]
     TooLarge(String),
-    /// A content type or encoding that nobody here speaks.
+    /// The content type or encoding is not supported.
     #[error("{0}")]
     Unsupported(String),
-    /// A gRPC message that is packed in a way that nobody here reads.
+    /// A gRPC message uses an unsupported compression.
     #[error("{0}")]
     NotImplemented(String),
-    /// The body did not arrive in time.
+    /// The body did not arrive before the timeout.
     #[error("{0}")]
     SlowBody(String),
-    /// The tenant sends more than its limit allows.
+    /// The tenant exceeded its rate limit.
     #[error("{message}")]
     RateLimited {
-        /// Which limit, and how to raise it.
+        /// Names the limit and how to raise it.
         message: String,
-        /// When the tenant's bucket holds enough again.
+        /// Time until the tenant's token bucket has enough tokens.
         retry_after: Duration,
     },
-    /// This process or a data node has no memory or queue left.
+    /// This process or a data node is out of memory or queue capacity.
     #[error("{message}")]
     Overloaded {
-        /// What is full.
+        /// Names the exhausted resource.
         message: String,
-        /// When to come back.
+        /// Time to wait before retrying.
         retry_after: Duration,
     },
-    /// Not every shard acknowledged within the request's time. The whole request may be sent again.
+    /// Some shards did not acknowledge before the deadline. It is safe to retry the entire request.
     #[error("{message}")]
     Unavailable {
-        /// How many shards failed, and the first reason.
+        /// The number of failed shards and the error of one of them.
         message: String,
-        /// When to come back.
+        /// Time to wait before retrying.
         retry_after: Duration,
-        /// What the other shards acknowledged.
+        /// Data that the other shards acknowledged.
         written: Box<Written>,
-        /// What was refused for good before or by a shard.
+        /// Data that the ingester or a shard rejected permanently.
         rejected: Box<Rejected>,
     },
-    /// A bug or a broken machine.
+    /// A bug or a system failure.
     #[error("{0}")]
     Internal(String),
 }
 
 impl Error {
-    /// The kind, as other roles name it.
+    /// Returns the error kind that is shared between roles.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
@@ -83,7 +84,7 @@ impl Error {
         }
     }
 
-    /// Whether the same request may succeed later.
+    /// Returns whether the same request may succeed later.
     #[must_use]
     pub fn retryable(&self) -> bool {
         matches!(
@@ -92,7 +93,7 @@ impl Error {
         )
     }
 
-    /// When to come back, where that is known.
+    /// Returns the time to wait before retrying, or `None` if the error is permanent.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
@@ -104,7 +105,7 @@ impl Error {
         }
     }
 
-    /// The HTTP status.
+    /// Returns the HTTP status.
     #[must_use]
     pub fn http_status(&self) -> StatusCode {
         match self {
@@ -121,12 +122,12 @@ impl Error {
         }
     }
 
-    /// The gRPC code. Those that may be retried come with RetryInfo.
+    /// Returns the gRPC code. Retryable errors are sent with RetryInfo.
     #[must_use]
     pub fn grpc_code(&self) -> Code {
         match self {
             Self::Invalid(_) | Self::Nothing(_) | Self::Unsupported(_) => Code::InvalidArgument,
-            // Without RetryInfo this is final for OTLP clients, which is meant for bodies that are too large.
+            // Without RetryInfo, OTLP clients do not retry this code, which is correct for an oversized body.
             Self::TooLarge(_) => Code::ResourceExhausted,
             Self::NotImplemented(_) => Code::Unimplemented,
             Self::SlowBody(_)
@@ -137,7 +138,7 @@ impl Error {
         }
     }
 
-    /// A word for the label `reason` of metrics.
+    /// Returns the value of the `reason` label in metrics.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self {

@@ -1,8 +1,8 @@
-//! Sends pieces to the primaries of their shards and waits until each is acknowledged.
+//! Forwards batches to the primaries of their shards and waits for acknowledgements.
 //!
-//! How primaries are found and tried again is `Cluster::call_primaries`; writes are idempotent, so trying again is safe.
-//! Here is what is particular to writes: the order of a shard's pieces, the bytes under way to each node, and which
-//! failures are left to the sender.
+//! `Cluster::call_primaries` finds the primaries and retries, which is safe because writes are idempotent.
+//! This module adds what is specific to writes: the order of a shard's batches, the limit on in-flight bytes
+//! per node, and which failures the client must retry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,29 +24,31 @@ use crate::outcome::{Rejected, Written};
 use crate::route::{Piece, Rounds};
 use crate::series::{Rooms, SeriesUse};
 
-/// How long to wait for the node that counts a tenant's rate, before this ingester counts for itself.
+/// Timeout for charging a tenant's cluster-wide rate limit. After it, this ingester enforces the limit
+/// locally.
 const RATE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Permits of a node's semaphore stand for so many bytes.
+/// Bytes that one permit of a node's semaphore represents.
 const PERMIT_BYTES: usize = 1024;
 
-/// How far a forwarded request is, and in the end how it ended.
+/// The progress of a forwarded request, and finally its result.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarded {
-    /// What each piece's shard has acknowledged, and how many log records it was sent.
+    /// For each acknowledged batch: the shard, its response and the number of log records sent.
     counts: Vec<(ShardId, pb::WriteCounts, u64)>,
-    /// Shards that do not know some series by its fingerprint: they need everything once more, with labels.
+    /// Shards that did not recognize a series fingerprint. The request must be resent to them with full label
+    /// sets.
     pub(crate) unknowing: BTreeSet<ShardId>,
-    /// Shards that did not acknowledge, each with its last failure.
+    /// Shards that did not acknowledge, each with its last error.
     pub(crate) failed: BTreeMap<ShardId, WireError>,
 }
 
 impl Forwarded {
-    /// Samples that were refused since their series would have been too many.
+    /// Returns the number of samples rejected because of the tenant's series limit.
     pub(crate) fn over_series(&self) -> u64 {
         self.counts.iter().map(|(_, counts, _)| counts.over_series).sum()
     }
 
-    /// What was written, and what the shards refused for good.
+    /// Returns the totals of written and permanently rejected data.
     pub(crate) fn sum(self) -> (Written, Rejected) {
         let (mut written, mut rejected) = (Written::default(), Rejected::default());
         for (_, counts, records) in self.counts {
@@ -69,6 +71,7 @@ impl Forwarded {
     }
 }
 
+/// Sends routed requests to the shard primaries, and limits the bytes in flight to each data node.
 pub(crate) struct Forwarder {
     pub(crate) cluster: Cluster,
     metrics: Metrics,
@@ -92,8 +95,8 @@ impl Forwarder {
         }
     }
 
-    /// Takes items out of one of a tenant's rates where the whole cluster's writes are counted: at the primary of one shard that
-    /// the tenant's name gives. Answers how long to wait where there are too few.
+    /// Charges a tenant's cluster-wide token bucket, which is on the primary of a shard derived from the
+    /// tenant's name. Returns the time to wait if the bucket has too few tokens.
     pub(crate) async fn take_rate(&self, tenant: &Tenant, of: &Taken) -> Result<Option<Duration>, WireError> {
         let map = self.cluster.map();
         let shard = Sharder::new(tenant.clone(), map.shard_count()).series(&[]);
@@ -112,8 +115,9 @@ impl Forwarder {
         Ok((answer.wait_us > 0).then(|| Duration::from_micros(answer.wait_us)))
     }
 
-    /// Writes all rounds, one after another. It ends early when a shard fails, as its later pieces must not overtake.
-    /// `allowed` is how many series the tenant may have in use, 0 for any number.
+    /// Writes the rounds in order. Stops after a round in which a shard fails, so that the shard's later
+    /// batches cannot overtake the failed one. `max_series` is the tenant's active series limit, or 0 for
+    /// unlimited.
     pub(crate) async fn write(
         &self,
         tenant: &Tenant,
@@ -126,8 +130,8 @@ impl Forwarder {
         forwarded
     }
 
-    /// Writes the same request with all labels to the shards that did not know some series without. What such a shard
-    /// has acknowledged already is sent to it again, which changes nothing.
+    /// Resends the request with full label sets to the shards that did not recognize a fingerprint. Batches
+    /// that such a shard has already acknowledged are sent again, which is harmless.
     pub(crate) async fn write_named(
         &self,
         tenant: &Tenant,
@@ -176,7 +180,7 @@ impl Forwarder {
         forwarded: &mut Forwarded,
     ) {
         let mut pieces = round;
-        // What is acknowledged is let go of at once; of each piece only the rest is still needed.
+        // Move the encoded batches out, so that each is freed as soon as it is acknowledged.
         let parts = pieces.iter_mut().map(|piece| (piece.shard, std::mem::take(&mut piece.batch))).collect();
         let series: Vec<_> = pieces.iter().map(|piece| (piece.shard, u64::from(piece.series))).collect();
         let write = Write { forwarder: self, tenant, series: self.series.rooms(tenant, allowed, &series) };
@@ -195,7 +199,8 @@ impl Forwarder {
                 Err(error) if error.kind == ErrorKind::UnknownSeries => {
                     forwarded.unknowing.insert(piece.shard);
                 }
-                // Chunks of log records are made here, so that the sender has nothing to put right.
+                // The ingester builds the log chunks, so an invalid chunk is not the client's fault. Let the
+                // client retry.
                 Err(error) if error.kind == ErrorKind::Invalid && piece.records > 0 => {
                     let text = format!("{}: is the data node of an older build? Upgrade it", error.message);
                     forwarded.failed.insert(piece.shard, WireError::new(ErrorKind::Unavailable, text));
@@ -205,7 +210,7 @@ impl Forwarder {
         }
     }
 
-    /// Waits until a node has room for so many bytes more.
+    /// Waits until `bytes` more fit within the node's in-flight limit.
     async fn enter(&self, node: NodeId, bytes: usize, deadline: Instant) -> Result<UnderWay, WireError> {
         let all = self.node_bytes / PERMIT_BYTES;
         let semaphore =
@@ -221,7 +226,7 @@ impl Forwarder {
     }
 }
 
-/// Bytes under way to a node, until dropped.
+/// Counts bytes as in flight to a node until it is dropped.
 struct UnderWay {
     _permit: OwnedSemaphorePermit,
     bytes: i64,
@@ -241,7 +246,7 @@ impl Drop for UnderWay {
     }
 }
 
-/// A round of a tenant's request, as the primaries get it.
+/// One round of a tenant's request, which is sent as one message per data node.
 struct Write<'a> {
     forwarder: &'a Forwarder,
     tenant: &'a Tenant,
@@ -276,13 +281,14 @@ impl PrimaryRequest for Write<'_> {
 
     fn on_failure(&self, error: &WireError) -> OnFailure {
         match error.kind {
-            // The shard gets another request, with labels.
+            // The caller resends this shard's batch with full label sets.
             ErrorKind::UnknownSeries => OnFailure::GiveUp,
-            // A node that is full must not be asked again at once: that is the sender's to do, later. Until then its data
-            // would take memory here.
+            // Retrying now would add load to the node and hold the data in memory here. The client retries
+            // later instead.
             ErrorKind::Overloaded => OnFailure::Stop,
             _ if may_pass(error) => OnFailure::Retry,
-            // The sender sends everything again or nothing, whatever becomes of the other shards.
+            // The client resends either everything or nothing, so the results of the other shards do not
+            // matter.
             _ => OnFailure::Stop,
         }
     }

@@ -1,4 +1,4 @@
-//! Memory of writes in flight, bounded for the ingester and for the whole process.
+//! Limits the memory of in-flight writes, against both the ingester's limit and the process' memory budget.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use tricord_runtime::{MemoryBudget, Reservation};
 
 use crate::error::Error;
 
-/// When to come back after a refusal: bodies are gone within seconds.
+/// Retry delay after a rejection. In-flight requests usually complete within seconds.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
-/// The two bounds.
+/// Reserves memory from the ingester's budget and the process' budget together.
 #[derive(Clone)]
 pub(crate) struct InFlight {
     own: MemoryBudget,
@@ -23,13 +23,13 @@ impl InFlight {
         Self { own: MemoryBudget::new(limit_bytes), process, gauge }
     }
 
-    /// What a request holds; nothing yet.
+    /// Returns an empty reservation for a new request.
     pub(crate) fn begin(&self) -> Held {
         Held { bounds: self.clone(), reservations: None, bytes: 0 }
     }
 }
 
-/// Memory held by one request, given back on drop.
+/// The memory reserved by one request. It is released on drop.
 pub(crate) struct Held {
     bounds: InFlight,
     reservations: Option<(Reservation, Reservation)>,
@@ -37,7 +37,7 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// Takes more.
+    /// Reserves `bytes` more, or fails with [`Error::Overloaded`].
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
         let bytes = bytes as u64;
         let grown = match &mut self.reservations {

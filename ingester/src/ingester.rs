@@ -1,4 +1,5 @@
-//! The state that all receivers share, and the steps of a write: routing, rate limiting, forwarding and accounting.
+//! The state that all receivers share, and the steps of a write: routing, rate limiting, forwarding and
+//! accounting.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ use crate::route::spread::Spread;
 use crate::route::{RecordIdentity, Rounds, Routed, Router};
 use crate::usage::Usage;
 
-/// Work on at most this many bytes runs on the current thread, because a handoff would cost more than the work.
+/// Work on at most this many bytes runs on the current thread, because a handoff would cost more than the
+/// work.
 ///
 /// This is about 0.5 ms of decoding.
 const INLINE_BYTES: usize = 512 << 10;
@@ -100,11 +102,13 @@ impl Ingester {
 
     /// Writes decoded data under the tenant's limits. `protocol` is the label value for metrics.
     ///
-    /// `Ok` means that every shard of the request has acknowledged. The outcome counts the permanently rejected data.
+    /// `Ok` means that every shard of the request has acknowledged. The outcome counts the permanently
+    /// rejected data.
     ///
     /// # Errors
-    /// [`Error::RateLimited`] or [`Error::Overloaded`] if nothing was written. [`Error::Unavailable`], with the counts of
-    /// written data, if a shard did not acknowledge in time. [`Error::Invalid`] if a shard rejects the whole request.
+    /// [`Error::RateLimited`] or [`Error::Overloaded`] if nothing was written. [`Error::Unavailable`], with
+    /// the counts of written data, if a shard did not acknowledge in time. [`Error::Invalid`] if a shard
+    /// rejects the whole request.
     pub async fn write(
         &self,
         tenant: &Tenant,
@@ -127,8 +131,8 @@ impl Ingester {
         self.finish(sent, protocol)
     }
 
-    /// Runs the CPU work of a tenant's write under the fairness scheduler. Work on up to [`INLINE_BYTES`] runs on the current
-    /// thread, and larger work on the blocking pool.
+    /// Runs the CPU work of a tenant's write under the fairness scheduler. Work on up to [`MAX_INLINE_BYTES`]
+    /// runs on the current thread, and larger work on the blocking pool.
     pub(crate) async fn compute<R: Send + 'static>(
         &self,
         tenant: &Tenant,
@@ -268,8 +272,8 @@ impl Ingester {
         Err(error)
     }
 
-    /// Decodes and writes a text exposition, as `POST /api/v1/import/prometheus` does. Self-monitoring uses this for
-    /// metrics.
+    /// Decodes and writes a text exposition, as `POST /api/v1/import/prometheus` does. Self-monitoring uses
+    /// this for metrics.
     ///
     /// # Errors
     /// Same as [`Ingester::write`], plus [`Error::TooLarge`].
@@ -359,7 +363,8 @@ fn sending_span(tenant: &Tenant, rounds: &Rounds, items: u64) -> tracing::Span {
     )
 }
 
-/// Builds the error for a request with failed shards. `shard` and its error `first` determine the kind and message.
+/// Builds the error for a request with failed shards. `shard` and `shard_error` determine the kind and
+/// message.
 fn failure(
     failed: &BTreeMap<ShardId, WireError>,
     shard: ShardId,

@@ -1,7 +1,7 @@
-//! Which labels were seen before: a sender writes the labels of a series in the same bytes each time, and those that were
-//! read and checked once need not be again.
+//! Cache from encoded labels to the fingerprint and shard of their series. A client encodes the labels of a
+//! series identically in every request, so they need to be parsed and validated only once.
 //!
-//! What is remembered is bounded: what was not seen for long is forgotten, and then read once more.
+//! The cache is bounded. Entries that are no longer used are evicted periodically.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -16,34 +16,36 @@ use crate::decode::Sink;
 use crate::outcome::Rejected;
 use crate::route::Router;
 
-/// About what a label set takes here.
+/// Approximate memory use of an entry, including its hash table slot.
 const SEEN_BYTES: u64 = size_of::<Seen>() as u64 + 12;
-/// They may take this part of what the process may hold.
+/// The cache may use the process' memory limit divided by this value.
 const PART_OF_MEMORY: u64 = 8;
-/// How often those are forgotten that were not sent since the last time: longer than between scrapes.
+/// Interval for evicting entries that were not used since the previous sweep. Longer than typical scrape
+/// intervals.
 const SWEEP_EVERY: Duration = Duration::from_secs(6 * 60);
-/// Labels learnt from one request at most.
 const MAX_LEARNT: usize = 1 << 16;
 
-/// 96 bits of the hash of what a tenant's sender wrote: that two of a billion are equal has a chance below 10⁻¹¹.
+/// A 96-bit hash of the tenant and the encoded labels. Among a billion entries, the probability of any
+/// collision is below 10⁻¹¹.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Key([u32; 3]);
 
 impl Key {
-    /// What tables go by.
+    /// Returns the hash for table lookups.
     #[inline]
     fn hash(self) -> u64 {
         u64::from(self.0[0]) | u64::from(self.0[1]) << 32
     }
 }
 
-/// Labels that were checked: where they belong. Halves keep the alignment small, and so the lists.
+/// The fingerprint and shard of a validated label set. The fingerprint is stored as two `u64`s because the
+/// alignment of a `u128` would enlarge the entry.
 #[derive(Debug)]
 struct Seen {
     key: Key,
     fingerprint: [u64; 2],
     shard: u16,
-    /// Whether they were sent since the last sweep.
+    /// Whether the entry was used since the last sweep.
     is_used: AtomicBool,
 }
 
@@ -51,8 +53,8 @@ fn halves(whole: u128) -> [u64; 2] {
     [whole as u64, (whole >> 64) as u64]
 }
 
-/// Label sets in the order in which they were learnt, which is mostly that in which they are sent again: behind the one
-/// that was found last the next one lies, and the table need not be asked.
+/// Cache entries in insertion order, with a hash index. Clients send series in a stable order, so the next
+/// entry usually follows the previous hit and needs no index lookup.
 struct Known {
     list: Vec<Seen>,
     places: HashTable<u32>,
@@ -60,7 +62,7 @@ struct Known {
 }
 
 impl Known {
-    /// A label set's place, if it is there; `guess` is looked at first.
+    /// Returns the position of the entry for `key`, checking position `hint` first.
     #[inline]
     fn find(&self, key: Key, guess: usize) -> Option<usize> {
         if self.list.get(guess).is_some_and(|seen| seen.key == key) {
@@ -88,7 +90,8 @@ impl Known {
         now.duration_since(self.swept) >= SWEEP_EVERY
     }
 
-    /// Forgets what is not sent any more, where that is enough to be worth a new table, or where there are `max`.
+    /// Evicts the entries that were not used since the last sweep. Eviction rebuilds the index, so it is
+    /// skipped unless more than an eighth of the entries are unused or the cache is full.
     fn sweep(&mut self, now: Instant, max: usize) {
         self.swept = now;
         let is_used = |seen: &Seen| seen.is_used.load(Ordering::Relaxed);
@@ -103,12 +106,13 @@ impl Known {
     }
 }
 
-/// The memory of an ingester. When it is full it keeps what it has: senders go round, so whatever made room for others would
-/// be gone before it comes again.
+/// The label cache that all tenants of an ingester share. A full cache drops new entries instead of evicting
+/// old ones. Clients cycle through their series, so with LRU eviction each entry would be evicted before its
+/// next use.
 pub(crate) struct LabelCache {
     seen: RwLock<Known>,
     max: usize,
-    /// How many it has.
+    /// Reports the number of entries.
     shown: Gauge,
 }
 
@@ -119,24 +123,25 @@ impl Default for LabelCache {
     }
 }
 
-/// What goes to a data node of series whose labels were seen before.
+/// How cached series are identified to a data node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Naming {
-    /// Their fingerprint: the data node was most likely sent their labels then.
+    /// By fingerprint only. The data node most likely received the labels when they were cached.
     ByFingerprint,
-    /// Their labels too, after a data node did not know some fingerprint.
+    /// With full labels. Used after a data node did not recognize a fingerprint.
     ByLabels,
 }
 
 impl LabelCache {
-    /// For a process that may hold so many bytes.
+    /// Creates a cache sized for a process memory limit of `memory_bytes`.
     pub(crate) fn new(memory_bytes: u64, shown: Gauge) -> Self {
         let seen = Known { list: Vec::new(), places: HashTable::new(), swept: Instant::now() };
         let max = (memory_bytes / PART_OF_MEMORY / SEEN_BYTES).clamp(1 << 20, u32::MAX.into());
         Self { seen: RwLock::new(seen), max: max as usize, shown }
     }
 
-    /// Hands `work` a sink that routes a tenant's request and remembers.
+    /// Calls `work` with a sink that routes a tenant's series through the cache. New entries are inserted
+    /// after `work` returns, because it runs under the read lock.
     pub(crate) fn with<R>(
         &self,
         tenant: &Tenant,
@@ -156,7 +161,7 @@ impl LabelCache {
                 seen.sweep(now, self.max);
             }
             for one in learnt {
-                // Several requests may have learnt the same.
+                // A concurrent request may have inserted the same key.
                 if seen.list.len() < self.max && seen.find(one.key, usize::MAX).is_none() {
                     seen.push(one);
                 }
@@ -167,21 +172,22 @@ impl LabelCache {
     }
 }
 
-/// A router with a memory.
+/// A sink that passes series to a [`Router`], and looks up their labels in the cache.
 pub(crate) struct Recalling<'a> {
     router: &'a mut Router,
     seen: RwLockReadGuard<'a, Known>,
     /// A hash of the tenant's name.
     tenant: u128,
     naming: Naming,
-    /// Behind the place of the label set that was found last.
+    /// The position after the previous cache hit.
     next: usize,
     learnt: Vec<Seen>,
 }
 
 impl Recalling<'_> {
     fn key(&self, sent: &[u8]) -> Key {
-        // Not as a seed, with which long inputs take several times as long.
+        // Combine the tenant by XOR instead of as a seed, because seeded hashing is several times slower for
+        // long inputs.
         let hash = xxh3_128(sent) ^ self.tenant;
         Key([hash as u32, (hash >> 32) as u32, (hash >> 64) as u32])
     }
@@ -192,13 +198,13 @@ impl Recalling<'_> {
         }
     }
 
-    /// What is remembered under a key.
+    /// Returns the cached fingerprint and shard for `key`, and marks the entry as used.
     #[inline]
     fn find(&mut self, key: Key) -> Option<(u128, ShardId)> {
         let place = self.seen.find(key, self.next)?;
         self.next = place + 1;
         let Seen { fingerprint: [low, high], shard, is_used, .. } = self.seen.list.get(place)?;
-        // Mostly not written, so that processors can share it.
+        // Write only if the flag changes, so that cores can share the cache line.
         if !is_used.load(Ordering::Relaxed) {
             is_used.store(true, Ordering::Relaxed);
         }
@@ -209,7 +215,8 @@ impl Recalling<'_> {
 impl Sink for Recalling<'_> {
     fn series(&mut self, labels: &[(&str, &str)], sent: Option<&[u8]>, data: &SeriesData<'_>) {
         let placed = self.router.place(labels, data);
-        // Only what is read as a whole the same way on the other side.
+        // Cache the labels only if the data node can parse their entire encoding, because a resend forwards
+        // these bytes.
         let is_whole = |sent: &&[u8]| tricord_model::read_sent_labels(sent, &mut Vec::new()) == sent.len();
         if let (Some((fingerprint, shard)), Some(sent)) = (placed, sent.filter(is_whole))
             && let Ok(shard) = u16::try_from(shard.0)
@@ -296,7 +303,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever is sent again gives the same, whether it is remembered, half forgotten or read again.
+        /// A repeated request is routed identically, whether all, some or none of its labels are cached.
         #[test]
         fn memory_changes_nothing(timeseries in prop::collection::vec(any_series(), 0..8), max in 1usize..9) {
             let request = pb::WriteRequest { timeseries, metadata: vec![] };
@@ -312,7 +319,7 @@ mod tests {
             }
         }
 
-        /// By fingerprints go the same series to the same shards, in the same order.
+        /// Routing by fingerprint sends the same series to the same shards in the same order.
         #[test]
         fn fingerprints_stand_for_labels(timeseries in prop::collection::vec(any_series(), 0..8)) {
             let request = pb::WriteRequest { timeseries, metadata: vec![] };
@@ -338,7 +345,7 @@ mod tests {
             prop_assert!(known.bytes() <= named.bytes());
         }
 
-        /// What was learnt by one version is the same for the other.
+        /// Entries cached by one remote write version are valid for the other.
         #[test]
         fn versions_share_what_is_remembered(timeseries in prop::collection::vec(any_series(), 0..8), max in 1usize..9) {
             let (of_one, of_two) = in_both_versions(timeseries);

@@ -1,15 +1,17 @@
-//! The ingester: receives metrics, traces and logs, and forwards valid data to the primaries of its shards. It stores nothing
-//! and responds after every shard has acknowledged.
+//! The ingester: receives metrics, traces and logs, and forwards valid data to the primaries of its shards.
+//! It stores nothing and responds after every shard has acknowledged.
 //!
 //! A write passes through these stages:
 //!
 //! 1. `receive` implements the protocols.
 //! 2. `decode` parses bodies, and `translate` converts OTLP metrics to Prometheus series.
-//! 3. `log_rules` drops or changes log records, `limits` enforces tenant limits, and `route` splits the data by shard.
+//! 3. `log_rules` drops or changes log records, `limits` enforces tenant limits, and `route` splits the data
+//!    by shard.
 //! 4. `forward` sends the batches and waits for acknowledgements.
 //!
-//! `receive` calls the other stages, directly or through `ingester`, which holds the shared state. No stage imports either of
-//! the two, and each stage uses only the types of earlier ones. `error` and `outcome` define the results of all stages.
+//! `receive` calls the other stages, directly or through `ingester`, which holds the shared state. No stage
+//! imports `receive` or `ingester`, and each stage uses only the types of earlier stages. `error` and
+//! `outcome` define the results of all stages.
 //!
 //! The shard's primary, not the ingester, decides whether a sample is too old, too new or a duplicate.
 

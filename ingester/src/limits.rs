@@ -1,4 +1,4 @@
-//! What a tenant may send: a rate, and the shape of its labels. Time is an argument.
+//! Per-tenant ingestion limits: rate limits and label limits. The caller passes in the current time.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,32 +12,32 @@ use crate::config::{Limits, TenantLimits};
 use crate::decode::labels::short;
 use crate::error::Error;
 
-/// Labels that the description of a target may have, whatever other series may: each attribute of a resource is one, and
-/// Kubernetes alone gives forty.
+/// The label limit for `target_info`, unless the tenant's `max_labels` is higher. Every resource attribute
+/// becomes a label, and Kubernetes adds about 40.
 const INFO_LABELS: usize = 256;
-/// What a client is told to wait at most.
+/// Maximum retry delay reported to a client.
 const MAX_WAIT: Duration = Duration::from_secs(30);
-/// How long requests are refused unread at most: the rate may be raised meanwhile.
+/// Maximum duration of a throttle. It is short because the rate limit may be raised at any time.
 const MAX_HOLD: Duration = Duration::from_secs(1);
 
-/// The limits with the state that rates need.
+/// Resolves each tenant's limits and holds the local rate limiting state.
 pub struct Limiter {
     limits: Limits,
     overrides: RwLock<Overrides>,
     rates: TokenBuckets,
-    /// Tenants whose last request had to wait.
+    /// Tenants whose last request exceeded the total rate limit.
     held_back: Mutex<HashMap<Tenant, HeldBack>>,
 }
 
-/// Until when requests of a tenant are refused unread.
+/// A period during which a tenant's requests are rejected without being decoded.
 struct HeldBack {
     until: Duration,
-    /// When one may pass.
+    /// When the token bucket will have enough tokens again.
     free: Duration,
     of: Taken,
 }
 
-/// What the metadata service says of single tenants, and in which version of the map.
+/// Per-tenant limit overrides from the metadata service, with the version of their shard map.
 #[derive(Default)]
 struct Overrides {
     version: u64,
@@ -45,7 +45,7 @@ struct Overrides {
 }
 
 impl Limiter {
-    /// A limiter whose buckets are full.
+    /// Creates a limiter with full token buckets.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         Self {
@@ -56,7 +56,7 @@ impl Limiter {
         }
     }
 
-    /// Takes over what a newer map says of single tenants.
+    /// Applies the limit overrides in `map`, unless a map of the same or a newer version was already applied.
     pub fn adopt(&self, map: &ShardMap) {
         if self.overrides.read().version >= map.version {
             return;
@@ -70,7 +70,8 @@ impl Limiter {
         }
     }
 
-    /// The limits of a tenant: those of the settings, and over them what the metadata service says.
+    /// Returns a tenant's effective limits: the configured limits with the metadata service's overrides
+    /// applied.
     #[must_use]
     pub fn of(&self, tenant: &Tenant) -> TenantLimits {
         let shared = if tenant.is_unnamed() { &self.limits.unnamed } else { &self.limits.named };
@@ -81,8 +82,10 @@ impl Limiter {
         }
     }
 
-    /// Refuses further requests of a tenant before they are read, for a moment, since one came too soon and has to wait. Only the rate
-    /// of everything does so: whoever sends too many log records may send samples.
+    /// Briefly rejects a tenant's requests before decoding, after `charge` exceeded its limit.
+    ///
+    /// Only the total rate limit causes a throttle, because a tenant that sends too many log records may
+    /// still send samples.
     pub fn hold_back(&self, tenant: &Tenant, of: &Taken, wait: Duration, now: Duration) {
         if of.setting == RATE {
             let held = HeldBack { until: now + wait.min(MAX_HOLD), free: now + wait, of: of.clone() };
@@ -90,10 +93,10 @@ impl Limiter {
         }
     }
 
-    /// Whether a tenant may send now, as far as its last request tells; `now` is on the clock of [`Limiter::hold_back`].
+    /// Checks whether a tenant is throttled. `now` must use the same clock as in [`TenantLimiter::throttle`].
     ///
     /// # Errors
-    /// [`Error::RateLimited`] with the time until it may.
+    /// [`Error::RateLimited`], with the retry delay, if the tenant is throttled.
     pub fn held_back(&self, tenant: &Tenant, now: Duration) -> Result<(), Error> {
         let mut held_back = self.held_back.lock();
         let Some(held) = held_back.get(tenant) else { return Ok(()) };
@@ -105,17 +108,19 @@ impl Limiter {
         Ok(())
     }
 
-    /// Takes items out of a rate as far as it is counted here; `now` is any monotonic time.
+    /// Charges this ingester's local token bucket instead of the cluster-wide bucket. `now` is a monotonic
+    /// time.
     ///
     /// # Errors
-    /// [`Error::RateLimited`] with the time until there is enough again.
+    /// [`Error::RateLimited`], with the time until the bucket has enough tokens.
     pub fn take(&self, tenant: &Tenant, of: &Taken, now: Duration) -> Result<(), Error> {
         self.rates.take(&of.bucket, of.items, of.allowed, now).map_err(|wait| of.too_fast(tenant, wait))
     }
 }
 
-/// Returns the cluster-wide token buckets to charge for a request. The bucket for the total rate is named after the tenant,
-/// as older data nodes expect. It is last, so that it is not charged for a request that another bucket rejects.
+/// Returns the cluster-wide token buckets to charge for a request. The bucket for the total rate is named
+/// after the tenant, as older data nodes expect. It is last, so that it is not charged for a request that
+/// another bucket rejects.
 #[must_use]
 pub fn rates(tenant: &Tenant, limits: &TenantLimits, sent: &Sent) -> Vec<Taken> {
     let TenantLimits { rate, burst, span_rate, log_rate, .. } = *limits;
@@ -131,35 +136,35 @@ pub fn rates(tenant: &Tenant, limits: &TenantLimits, sent: &Sent) -> Vec<Taken> 
     rates.into_iter().filter(is_limited).map(taken).collect()
 }
 
-/// The setting of the rate of everything.
+/// Name of the setting that limits the combined rate of samples, spans and log records.
 const RATE: &str = "rate";
 
-/// What a request has, for rates.
+/// The item counts of a request, for rate limiting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sent {
-    /// Samples, spans and log records.
+    /// Total number of samples, spans and log records.
     pub items: u64,
-    /// Spans alone.
+    /// Number of spans.
     pub spans: u64,
-    /// Log records alone.
+    /// Number of log records.
     pub records: u64,
 }
 
-/// What is taken out of one rate.
+/// The items of one request to charge to one token bucket.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Taken {
-    /// Its name where it is counted.
+    /// Name of the token bucket.
     pub bucket: String,
-    /// What the tenant may send.
+    /// The bucket's rate and burst.
     pub allowed: Rate,
-    /// How many items it sends.
+    /// Number of items to charge.
     pub items: u64,
     what: &'static str,
     setting: &'static str,
 }
 
 impl Taken {
-    /// The error for a tenant that sends more than it may.
+    /// Returns the error for a tenant that exceeded this limit.
     pub(crate) fn too_fast(&self, tenant: &Tenant, wait: Duration) -> Error {
         let Self { allowed, what, setting, .. } = self;
         let flag = setting.replace('_', "-");
@@ -188,7 +193,7 @@ fn overridden(limits: TenantLimits, by: &LimitOverrides) -> TenantLimits {
     }
 }
 
-/// Why labels pass a limit.
+/// Returns the rejection reason if a series' labels exceed a limit.
 pub(crate) fn misshapen(labels: &[(&str, &str)], limits: &TenantLimits) -> Option<String> {
     let name = || labels.iter().find(|(name, _)| *name == METRIC_NAME).map_or("", |(_, value)| value);
     let metric = || short(name()).to_owned();
@@ -205,7 +210,8 @@ pub(crate) fn misshapen(labels: &[(&str, &str)], limits: &TenantLimits) -> Optio
     misshapen_label(labels, limits, || format!("a series of {:?}", metric()))
 }
 
-/// Why one of some labels passes a limit; `whose` says to what they belong.
+/// Returns the rejection reason if a label name or value is too long. `owner` describes the series or stream
+/// for the message.
 pub(crate) fn misshapen_label(
     labels: &[(&str, &str)],
     limits: &TenantLimits,
@@ -239,7 +245,6 @@ mod tests {
         Duration::from_secs_f64(seconds)
     }
 
-    /// Takes samples.
     fn take(limiter: &Limiter, tenant: &Tenant, items: u64, now: Duration) -> Result<(), Error> {
         let sent = Sent { items, ..Sent::default() };
         rates(tenant, &limiter.of(tenant), &sent).iter().try_for_each(|of| limiter.take(tenant, of, now))
@@ -333,7 +338,7 @@ mod tests {
         assert!(take(&limiter, &shop, 51, seconds(1.0)).is_err());
         assert_eq!(limiter.of(&shop).max_labels, 7, "what is not said is as the settings say");
         assert_eq!(limiter.of(&Tenant::new("other").unwrap()), TenantLimits::default());
-        // A map that comes late changes nothing; a newer one takes it back.
+        // An older map is ignored. A newer map without overrides removes them.
         limiter.adopt(&map(2, TenantOverrides::new()));
         assert_eq!(limiter.of(&shop).rate, 50.0);
         limiter.adopt(&map(4, TenantOverrides::new()));

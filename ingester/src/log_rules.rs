@@ -1,8 +1,8 @@
-//! Rules that log records pass before they are stored: they drop, sample, mask and relabel. People write them into a file,
-//! which the process reads; here is what its text means.
+//! Log ingestion rules, which drop, sample, mask or relabel log records before they are stored.
 //!
-//! A rule looks at records in LogQL's words and does one thing with those that match. Records of all protocols meet the rules
-//! between their decoder and the routing; see [`apply`].
+//! This module parses and compiles the text of a rule file; the caller reads the file. A rule selects records
+//! with a LogQL query and applies one action to them. The rules run between decoding and routing, for all
+//! protocols; see [`apply`].
 
 mod apply;
 mod file;
@@ -27,13 +27,14 @@ pub(crate) use apply::Ruled;
 pub use file::KeySource;
 pub use trial::Tried;
 
-/// The most rules in a file.
+/// Maximum number of rules in a file.
 const MAX_RULES: usize = 250;
 
-/// The rules of a file, in their order.
+/// The compiled rules of a rule file, in evaluation order.
 pub struct LogRules {
     steps: Vec<Step>,
-    /// Steps that no request uses now: a regular expression that has warmed up is several times as fast as a new one.
+    /// Idle copies of `steps`, reused by later requests because a regex with a warm cache is several times
+    /// faster than a new one.
     spare: Mutex<Vec<Vec<Step>>>,
 }
 
@@ -44,18 +45,19 @@ impl std::fmt::Debug for LogRules {
 }
 
 impl LogRules {
-    /// Where the file says that the key for hashes is.
+    /// Returns the location of the hash key that a rule file specifies, if any.
     ///
     /// # Errors
-    /// [`Error::Invalid`] with the reason.
+    /// [`Error::Invalid`] if the file cannot be parsed.
     pub fn key_source(text: &str) -> Result<Option<KeySource>, Error> {
         File::parse(text).map(|file| file.hash_key).map_err(Error::Invalid)
     }
 
-    /// The rules of a file with this text. `key` is what [`LogRules::key_source`] leads to.
+    /// Compiles the text of a rule file. `key` is the hash key, read from the location that
+    /// [`LogRules::key_source`] returns.
     ///
     /// # Errors
-    /// [`Error::Invalid`] with the rule and the reason.
+    /// [`Error::Invalid`] if the file, the key or a rule is invalid. The message names the invalid rule.
     pub fn new(text: &str, key: Option<&[u8]>) -> Result<Self, Error> {
         let file = File::parse(text).map_err(Error::Invalid)?;
         let key = key.map(HashKey::new).transpose().map_err(Error::Invalid)?;
@@ -82,12 +84,13 @@ impl LogRules {
         Ok(Self { steps, spare: Mutex::default() })
     }
 
-    /// Each rule with the number of records that it has dropped or changed.
+    /// Returns each rule's name and the number of records that it has dropped or changed.
     pub fn counts(&self) -> impl Iterator<Item = (&str, u64)> {
         self.steps.iter().map(|step| (step.rule.name.as_str(), step.rule.records.get()))
     }
 
-    /// Counts records by rule and result in counters from elsewhere.
+    /// Replaces each rule's counter with the counter that `make_counter` returns for the rule's name and
+    /// result label.
     pub(crate) fn count_in(&mut self, counter: impl Fn(&str, &'static str) -> Counter) {
         for step in &mut self.steps {
             if let Some(rule) = Arc::get_mut(&mut step.rule) {
@@ -97,7 +100,7 @@ impl LogRules {
         }
     }
 
-    /// Whether any rule looks at this tenant's records.
+    /// Returns whether any rule applies to the tenant.
     pub(crate) fn concern(&self, tenant: &Tenant) -> bool {
         self.steps.iter().any(|step| step.rule.concerns(tenant))
     }

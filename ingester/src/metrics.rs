@@ -1,4 +1,4 @@
-//! What the ingester counts.
+//! The ingester's Prometheus metrics.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -9,13 +9,13 @@ use tricord_runtime::{Metrics as Registry, latency_histogram, size_histogram};
 
 use crate::outcome::{Rejected, Written};
 
-/// A protocol's name.
+/// The `protocol` label.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub(crate) struct ProtocolLabel {
     pub(crate) protocol: &'static str,
 }
 
-/// A protocol's name and how a request ended.
+/// Labels for a request's protocol and response code.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub(crate) struct RequestLabel {
     pub(crate) protocol: &'static str,
@@ -23,21 +23,21 @@ pub(crate) struct RequestLabel {
     pub(crate) code: String,
 }
 
-/// What was refused, and by whom.
+/// Labels for the signal and reason of a rejection.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub(crate) struct RejectedLabel {
     pub(crate) signal: &'static str,
     pub(crate) reason: &'static str,
 }
 
-/// A rule for logs, and whether it drops records or changes them.
+/// Labels for a log rule's name and its result, which is `dropped` or `changed`.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub(crate) struct LogRuleLabel {
     pub(crate) rule: String,
     pub(crate) result: &'static str,
 }
 
-/// An error's kind.
+/// The `kind` label of an error.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub(crate) struct KindLabel {
     pub(crate) kind: &'static str,
@@ -45,7 +45,7 @@ pub(crate) struct KindLabel {
 
 type Histograms = Family<ProtocolLabel, Histogram, fn() -> Histogram>;
 
-/// The ingester's metrics; clones share them.
+/// The ingester's metrics. Clones update the same values.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     samples: Family<ProtocolLabel, Counter>,
@@ -124,14 +124,14 @@ impl Metrics {
             (&self.records, written.records),
         ];
         for (family, count) in counts {
-            // A request without samples makes no series of zeros for its protocol.
+            // Avoid creating zero-valued series for signals that a protocol does not carry.
             if count > 0 {
                 family.get_or_create(&label).inc_by(count);
             }
         }
     }
 
-    /// The counter of a rule for logs.
+    /// Returns the counter for a log rule.
     pub(crate) fn log_rule(&self, rule: &str, result: &'static str) -> Counter {
         self.log_rules.get_or_create(&LogRuleLabel { rule: rule.to_owned(), result }).clone()
     }

@@ -53,8 +53,8 @@ pub struct Rejected {
     pub series: u64,
     /// The first distinct rejection reasons, as human-readable text.
     pub reasons: Vec<String>,
-    /// The log timestamp range that the shards accepted, in milliseconds, if they reported it. They rejected records outside
-    /// it.
+    /// The log timestamp range that the shards accepted, in milliseconds, if they reported it. They rejected
+    /// records outside it.
     pub accepted_logs: Option<RangeInclusive<i64>>,
 }
 
@@ -86,8 +86,8 @@ impl Rejected {
         !self.fails() && self.exemplars == 0 && self.reasons.is_empty()
     }
 
-    /// Returns whether the response must report a full or partial failure. Rejected exemplars and metadata do not fail a
-    /// write.
+    /// Returns whether the response must report a full or partial failure. Rejected exemplars and metadata do
+    /// not fail a write.
     #[must_use]
     pub fn fails(&self) -> bool {
         self.samples > 0 || self.spans > 0 || self.records > 0 || self.series > 0

@@ -1,4 +1,7 @@
-//! The protocols: who is asking, how the body is packed, and how the answer is said.
+//! The receivers for all ingestion protocols.
+//!
+//! A receiver determines the tenant, reads and decompresses the body, passes it to a decoder, and renders the
+//! outcome in the protocol's response format.
 
 mod arrived;
 mod body;
@@ -40,7 +43,8 @@ pub(crate) use syslog::run_syslog;
 pub use syslog::split_messages;
 pub use syslog::{SyslogAddress, SyslogListener};
 
-/// The HTTP routes: remote write, OTLP, the text format, Zipkin's spans and the protocols of logs. Every path is served on every port that has the router.
+/// Returns the HTTP routes for remote write, OTLP, the Prometheus text format, Zipkin and the log protocols.
+/// Every listener that uses this router serves all of the paths.
 pub fn router(ingester: Arc<Ingester>) -> Router {
     let otlp = |signal: Signal| {
         let ingester = Arc::clone(&ingester);
@@ -57,7 +61,8 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
     let routes = Router::new()
         .route("/api/v1/write", post(move |request| remote_write::write(written, request)))
         .route("/api/v1/import/prometheus", post(move |request| text::import(imported, request)))
-        // Vector asks before its first push. What is not ready says so to each request, and /health/ready says why.
+        // Vector checks this before its first push. It always succeeds: if the process is not ready, writes
+        // fail and /health/ready reports the reason.
         .route("/ready", get(async || "ready\n"))
         .route("/loki/api/v1/push", post(move |request| push::push(pushed, request)))
         .route("/journald/upload", post(move |request| journald::upload(uploaded, request)))
@@ -75,13 +80,13 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         .route("/otlp/v1/traces", otlp(Signal::Traces))
         .route("/otlp/v1/logs", otlp(Signal::Logs))
         .method_not_allowed_fallback(wrong_method)
-        // Bodies are bounded where they are read, by the limits of each protocol.
+        // Each receiver enforces its own body size limit.
         .layer(DefaultBodyLimit::disable())
         .layer(from_fn(late::answer));
     cors.on(routes)
 }
 
-/// The tenant that a request names.
+/// Returns the tenant in the `X-Scope-OrgID` header, or the default tenant if the header is absent.
 fn tenant(headers: &HeaderMap) -> Result<Tenant, Error> {
     let mut named = headers.get_all(Tenant::HEADER).iter();
     let Some(name) = named.next() else { return Ok(Tenant::default()) };
@@ -92,7 +97,8 @@ fn tenant(headers: &HeaderMap) -> Result<Tenant, Error> {
     writable(name, "X-Scope-OrgID")
 }
 
-/// The tenant of that name, if senders may write to it; `given` is what names it.
+/// Parses a tenant name and checks that clients may write to the tenant. `source` describes the name's origin
+/// for the error message.
 fn writable(name: &str, given: &str) -> Result<Tenant, Error> {
     let tenant = Tenant::new(name).map_err(|error| Error::Invalid(error.to_string()))?;
     if tenant == Tenant::own() {
@@ -104,13 +110,13 @@ fn writable(name: &str, given: &str) -> Result<Tenant, Error> {
     Ok(tenant)
 }
 
-/// The answer for a known path and a method that it does not take.
+/// Responds to a request for a known path with an unsupported method.
 async fn wrong_method(method: http::Method, OriginalUri(uri): OriginalUri) -> Response {
     let text = format!("{} takes POST, not {method}\n", uri.path());
     (http::StatusCode::METHOD_NOT_ALLOWED, text).into_response()
 }
 
-/// Counts a request while it runs and once it is answered.
+/// Counts a request as in flight until dropped, and records its duration, body size and response code.
 struct Observed<'a> {
     ingester: &'a Ingester,
     protocol: &'static str,
@@ -123,7 +129,7 @@ impl<'a> Observed<'a> {
         Self { ingester, protocol, started: Instant::now() }
     }
 
-    /// Notes the code of the answer: an HTTP status or a gRPC code.
+    /// Counts the request under its HTTP status or gRPC code.
     fn answered(&self, code: String) {
         self.ingester.metrics.requests.get_or_create(&RequestLabel { protocol: self.protocol, code }).inc();
     }
@@ -141,19 +147,19 @@ impl<'a> Observed<'a> {
 
 impl Drop for Observed<'_> {
     fn drop(&mut self) {
-        // A client that went away ends here too.
+        // This also runs if the client disconnects.
         self.ingester.metrics.in_flight_requests.dec();
         let label = ProtocolLabel { protocol: self.protocol };
         self.ingester.metrics.durations.get_or_create(&label).observe(self.started.elapsed().as_secs_f64());
     }
 }
 
-/// A header's text, or empty.
+/// Returns a header's trimmed value, or an empty string if it is missing or not ASCII.
 fn header<'a>(headers: &'a HeaderMap, name: &http::HeaderName) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().trim()
 }
 
-/// The answer for an error, with when to come back where that is known.
+/// Builds an error response, with a `Retry-After` header if the error has a retry delay.
 fn failed(error: &Error, answer: impl IntoResponse) -> Response {
     let mut response = answer.into_response();
     if let Some(wait) = error.retry_after() {
@@ -163,7 +169,7 @@ fn failed(error: &Error, answer: impl IntoResponse) -> Response {
     response
 }
 
-/// A wait as whole seconds for `Retry-After`, at least one.
+/// Rounds a delay up to whole seconds for `Retry-After`. The minimum is 1.
 fn retry_after_seconds(wait: std::time::Duration) -> u64 {
     wait.as_secs_f64().ceil().max(1.0) as u64
 }

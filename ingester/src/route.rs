@@ -1,7 +1,7 @@
-//! Which shard gets which part of a request, in pieces that fit a message.
+//! Splits a request into per-shard batches that each fit into an RPC message.
 //!
-//! A decoder hands its series over one by one, and each is written into its shard's piece at once: nothing of a request
-//! is kept in between.
+//! A decoder passes series to the router one at a time, and the router encodes each directly into its shard's
+//! batch. There is no intermediate copy of the request.
 
 mod identity;
 mod logs;
@@ -26,66 +26,71 @@ use spread::Spreading;
 
 pub(crate) use identity::RecordIdentity;
 
-/// About how many bytes a piece has when encoded. A message between roles holds many times that.
+/// Approximate maximum size of an encoded batch. The RPC message size limit is many times larger.
 const PIECE_BYTES: usize = 4 << 20;
-/// What a shard's part of a request is expected to take: a share of the whole, within these bounds.
+/// A shard's batch buffer starts with a fraction of the request size as its capacity, clamped to this minimum
+/// and the maximum below.
 const MIN_PART_BYTES: usize = 1 << 10;
 const MAX_PART_BYTES: usize = 64 << 10;
 
 /// An encoded batch for one shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Piece {
-    /// The shard.
+    /// The destination shard.
     pub shard: ShardId,
-    /// What a [`BatchWriter`] wrote.
+    /// The output of a [`BatchWriter`].
     pub batch: Bytes,
-    /// Places of its series that are only sides of a data point, ascending; see [`Sink::sides`].
+    /// Sorted indexes of the auxiliary series, such as histogram buckets, whose samples do not count as data
+    /// points. See [`Sink::sides`].
     pub(crate) sides: Vec<u32>,
-    /// How many log records it has.
+    /// Number of log records.
     pub(crate) records: u64,
-    /// How many series it has.
+    /// Number of series.
     pub(crate) series: u32,
 }
 
 impl Piece {
-    /// How many of the refused samples, given by the places of their series, stand for no data point.
+    /// Counts the rejected samples that belong to auxiliary series. `series_indexes` has the series index of
+    /// each rejected sample.
     pub(crate) fn refused_sides(&self, refused: &[u32]) -> u64 {
         refused.iter().filter(|place| self.sides.binary_search(place).is_ok()).count() as u64
     }
 }
 
-/// The pieces of a request. Rounds follow one another, so that a shard gets its pieces in the sender's order (increments
-/// depend on it); within a round each shard has at most one piece.
+/// The batches of a request, grouped into rounds with at most one batch per shard.
+///
+/// Rounds are sent sequentially, so that each shard receives its data in the client's order. Delta samples
+/// depend on this order.
 pub type Rounds = Vec<Vec<Piece>>;
 
-/// A request on its way to the shards.
+/// A request that has been split by shard and is ready to forward.
 #[derive(Debug, Default)]
 pub struct Routed {
-    /// What is sent.
+    /// The batches to send.
     pub rounds: Rounds,
-    /// Samples, spans and log records in it.
+    /// Total number of samples, spans and log records in the batches.
     pub items: u64,
-    /// Spans alone.
+    /// Number of spans.
     pub spans: u64,
-    /// Log records alone.
+    /// Number of log records.
     pub records: u64,
-    /// What was not valid.
+    /// Data rejected as invalid.
     pub invalid: Rejected,
-    /// What passes the tenant's limits.
+    /// Data rejected because it exceeds a label limit or the record size limit.
     pub misshapen: Rejected,
     /// The tenant's limits at the time of routing, which also apply to forwarding.
     pub(crate) limits: TenantLimits,
 }
 
 impl Routed {
-    /// Bytes of all pieces.
+    /// Returns the total size of all batches in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.rounds.iter().flatten().map(|piece| piece.batch.len()).sum()
     }
 }
 
-/// Writes series into the pieces of their shards.
+/// Encodes the series, spans and log records of one request into per-shard batches.
 #[derive(Debug)]
 pub struct Router {
     sharder: Sharder,
@@ -93,34 +98,34 @@ pub struct Router {
     part_bytes: usize,
     parts: Vec<Part>,
     by_shard: BTreeMap<ShardId, usize>,
-    /// The part of the last series: the next one mostly belongs to it too.
+    /// Index of the most recently used builder. Consecutive series usually belong to the same shard.
     last: usize,
-    /// Whether the next series is a side of a data point.
+    /// Whether the next series is auxiliary, so that its samples do not count as data points.
     is_side: bool,
     metadata: Vec<(String, MetricMetadata)>,
     chunks: logs::Chunks,
-    /// Where heavy streams of logs are spread.
+    /// Set if high-volume log streams are spread over several shards.
     spreading: Option<Spreading>,
-    /// What log records pass first, where there is a rule for the tenant.
+    /// The rules to apply to log records before routing. `None` if no rule applies to the tenant.
     log_rules: Option<(Arc<LogRules>, Tenant)>,
     routed: Routed,
 }
 
-/// A shard's piece that still grows.
+/// The batch that is currently being written for a shard.
 #[derive(Debug)]
 struct Part {
     shard: ShardId,
     batch: BatchWriter,
-    /// How many series the batch has, and which of them are sides.
+    /// Number of series in the batch.
     series: u32,
     sides: Vec<u32>,
     records: u64,
-    /// How many pieces of the shard are closed.
+    /// Number of this shard's finished batches, which is also the round of the current batch.
     closed: usize,
 }
 
 impl Part {
-    /// What the part has so far, as a piece.
+    /// Finishes the current batch and resets the builder.
     fn take(&mut self) -> Piece {
         Piece {
             shard: self.shard,
@@ -133,8 +138,8 @@ impl Part {
 }
 
 impl Router {
-    /// A router for a tenant's request that takes about so many bytes when written out. `shards` is the cluster's number
-    /// of shards.
+    /// Creates a router for a tenant's request. `shards` is the cluster's shard count, and `bytes` is the
+    /// estimated encoded size of the request.
     #[must_use]
     pub fn new(tenant: Tenant, shards: u32, limits: TenantLimits, bytes: usize) -> Self {
         Self {
@@ -153,19 +158,19 @@ impl Router {
         }
     }
 
-    /// Spreads heavy streams of logs.
+    /// Enables spreading of high-volume log streams if `spreader` is set.
     pub(crate) fn spreading(self, spreading: Option<Spreading>) -> Self {
         Self { spreading, ..self }
     }
 
-    /// Has log records pass the tenant's rules first.
+    /// Applies `rules` to log records before routing, if any rule applies to `tenant`.
     #[must_use]
     pub(crate) fn with_log_rules(mut self, rules: Option<Arc<LogRules>>, tenant: &Tenant) -> Self {
         self.log_rules = rules.filter(|rules| rules.concern(tenant)).map(|rules| (rules, tenant.clone()));
         self
     }
 
-    /// Takes a request that was decoded as a whole.
+    /// Adds a request that was fully decoded in memory.
     pub fn take(&mut self, decoded: Decoded) {
         let Decoded { batch, rejected } = decoded;
         self.routed.invalid.add(rejected);
@@ -193,7 +198,8 @@ impl Router {
             let mut waiting: Vec<&SpanRecord> = Vec::with_capacity(of.len());
             for (_, at) in of {
                 let span = &spans[*at as usize];
-                // Resource and scope are shared when encoded; counting them for every span only makes pieces smaller.
+                // Spans share their encoded resource and scope, so this overestimates the size, which only
+                // makes batches smaller.
                 let size = span.span.len() + span.resource.len().min(4096) + span.scope.len().min(4096) + 64;
                 if bytes > 0 && bytes + size > PIECE_BYTES {
                     self.part(shard, std::mem::take(&mut bytes)).spans(&waiting);
@@ -206,7 +212,8 @@ impl Router {
         }
     }
 
-    /// The shard's batch, with room for so many bytes more.
+    /// Returns a shard's batch writer, first starting a new batch if `additional_bytes` would not fit into
+    /// the current one.
     fn part(&mut self, shard: ShardId, more: usize) -> &mut BatchWriter {
         if self.parts.get(self.last).is_none_or(|part| part.shard != shard) {
             self.last = *self.by_shard.entry(shard).or_insert_with(|| {
@@ -224,7 +231,7 @@ impl Router {
         &mut part.batch
     }
 
-    /// The shard's batch for one more series, with room for so many bytes more.
+    /// Like [`Self::writer_for`], but also counts the series that the caller is about to write.
     fn part_of_series(&mut self, shard: ShardId, more: usize) -> &mut BatchWriter {
         self.part(shard, more);
         let part = &mut self.parts[self.last];
@@ -235,7 +242,7 @@ impl Router {
         &mut part.batch
     }
 
-    /// Adds a series in several pieces; answers the fingerprint of its labels.
+    /// Splits a series over several batches and returns its label fingerprint.
     fn giant(
         &mut self,
         shard: ShardId,
@@ -250,7 +257,7 @@ impl Router {
                 size += sample_bytes(sample);
                 size > PIECE_BYTES
             };
-            // At least one, however large.
+            // Write at least one sample, even if it exceeds the target size.
             let count = rest.iter().position(too_much).unwrap_or(rest.len()).max(1).min(rest.len());
             let (samples, later) = rest.split_at(count);
             fingerprint = self
@@ -261,20 +268,20 @@ impl Router {
         fingerprint
     }
 
-    /// Bytes of what was taken so far, but for metadata.
+    /// Returns the encoded size in bytes of the data added so far, excluding metric metadata.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let parts = self.parts.iter().map(|part| part.batch.len()).sum::<usize>();
         self.routed.bytes() + parts + self.chunks.bytes()
     }
 
-    /// The request, ready to be sent.
+    /// Finishes all batches and returns the routed request.
     #[must_use]
     pub fn finish(mut self) -> Routed {
         self.close_chunks();
         if !self.metadata.is_empty() {
-            // Metadata belongs to no target and is merged over all shards when asked for: it travels with a shard that
-            // the request writes to anyway, so that it costs no further fsync.
+            // Metadata can be stored on any shard, because queries merge it from all shards. Use a shard that
+            // the request already writes to, which avoids an additional fsync.
             let first = self.parts.first().map(|part| part.shard);
             let shard = first.unwrap_or_else(|| self.sharder.series(&[]));
             for (family, metadata) in std::mem::take(&mut self.metadata) {
@@ -293,7 +300,7 @@ impl Router {
 }
 
 impl Router {
-    /// Takes a series, unless it passes a limit; answers the fingerprint of its labels and its shard.
+    /// Adds a series and returns its fingerprint and shard, or `None` if its labels exceed a limit.
     pub(crate) fn place(
         &mut self,
         labels: &[(&str, &str)],
@@ -319,8 +326,10 @@ impl Router {
         Some((fingerprint, shard))
     }
 
-    /// Takes a series of which the fingerprint and the shard are known from its labels as the sender wrote them; answers
-    /// whether it did. Without `sent` the labels do not go along.
+    /// Adds a series whose fingerprint and shard were found in the label cache. If `wire_labels` is `None`,
+    /// the batch omits the labels.
+    ///
+    /// Returns `false`, without adding the series, if it is too large for one batch.
     #[inline]
     pub(crate) fn place_known(
         &mut self,
@@ -368,7 +377,7 @@ fn put(rounds: &mut Rounds, round: usize, piece: Piece) {
     rounds[round].push(piece);
 }
 
-/// At most what a sample takes when encoded.
+/// Returns an upper bound for a sample's encoded size.
 fn sample_bytes(sample: &Sample) -> usize {
     match &sample.value {
         Value::Float(_) => 29,

@@ -1,5 +1,7 @@
-//! How many series tenants have in use, where that is limited: each shard tells with every write. Series that are known go on;
-//! of new ones a shard takes no more than are left.
+//! Tracks the active series of tenants that have a series limit.
+//!
+//! Each shard reports its series count in every write response. With each write, the ingester sends the shard
+//! a quota for new series. Existing series are always accepted.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -8,22 +10,25 @@ use parking_lot::Mutex;
 use tricord_model::{ShardId, Tenant};
 use tricord_wire::proto::datanode::SeriesRoom;
 
-/// How long what a shard has told counts: nothing comes from there any more for a tenant that sends it nothing.
+/// A shard's report expires after this time, because the shard stops reporting when the tenant stops writing
+/// to it.
 const COUNTS: Duration = Duration::from_secs(600);
 
-/// What each shard may have of a tenant's series.
+/// The quota for new series on each shard.
 pub(crate) type Rooms = HashMap<ShardId, SeriesRoom>;
 
-/// What shards have told last of tenants whose series are limited.
+/// The latest series counts that shards reported for tenants with a series limit.
 #[derive(Debug, Default)]
 pub(crate) struct SeriesUse(Mutex<HashMap<Tenant, Told>>);
 
-/// How many series each shard has, and when it has said so.
+/// Each shard's series count and the time of its report.
 type Told = HashMap<ShardId, (u64, Instant)>;
 
 impl SeriesUse {
-    /// What each shard may take of a request with so many series for it: all that is left where that is enough for the whole request,
-    /// else its part of it. Nothing where nothing limits the tenant.
+    /// Returns each shard's quota for a request, or an empty map if `max_series` is 0 (unlimited).
+    ///
+    /// If the tenant's remaining quota covers the whole request, every shard gets all of it. Otherwise it is
+    /// divided in proportion to `series_per_shard`.
     pub(crate) fn rooms(&self, tenant: &Tenant, allowed: u64, sent: &[(ShardId, u64)]) -> Rooms {
         if allowed == 0 {
             return Rooms::default();
@@ -45,7 +50,7 @@ impl SeriesUse {
         allowed.saturating_sub(used)
     }
 
-    /// Takes over what a shard tells.
+    /// Records a shard's series count. The report is ignored if no quota has been computed for the tenant.
     pub(crate) fn learn(&self, tenant: &Tenant, shard: ShardId, series: u64) {
         if let Some(shards) = self.0.lock().get_mut(tenant) {
             shards.insert(shard, (series, Instant::now()));

@@ -20,8 +20,8 @@ pub struct Listeners {
     pub web: tricord_auth::Authenticator,
 }
 
-/// Serves OTLP and syslog until shutdown. Remote write, the text format and the other log protocols share the process' HTTP
-/// port through [`router`].
+/// Serves OTLP and syslog until shutdown. Remote write, the text format and the other log protocols share the
+/// process' HTTP port through [`router`].
 ///
 /// # Errors
 /// Returns an error if a listener fails.

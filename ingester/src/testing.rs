@@ -1,4 +1,4 @@
-//! A data node that keeps what it gets in memory, and the cluster around it. Only for tests.
+//! Test fixtures: an in-memory fake data node, and an ingester connected to a cluster of such nodes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,25 +17,25 @@ use tricord_wire::{DataNode, Error as WireError, ErrorKind, ResponseStream};
 
 use crate::{Config, Deps, Ingester};
 
-/// What the node does with the next request instead of taking it.
+/// A fault that a fake node applies to one write request.
 pub(crate) enum Trick {
     /// Fails the whole call.
     Fail(WireError),
-    /// Fails one shard and takes the others.
+    /// Fails one shard and accepts the others.
     FailShard(u32, WireError),
-    /// Puts another map in place, then fails the call.
+    /// Installs a new shard map and then fails the call.
     Move(Cluster, ShardMap),
-    /// Takes the data but answers that these many samples were refused.
+    /// Stores the data, but reports this number of samples as rejected.
     Refuse(u64),
-    /// Refuses samples before a time, as a data node does.
+    /// Reports samples older than this timestamp as rejected, as a real data node does.
     RefuseBefore(i64),
-    /// Takes the data but answers that these many log records were refused.
+    /// Stores the data, but reports this number of log records as rejected.
     RefuseLogs(u64),
-    /// Never answers.
+    /// Never responds.
     Hang,
 }
 
-/// A log record as a data node gets it.
+/// A log record that a fake node received.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Record {
     pub(crate) stream: Labels,
@@ -50,21 +50,21 @@ impl Record {
     }
 }
 
-/// A data node in memory.
+/// An in-memory data node.
 #[derive(Default)]
 pub(crate) struct FakeNode {
     pub(crate) taken: Mutex<Vec<(ShardId, u64, String, Batch)>>,
     pub(crate) calls: Mutex<usize>,
     pub(crate) tricks: Mutex<VecDeque<Trick>>,
-    /// Bytes of each batch.
+    /// Encoded size of each received batch.
     pub(crate) sizes: Mutex<Vec<usize>>,
-    /// What tenants may send, at a time that stands still.
+    /// The shared rate limit buckets. They never refill, because the clock is fixed.
     pub(crate) rates: TokenBuckets,
-    /// Whether it is of a build that counts no rates.
+    /// Whether to act as an older version that does not support shared rate limits.
     pub(crate) is_old: AtomicBool,
-    /// Labels by fingerprint, as they were sent.
+    /// The labels received so far, by fingerprint.
     pub(crate) known: Mutex<BTreeMap<u128, Labels>>,
-    /// Log records in the order in which they came.
+    /// Log records in arrival order.
     pub(crate) records: Mutex<Vec<Record>>,
 }
 
@@ -73,7 +73,7 @@ impl FakeNode {
         self.tricks.lock().push_back(trick);
     }
 
-    /// All batches put together.
+    /// Returns all received batches merged into one.
     pub(crate) fn batch(&self) -> Batch {
         let mut all = Batch::default();
         for (_, _, _, batch) in self.taken.lock().iter() {
@@ -84,7 +84,7 @@ impl FakeNode {
         all
     }
 
-    /// A shard's batch with labels, unless some are neither known nor sent.
+    /// Decodes a shard's batch. Returns `None` if it omits the labels of an unknown series.
     fn read(&self, bytes: &[u8]) -> Option<Batch> {
         self.sizes.lock().push(bytes.len());
         let view = BatchView::read(bytes).unwrap();
@@ -242,7 +242,7 @@ impl DataNode for FakeNode {
     }
 }
 
-/// A map of so many shards, dealt out to the primaries in turn.
+/// Returns a shard map that assigns `shards` shards to `primaries` round-robin.
 pub(crate) fn map(version: u64, shards: u32, primaries: &[u64]) -> ShardMap {
     let shard = |at: u32| {
         let primary = NodeId(primaries[at as usize % primaries.len()]);
@@ -275,7 +275,7 @@ pub(crate) fn map(version: u64, shards: u32, primaries: &[u64]) -> ShardMap {
     }
 }
 
-/// An ingester before two nodes with four shards each.
+/// An ingester connected to two fake nodes with four shards each.
 pub(crate) struct Setup {
     pub(crate) ingester: Arc<Ingester>,
     pub(crate) cluster: Cluster,
@@ -300,7 +300,7 @@ pub(crate) fn setup(config: Config) -> Setup {
     Setup { ingester: Ingester::new(config, deps), cluster, nodes, metrics, memory }
 }
 
-/// Another ingester before the same nodes.
+/// Creates a second ingester that writes to the same nodes.
 pub(crate) fn another(setup: &Setup, config: Config) -> Arc<Ingester> {
     let metrics = tricord_runtime::Metrics::new();
     Ingester::new(
@@ -315,14 +315,14 @@ pub(crate) fn another(setup: &Setup, config: Config) -> Arc<Ingester> {
 }
 
 impl Setup {
-    /// The log records that both nodes took, by time.
+    /// Returns the log records from both nodes, sorted by timestamp.
     pub(crate) fn records(&self) -> Vec<Record> {
         let mut all: Vec<Record> = self.nodes.iter().flat_map(|node| node.records.lock().clone()).collect();
         all.sort_by_key(|record| record.time_ns);
         all
     }
 
-    /// What both nodes took.
+    /// Returns the batches from both nodes merged into one.
     pub(crate) fn batch(&self) -> Batch {
         let [mut all, more] = [self.nodes[0].batch(), self.nodes[1].batch()];
         all.series.extend(more.series);

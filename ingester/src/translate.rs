@@ -1,6 +1,7 @@
-//! From OTLP metrics to Prometheus series: names, units, labels, targets, and the five kinds of metrics.
+//! Translates OTLP metrics to Prometheus series: metric names, units, labels, `target_info` and all five
+//! metric types.
 //!
-//! It follows what Prometheus does with the same request, so that a dashboard made for one works with the other.
+//! The translation follows that of Prometheus, so that the same dashboards work with both.
 
 mod histogram;
 mod instance;
@@ -17,52 +18,55 @@ pub use walk::translate;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How OTLP names become metric and label names: Prometheus' four strategies.
+/// How OTLP names are translated to metric and label names. These are the four strategies of Prometheus.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Strategy {
-    /// Characters other than letters, digits, `_` and `:` become `_`; units and `_total` are appended.
+    /// Replace characters other than letters, digits, `_` and `:` with `_`, and append unit and `_total`
+    /// suffixes.
     #[default]
     UnderscoreEscapingWithSuffixes,
-    /// Characters are replaced, nothing is appended.
+    /// Replace unsupported characters with `_`, but append no suffixes.
     UnderscoreEscapingWithoutSuffixes,
-    /// Names stay as they are; units and `_total` are appended.
+    /// Keep all characters, and append unit and `_total` suffixes.
     NoUTF8EscapingWithSuffixes,
-    /// Names stay as they are.
+    /// Keep names unchanged.
     NoTranslation,
 }
 
 impl Strategy {
-    /// Whether characters are replaced.
+    /// Returns whether unsupported characters are replaced with `_`.
     #[must_use]
     pub fn escapes(self) -> bool {
         matches!(self, Self::UnderscoreEscapingWithSuffixes | Self::UnderscoreEscapingWithoutSuffixes)
     }
 
-    /// Whether units and types are appended.
+    /// Returns whether unit and type suffixes are appended.
     #[must_use]
     pub fn adds_suffixes(self) -> bool {
         matches!(self, Self::UnderscoreEscapingWithSuffixes | Self::NoUTF8EscapingWithSuffixes)
     }
 }
 
-/// How OTLP metrics are translated.
+/// Settings for translating OTLP metrics to Prometheus series.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Translation {
-    /// How names are made.
+    /// Strategy for translating OTLP names to metric and label names.
     pub strategy: Strategy,
-    /// Resource attributes that become labels of every series.
+    /// OTLP resource attributes to add as labels to every series of the resource.
     pub promote_resource_attributes: Vec<String>,
-    /// Whether all resource attributes become labels of every series.
+    /// Whether to add all OTLP resource attributes as labels to every series of the resource.
     pub promote_all_resource_attributes: bool,
-    /// Resource attributes that do not, where all others do.
+    /// OTLP resource attributes to exclude when `promote_all_resource_attributes` is set.
     pub ignore_resource_attributes: Vec<String>,
-    /// Whether `target_info` keeps `service.name`, `service.namespace` and `service.instance.id`.
+    /// Whether to keep `service.name`, `service.namespace` and `service.instance.id` as labels of
+    /// `target_info`.
     pub keep_identifying_resource_attributes: bool,
-    /// Whether the scope's name, version, schema URL and attributes become `otel_scope_…` labels.
+    /// Whether to add the OTLP instrumentation scope's name, version, schema URL and attributes as
+    /// `otel_scope_…` labels.
     pub promote_scope_metadata: bool,
-    /// Whether histograms with explicit bounds are stored as native ones with custom buckets, instead of a series for each
-    /// bucket.
+    /// Whether to store OTLP explicit-bucket histograms as native histograms with custom buckets instead of
+    /// one series per bucket.
     pub convert_histograms_to_nhcb: bool,
 }
 

@@ -1,4 +1,5 @@
-//! What each tenant sends through this process, and what is refused of it: for people who wonder whether a limit is near.
+//! Tracks the data that this process accepts and rejects for each tenant, so that operators can see how close
+//! a tenant is to its limits.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -11,13 +12,14 @@ use tricord_metadata_client::{RefusedItems, TenantUse};
 use tricord_model::Tenant;
 use tricord_runtime::Metrics;
 
-/// How many minutes are remembered beside the running one.
+/// Number of past minutes to keep, in addition to the current minute.
 const MINUTES: usize = 5;
-/// The most tenants that are remembered.
+/// Maximum number of tenants with a history.
 const MAX_TENANTS: usize = 10_000;
-/// The most tenants that have metrics of their own; the others share those of [`OTHERS`].
+/// Maximum number of tenants with their own `tenant` label value. Further tenants share
+/// [`OVERFLOW_TENANT_LABEL`].
 const MAX_COUNTED: usize = 1_000;
-/// No tenant can have this name.
+/// Not a valid tenant name, so it cannot collide with one.
 const OTHERS: &str = "~others";
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
@@ -31,7 +33,7 @@ struct RefusedLabel {
     reason: &'static str,
 }
 
-/// What came in one minute.
+/// A tenant's accepted and rejected items in one minute.
 #[derive(Debug, Default)]
 struct Minute {
     number: u64,
@@ -42,11 +44,11 @@ struct Minute {
 #[derive(Debug, Default)]
 struct Tenants {
     minutes: HashMap<Tenant, VecDeque<Minute>>,
-    /// Those with metrics of their own.
+    /// Tenants that have their own `tenant` label value.
     counted: HashSet<Tenant>,
 }
 
-/// The counts of all tenants.
+/// The usage history and metrics of all tenants.
 #[derive(Debug)]
 pub(crate) struct Usage {
     tenants: Mutex<Tenants>,
@@ -71,7 +73,7 @@ impl Usage {
         }
     }
 
-    /// Counts what was acknowledged.
+    /// Counts acknowledged items.
     pub(crate) fn took(&self, tenant: &Tenant, items: u64) {
         if items > 0 {
             let tenant = self.note(tenant, self.started.elapsed(), |minute| minute.items += items);
@@ -79,7 +81,7 @@ impl Usage {
         }
     }
 
-    /// Counts what was refused.
+    /// Counts rejected items.
     pub(crate) fn refused(&self, tenant: &Tenant, reason: &'static str, items: u64) {
         if items > 0 {
             let count = |minute: &mut Minute| *minute.refused.entry(reason).or_default() += items;
@@ -88,7 +90,8 @@ impl Usage {
         }
     }
 
-    /// Notes something of this minute; answers the tenant's name in metrics.
+    /// Applies `update` to the tenant's counts for the current minute. Returns the tenant's label value for
+    /// metrics.
     fn note(&self, tenant: &Tenant, now: Duration, note: impl FnOnce(&mut Minute)) -> String {
         let number = now.as_secs() / 60;
         let mut tenants = self.tenants.lock();
@@ -112,14 +115,14 @@ impl Usage {
         if counted.contains(tenant) { tenant.as_str() } else { OTHERS }.to_owned()
     }
 
-    /// What tenants send now and what was refused in the last minutes, of those who sent anything in that time.
+    /// Returns the current rate and recent rejections of each tenant that has either.
     pub(crate) fn report(&self) -> Vec<TenantUse> {
         self.report_at(self.started.elapsed())
     }
 
     fn report_at(&self, now: Duration) -> Vec<TenantUse> {
         let number = now.as_secs() / 60;
-        // The minute before and what there is of this one.
+        // The rate is averaged over the previous minute and the elapsed part of the current minute.
         let counted_s = (now.as_secs_f64() - number.saturating_sub(1) as f64 * 60.0).max(1.0);
         let report = |(tenant, minutes): (&Tenant, &VecDeque<Minute>)| {
             let recent = || minutes.iter().filter(|minute| minute.number + MINUTES as u64 >= number);

@@ -1,4 +1,4 @@
-//! How far a clock is from UTC, as `+01:00`.
+//! A UTC offset setting, such as `+01:00`.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ use crate::decode::logs::offset_seconds;
 pub struct UtcOffset(i64);
 
 impl UtcOffset {
-    /// Seconds east of UTC.
+    /// Returns the offset in seconds east of UTC.
     #[must_use]
     pub fn seconds(self) -> i64 {
         self.0

@@ -1,4 +1,4 @@
-//! The log records among the data of every kind, and the queries about them.
+//! The log records of the fixture, and the queries that read them.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -6,10 +6,11 @@ use tricord_testkit::Client;
 
 use super::noise;
 
-/// Records of a request, over two streams.
+/// Each request divides its records between two streams.
 const RECORDS: i64 = 120;
 
-/// Records with and without metadata, of some levels, of which every two have one time.
+/// Pushes records with several levels, some with structured metadata. Each pair of records shares a
+/// timestamp.
 pub(super) async fn push(writer: &Client, app: &str, at_ms: i64, noisy: usize) -> Result<()> {
     let record = |n: i64| {
         let time_ns = (at_ms * 1_000_000 + n / 2 * 1_000_000).to_string();
@@ -26,7 +27,7 @@ pub(super) async fn push(writer: &Client, app: &str, at_ms: i64, noisy: usize) -
     writer.post("/loki/api/v1/push", &headers, body).await?.success().context(app.to_owned()).map(drop)
 }
 
-/// What OTLP sends beside a trace.
+/// Returns an OTLP request with log records that refer to `trace`.
 pub(super) fn of_trace(resource: &Value, trace: &str, at_ns: &dyn Fn(i64) -> String) -> Value {
     let record = |ms: i64, severity: u8, text: &str| {
         json!({"timeUnixNano": at_ns(ms), "severityNumber": severity, "body": {"stringValue": text},
@@ -37,12 +38,12 @@ pub(super) fn of_trace(resource: &Value, trace: &str, at_ns: &dyn Fn(i64) -> Str
     json!({"resourceLogs": [{"resource": resource, "scopeLogs": [{"logRecords": records}]}]})
 }
 
-/// Deletes the records that pass a query, of all times.
+/// Deletes all records that match `query`, regardless of their timestamp.
 pub(super) async fn delete(asker: &Client, query: &str) -> Result<()> {
     asker.post_form("/loki/api/v1/delete", &[("query", query), ("start", "0")]).await?.success().map(drop)
 }
 
-/// The records that pass a query between two times, equal times in their order.
+/// Returns the records in a time range that match `query`, oldest first.
 pub(super) async fn lines(client: &Client, query: &str, times_ms: [i64; 2]) -> Result<Value> {
     let [start, end] = times_ms.map(|ms| (ms * 1_000_000).to_string());
     let parameters = [
@@ -56,7 +57,7 @@ pub(super) async fn lines(client: &Client, query: &str, times_ms: [i64; 2]) -> R
     result(client, "/loki/api/v1/query_range", &parameters).await
 }
 
-/// The answers to all queries about log records, by query.
+/// Runs all log queries and returns each query with its result.
 pub(super) async fn answers(client: &Client, times_ms: [i64; 2]) -> Result<Vec<(String, Value)>> {
     let mut answers = Vec::new();
     for query in [
@@ -68,7 +69,7 @@ pub(super) async fn answers(client: &Client, times_ms: [i64; 2]) -> Result<Vec<(
         answers.push((query.to_owned(), lines(client, query, times_ms).await?));
     }
     let all = answers.iter().map(|(_, streams)| count(streams)).collect::<Vec<_>>();
-    // Of those that are deleted by their text one in seven is gone.
+    // The delete with a line filter removed one record in seven.
     let later = (0..RECORDS).filter(|n| n % 7 != 1).count();
     ensure!(all[..3] == [3 * RECORDS as usize, later, 6], "as many as were sent and not deleted: {all:?}");
     let end = (times_ms[1] * 1_000_000).to_string();
@@ -87,7 +88,7 @@ fn count(streams: &Value) -> usize {
     streams.map(|stream| stream["values"].as_array().map_or(0, Vec::len)).sum()
 }
 
-/// What a query gives, without what it took, in one order.
+/// Returns the result of a query without its statistics, sorted by labels.
 async fn result(client: &Client, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
     let mut answer = client.get(path, parameters).await?.success()?.json()?["data"]["result"].take();
     let rows = answer.as_array_mut().context("no result")?;

@@ -1,4 +1,4 @@
-//! The calls that Grafana's Prometheus, Tempo and Jaeger data sources make, in their forms.
+//! Replays the requests that Grafana's Prometheus, Tempo and Jaeger data sources send.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -28,17 +28,17 @@ async fn prometheus_data_source() -> Result<()> {
         .import("# HELP requests_total Requests.\n# TYPE requests_total counter\nrequests_total{job=\"a\",code=\"200\"} 7\n")
         .await?;
 
-    // Save & test.
+    // The "Save & test" button.
     let tested =
         client.post_form("/api/v1/query", &[("query", "1+1"), ("time", "4")]).await?.success()?.json()?;
     ensure!(tested["data"] == json!({"resultType": "scalar", "result": [4, "2"]}), "{tested}");
     let build = success(&client, "/api/v1/status/buildinfo", &[]).await?;
     ensure!(build["version"].as_str().is_some_and(|version| version.starts_with("3.")), "{build}");
-    // By this it knows that rules can be changed here.
+    // This feature flag makes Grafana allow rule editing.
     ensure!(build["features"] == json!({"ruler_config_api": "true"}), "{build}");
     ensure!(client.get("/api/v1/status/flags", &[]).await?.status == 404, "taken for Thanos");
 
-    // A panel, with seconds as floats.
+    // A panel query. Timestamps are in fractional seconds.
     let (start, end) = (format!("{:.3}", now_s() - 300.0), format!("{:.3}", now_s()));
     let range = [("start", start.as_str()), ("end", end.as_str()), ("step", "15")];
     let mut panel = vec![("query", "sum by (code) (requests_total)")];
@@ -46,7 +46,7 @@ async fn prometheus_data_source() -> Result<()> {
     let drawn = client.post_form("/api/v1/query_range", &panel).await?.success()?.json()?;
     ensure!(drawn["data"]["result"][0]["metric"] == json!({"code": "200"}), "{drawn}");
 
-    // Completion and variables; a data source may be set to GET or POST.
+    // Autocompletion and variables. A data source can be configured to use GET or POST.
     let window = [("start", start.as_str()), ("end", end.as_str()), ("limit", "40000")];
     for form in
         [client.post_form("/api/v1/labels", &window).await?, client.get("/api/v1/labels", &window).await?]
@@ -65,12 +65,12 @@ async fn prometheus_data_source() -> Result<()> {
         success(&client, &format!("/api/v1/{list}"), &[]).await?;
     }
 
-    // The exemplar probe comes with milliseconds.
+    // Grafana's probe for exemplar support sends timestamps in milliseconds.
     let (start, end) = (format!("{:.0}", (now_s() - 60.0) * 1000.0), format!("{:.0}", now_s() * 1000.0));
     let probe = [("query", "requests_total"), ("start", start.as_str()), ("end", end.as_str())];
     success(&client, "/api/v1/query_exemplars", &probe).await?;
 
-    // An error is an envelope that the data source can read.
+    // Errors use the JSON envelope that the data source expects.
     let wrong = client.post_form("/api/v1/query", &[("query", "sum(")]).await?;
     ensure!(wrong.status == 400 && wrong.json()?["errorType"] == "bad_data", "{}", wrong.text());
     Ok(())

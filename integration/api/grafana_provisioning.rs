@@ -82,7 +82,8 @@ async fn provisioned_data_sources_and_links_work() -> Result<()> {
     ensure!(link_target(sources, &traces["jsonData"]["serviceMap"], "prometheus")? == metrics);
     ensure!(traces["jsonData"]["streamingEnabled"]["search"] == true);
 
-    // Traces to logs. Grafana selects streams by the mapped tag, then looks for the trace id in lines and labels.
+    // Traces to logs. Grafana selects streams by the mapped tag, then searches lines and labels for the trace
+    // ID.
     let to_logs = &traces["jsonData"]["tracesToLogsV2"];
     let logs = link_target(sources, to_logs, "loki")?;
     let tag = &to_logs["tags"][0];

@@ -1,4 +1,5 @@
-//! Bombs, garbage, oversized and half-sent bodies: each gets a clear error, and the process goes on.
+//! Decompression bombs and invalid, oversized or truncated bodies get a clear error, and the server keeps
+//! running.
 
 mod slow_clients;
 
@@ -17,7 +18,7 @@ const SNAPPY: (&str, &str) = ("Content-Encoding", "snappy");
 const GZIP: (&str, &str) = ("Content-Encoding", "gzip");
 const ZSTD: (&str, &str) = ("Content-Encoding", "zstd");
 
-/// What a body inflates to: far beyond every bound.
+/// The decompressed size of a bomb, far above every limit.
 const BOMB_BYTES: usize = 1 << 30;
 
 fn gzip_bomb() -> Result<Vec<u8>> {
@@ -38,12 +39,12 @@ fn zstd_bomb() -> Result<Vec<u8>> {
     Ok(packed.finish()?)
 }
 
-/// A snappy block that declares 4 GiB and holds nothing.
+/// Returns a Snappy block that declares 4 GiB but contains no data.
 fn snappy_bomb() -> Vec<u8> {
     vec![0xff, 0xff, 0xff, 0xff, 0x0f, 0x00]
 }
 
-/// Nested messages, deep enough to end a recursive decoder.
+/// Returns JSON that is nested deeply enough to overflow the stack of a recursive decoder.
 fn deep_json() -> String {
     let deep = "{\"arrayValue\":{\"values\":[".repeat(20_000);
     format!("{{\"resourceSpans\":[{{\"resource\":{{\"attributes\":[{{\"key\":\"a\",\"value\":{deep}")
@@ -60,7 +61,7 @@ async fn check(
     let answer = client.post(path, headers, body).await.with_context(|| what.clone())?;
     ensure!(expected.contains(&answer.status), "{what}: {} {}", answer.status, answer.text());
     ensure!(!answer.body.is_empty(), "{what}: no text says why");
-    // The OTLP port has no health page: any answer says that the process is there.
+    // The OTLP port has no health endpoint, so any response counts as proof that the server is running.
     client.get("/", &[]).await.map(|_| ()).with_context(|| format!("after {what}"))
 }
 
@@ -98,7 +99,7 @@ async fn bad_bodies_get_an_error_and_nothing_falls() -> Result<()> {
     Ok(())
 }
 
-/// A request whose body stops half-way: the connection is closed by the sender, and nothing is written.
+/// Closes the connection in the middle of a request body, and checks that the request does not succeed.
 fn half_sent(address: &str) -> Result<()> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
@@ -106,7 +107,7 @@ fn half_sent(address: &str) -> Result<()> {
     stream.write_all(head.as_bytes())?;
     stream.shutdown(std::net::Shutdown::Write)?;
     let mut answer = Vec::new();
-    // Either an error status or a closed connection is right; waiting for ever is not.
+    // An error status and a closed connection are both acceptable.
     let _ = stream.read_to_end(&mut answer);
     ensure!(
         !String::from_utf8_lossy(&answer).starts_with("HTTP/1.1 2"),

@@ -1,4 +1,4 @@
-//! OpenTelemetry's Python SDK as a real client: every instrument and a trace, over gRPC and HTTP.
+//! Sends every instrument type and a trace with the OpenTelemetry Python SDK, over gRPC and HTTP.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +9,8 @@ use tricord_testkit::{Client, Single};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
-/// The Python of the tests' environment, which `make test` makes; without it the story cannot be told.
+/// Returns the interpreter of the virtual environment that `make test` creates, or `python3` if there is
+/// none.
 fn python() -> PathBuf {
     match std::env::var("TRICORD_VENV") {
         Ok(venv) => Path::new(&venv).join("bin/python3"),
@@ -17,12 +18,12 @@ fn python() -> PathBuf {
     }
 }
 
-/// Has a script send what it has to, and answers what it says of that.
+/// Runs a client script that exports telemetry to `endpoint`, and returns its JSON output.
 pub(crate) fn send(script: &str, protocol: &str, endpoint: &str, service: &str) -> Result<Value> {
     send_with(script, &[protocol, endpoint, service])
 }
 
-/// As [`send`], for scripts that are told something else.
+/// Runs a script in `integration/clients` with arbitrary arguments, and returns its JSON output.
 pub(crate) fn send_with(script: &str, arguments: &[&str]) -> Result<Value> {
     let script = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("integration/clients").join(script);
     let output = Command::new(python()).arg(script).args(arguments).output()?;

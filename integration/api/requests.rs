@@ -1,4 +1,4 @@
-//! Requests as people write them: base URLs, quotes on a command line, forms in parts.
+//! Requests that users type by hand: variants of the base URL, and unescaped characters in the query string.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tricord_testkit::{Single, eventually};
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Sends a request line as it is, which no client library would.
+/// Sends a request line without escaping it, which client libraries do not allow.
 async fn raw(address: &str, line: &str) -> Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     let head = format!("{line} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");

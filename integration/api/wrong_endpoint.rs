@@ -1,4 +1,5 @@
-//! Wrong ports, wrong paths and pages of other origins, at every listener of a process and of a cluster's roles.
+//! Requests to the wrong port, path or role get a helpful error, and cross-origin writes are not allowed by
+//! default.
 
 use anyhow::{Result, ensure};
 use tricord_testkit::{Client, LocalCluster, Shape, Single};
@@ -8,7 +9,7 @@ const JSON: (&str, &str) = ("Content-Type", "application/json");
 const SPAN: &str = r#"{"resourceSpans":[{"scopeSpans":[{"spans":[
     {"traceId":"5b8efff798038103d269b633813fc60c","spanId":"eee19b7ec3c1b174","name":"a"}]}]}]}"#;
 
-/// Sends a span in JSON; the answer is a refusal that names what is meant.
+/// Sends a span as JSON, and checks that the error response has `status` and contains `expected_hint`.
 async fn refused(address: &str, path: &str, status: u16, named: &str) -> Result<()> {
     let answer = Client::new(address).post(path, &[JSON], SPAN).await?;
     let text = answer.text();

@@ -1,4 +1,5 @@
-//! Several backups in one place: each comes back alone, a later one writes what is new, and old ones go.
+//! Several backups in one location: later backups write only new data, each can be restored independently,
+//! and old backups expire.
 
 use std::path::Path;
 
@@ -14,7 +15,7 @@ const HOUR_MS: i64 = 3_600_000;
 const HOURS: i64 = 6;
 const EVERYTHING: &str = "sum(sum_over_time(load[8h]))";
 
-/// Series over some hours, with values that do not compress.
+/// Returns several hours of series with incompressible values.
 fn load(from_ms: i64) -> Vec<RemoteSeries> {
     let one = |n: i64| {
         let series = RemoteSeries::new("load", &[("job", "load"), ("instance", &n.to_string())]);
@@ -26,7 +27,7 @@ fn load(from_ms: i64) -> Vec<RemoteSeries> {
     (0..200).map(one).collect()
 }
 
-/// One process with old data in finished windows, and a backup of it.
+/// Starts a single process, writes and compacts data in past windows, and backs it up.
 async fn with_a_backup(place: &Path) -> Result<Single> {
     let single = Single::builder(BINARY).flags(["--shards=2", ADMIN]).start().await?;
     let client = single.client();
@@ -36,12 +37,12 @@ async fn with_a_backup(place: &Path) -> Result<Single> {
     Ok(single)
 }
 
-/// Something newer, that the former backups lack.
+/// Writes a sample that earlier backups do not contain.
 async fn write_new(client: &Client, value: f64) -> Result<()> {
     client.remote_write(&[RemoteSeries::new("new", &[]).at(now_ms(), value)]).await
 }
 
-/// What `tricord cluster backups` says.
+/// Returns the JSON output of `tricord cluster backups`.
 async fn listed(place: &Path) -> Result<Vec<Value>> {
     let mut command = std::process::Command::new(BINARY);
     command.args(["cluster", "backups", "--json", "--in"]).arg(place);
@@ -54,7 +55,7 @@ fn name(backup: &Value) -> &str {
     backup["name"].as_str().unwrap_or_default()
 }
 
-/// A process with what a backup has.
+/// Starts a single process and restores a backup into it.
 async fn restored(from: &Path) -> Result<Single> {
     let single = Single::builder(BINARY).flags(["--shards=2"]).start().await?;
     restore(single.rpc(), from).await?;
@@ -90,7 +91,7 @@ async fn a_later_backup_writes_what_is_new_and_each_comes_back_alone() -> Result
     ensure!(last.client().value(EVERYTHING, None).await? == expected);
     ensure!(last.client().value("new", None).await? == 1.0);
 
-    // A third one, and the first two go; what it has of them stays.
+    // A third backup with `--keep=1` deletes the first two, but retains the files that it shares with them.
     backup(single.rpc(), &place, &["--keep=1"]).await?;
     let left = listed(&place).await?;
     ensure!(left.len() == 1 && name(&left[0]) > name(&backups[1]), "{left:?}");

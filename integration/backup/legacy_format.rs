@@ -1,4 +1,4 @@
-//! A backup of a build whose backups lay alone in a directory each: it is checked and restored as ever.
+//! Backups in the legacy layout, with one backup per directory, can still be checked and restored.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,7 +8,7 @@ use tricord_testkit::Single;
 
 use super::{BINARY, check, command, restore, run, text};
 
-/// It has `kept{n="0"} 0` to `kept{n="9"} 9` of this time, in two shards.
+/// A backup of two shards with the samples `kept{n="0"} 0` to `kept{n="9"} 9` at [`SAMPLE_TIME_S`].
 const ARCHIVE: &str = "integration/backup/alone.tar.gz";
 const AT_S: f64 = 1_767_225_600.0;
 

@@ -1,4 +1,4 @@
-//! Backup under live load, and restore into a cluster whose rules and own telemetry are running.
+//! Backup under load, and restore into a cluster while its rules and self-monitoring are running.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -92,7 +92,7 @@ async fn check_restored(client: &Client, batches: u32) -> Result<()> {
     Ok(())
 }
 
-/// Waits until rules and own telemetry have written data.
+/// Waits until rules and self-monitoring have written data.
 async fn wait_for_internal_writes(client: &Client) -> Result<()> {
     eventually(LIMIT, || client.value("constant:one", None)).await?;
     let own = client.clone().tenant("tricord");

@@ -1,4 +1,4 @@
-//! Backups in object storage, on a real server for it.
+//! Backup and restore against a real object storage server, MinIO.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -13,7 +13,7 @@ const USER: &str = "backup-user";
 const SECRET: &str = "backup-secret-1";
 const BUCKET: &str = "backups";
 
-/// A server with an empty bucket.
+/// A MinIO process that starts with one empty bucket.
 struct Storage {
     _process: Process,
     address: String,
@@ -48,7 +48,7 @@ impl Storage {
         Ok(Self { _process: process, address, data })
     }
 
-    /// Runs a command that has these credentials.
+    /// Runs a command with this server's endpoint and the given secret key.
     async fn run(&self, mut command: Command, secret: &str) -> Result<Output> {
         command
             .env("AWS_ENDPOINT", format!("http://{}", self.address))
@@ -101,18 +101,18 @@ async fn object_storage_keeps_backups_as_a_directory_does() -> Result<()> {
         ensure!(empty.client().query("second", None).await?.len() == second);
     }
 
-    // Old ones go from there, too, with their files.
+    // Expired backups and their files are deleted from object storage too.
     let told = storage.succeeds(command("backup", single.rpc(), "--into", &place, &["--keep=1"])).await?;
     ensure!(told.contains("2 older backups removed"), "{told}");
     storage.succeeds(check(&place)).await?;
 
-    // Secrets are in no message.
+    // Error messages do not contain the secret key.
     let output = storage.run(backup(), "another-secret").await?;
     let told = text(&output);
     ensure!(!output.status.success() && told.contains("cannot look at s3://backups/a/b"), "{told}");
     ensure!(!told.contains("another-secret"), "{told}");
 
-    // An object that is gone; here each is a directory.
+    // A missing object is reported. MinIO stores each object as a directory.
     let part = super::parts(&storage.data.join(BUCKET).join("a/b"))?.pop().context("a file")?;
     std::fs::remove_dir_all(&part)?;
     let output = storage.run(check(&place), SECRET).await?;

@@ -138,7 +138,7 @@ async fn backup_and_restore_survive_errors_stalls_and_a_directory_marker() -> Re
     let outage = VecDeque::from([Fault::Unavailable; OUTAGE_REQUESTS]);
     let stall = VecDeque::from([Fault::Stall]);
     let bucket = Arc::new(Mutex::new(MockBucket {
-        // The S3 console creates this object for a new folder.
+        // The S3 console creates this object to represent a new directory.
         objects: BTreeMap::from([("prefix/".to_owned(), Bytes::new())]),
         faults: HashMap::from([
             (Operation::List, outage.clone()),

@@ -1,5 +1,5 @@
-//! Data nodes as those meet them who run a cluster: the last one that is left still answers, a lost one is replaced at a
-//! word, no disk is filled by a drain, and a local cluster leaves drained nodes off.
+//! Data node operations: querying the last surviving node, replacing a lost node, draining with little free
+//! disk space, and stopping drained nodes in a local cluster.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,8 +14,11 @@ use crate::faults::{healthy, status, tricord};
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// The last of three answers `expected`, and says of which shards newer writes may not be there: not of those from which one
-/// of the others was taken out before the second was missed, as nobody can go on with these.
+/// Checks that the last of three nodes returns `expected` series, and that the response reports shards that
+/// may be stale.
+///
+/// Not every shard is reported. If one failed node left a shard's in-sync set before the second failure was
+/// detected, the other nodes cannot have accepted newer writes for that shard.
 async fn survivor_answers(proxy: &Client, expected: usize) -> Result<()> {
     let answer = proxy.post_form("/api/v1/query", &[("query", "count(probe)")]).await?.success()?;
     let behind = answer.headers.get("x-tricord-behind-shards").cloned();
@@ -54,7 +57,8 @@ async fn the_last_of_three_data_nodes_answers_and_says_what_that_is_worth() -> R
     eventually(LIMIT, || written.check_kept(&proxy)).await
 }
 
-/// Runs what follows with a disk of 64 MiB in place of a folder, of which so many KiB are free.
+/// Mounts a 64 MiB tmpfs on the directory `$1`, leaves `$2` KiB of it free, and runs the remaining arguments
+/// as a command.
 const SMALL_DISK: &str = r#"
     dir=$1 free=$2; shift 2
     mount -t tmpfs -o size=64m tmpfs "$dir" || exit 1
@@ -62,7 +66,7 @@ const SMALL_DISK: &str = r#"
     exec "$@"
 "#;
 
-/// Something that takes room: samples that do not repeat, in series on all shards.
+/// Writes incompressible samples to all shards, so that the replicas use significant disk space.
 async fn fill(client: &Client) -> Result<()> {
     let start_ms = now_ms() - 600_000;
     for part in 0..10_i64 {
@@ -102,7 +106,7 @@ async fn a_lost_node_is_replaced_at_a_word_and_a_drain_fills_no_disk() -> Result
     let refused = gone(first.clone()).await.err().context("it lives")?.to_string();
     ensure!(refused.contains("is alive") && refused.contains("drain"), "{refused}");
 
-    // A disk is lost; what comes in its place has little room.
+    // Replace a node's disk with an empty one that has little free space.
     cluster.kill("querier-4").await?;
     let dir = cluster.data_dir().join("querier-4");
     std::fs::remove_dir_all(&dir)?;
@@ -125,7 +129,7 @@ async fn a_lost_node_is_replaced_at_a_word_and_a_drain_fills_no_disk() -> Result
     ensure!(said.contains("copies are made on other data nodes now"), "{said}");
     eventually(LIMIT, || healthy(&metadata)).await.context("copies are made elsewhere at once")?;
 
-    // The small disk is the only place where the copies of another node could go.
+    // Only the node with the small disk could receive the replicas of a drained node.
     let drain = ["cluster", "drain", &first, "--no-wait", "--metadata", &metadata];
     let refused = tricord(&drain).await.err().context("it does not fit")?.to_string();
     ensure!(refused.contains("fit on no other data node") && refused.contains("has room for"), "{refused}");
@@ -134,7 +138,7 @@ async fn a_lost_node_is_replaced_at_a_word_and_a_drain_fills_no_disk() -> Result
     written.check_kept(&proxy).await
 }
 
-/// The data nodes that `cluster.json` lists, with their ids.
+/// Returns the name, node ID and process ID of each data node in `cluster.json`.
 fn listed(dir: &Path) -> Result<Vec<(String, u64, u64)>> {
     let list: Value = serde_json::from_slice(&std::fs::read(dir.join("cluster.json"))?)?;
     let of = |one: &Value| {
@@ -163,7 +167,7 @@ async fn a_local_cluster_leaves_drained_nodes_off() -> Result<()> {
     })
     .await
     .context("it is drained and was switched off")?;
-    // Whoever just dies is started again.
+    // A node that crashes without being drained is restarted.
     cluster.kill("querier-3").await?;
     eventually(LIMIT, async || {
         let now = listed(&dir)?;

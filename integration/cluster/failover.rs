@@ -1,4 +1,4 @@
-//! A cluster under `kill -9`: what a writer was told is kept, reads say what they lack.
+//! Processes are killed with `kill -9`. Acknowledged writes survive, and queries report missing shards.
 
 use std::process::Command;
 use std::time::Duration;
@@ -31,7 +31,7 @@ async fn three_data_nodes_keep_what_they_acknowledged() -> Result<()> {
     let writer = Writer::start(ingester.clone());
     eventually(LIMIT, || written(proxy.clone())).await?;
 
-    // One after the other dies and returns; writes go on each time without it.
+    // Kill and restart each data node in turn. Writes continue while it is down.
     for node in ["querier-1", "querier-2", "querier-3"] {
         cluster.kill(node).await?;
         eventually(LIMIT, || acknowledges(&ingester))
@@ -42,7 +42,7 @@ async fn three_data_nodes_keep_what_they_acknowledged() -> Result<()> {
         ensure!(partial.get("warnings").is_none(), "copies remain, yet {partial}");
         cluster.restart(node).await.with_context(|| format!("{node} returns"))?;
     }
-    // A metadata member dies: writing goes on.
+    // Writes also continue while a metadata member is down.
     cluster.kill("metadata-1").await?;
     eventually(LIMIT, || acknowledges(&ingester)).await.context("writing without metadata-1")?;
     cluster.restart("metadata-1").await?;

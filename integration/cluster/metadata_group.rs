@@ -1,4 +1,4 @@
-//! The metadata group as operators meet it: lost disks, bootstrap, wrong addresses, and the way back from a lost majority.
+//! Metadata group operations: bootstrap, lost disks, wrong addresses and recovery from quorum loss.
 
 mod addresses;
 mod members;
@@ -13,7 +13,7 @@ use tricord_testkit::LocalCluster;
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Runs `tricord cluster …` to its end.
+/// Runs `tricord cluster` with `args` and waits for it to exit.
 async fn command(args: &[&str]) -> Result<Output> {
     let mut command = Command::new(BINARY);
     command.arg("cluster").args(args);
@@ -24,21 +24,21 @@ fn text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// What a command says that must succeed.
+/// Runs a cluster command that must succeed, and returns its output.
 async fn succeeds(args: &[&str]) -> Result<String> {
     let output = command(args).await?;
     ensure!(output.status.success(), "{args:?}: {}", text(&output));
     Ok(text(&output))
 }
 
-/// What a command says that must fail.
+/// Runs a cluster command that must fail, and returns its output.
 async fn fails(args: &[&str]) -> Result<String> {
     let output = command(args).await?;
     ensure!(!output.status.success(), "{args:?} succeeded: {}", text(&output));
     Ok(text(&output))
 }
 
-/// Ends a member and takes its disk; then it may be started again at its address.
+/// Kills a member and deletes its data directory. It can then be restarted at the same address.
 async fn lose(cluster: &mut LocalCluster, name: &str) -> Result<()> {
     cluster.kill(name).await?;
     Ok(std::fs::remove_dir_all(cluster.data_dir().join(name))?)

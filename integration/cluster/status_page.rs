@@ -1,5 +1,5 @@
-//! The state of the cluster as a page and as JSON: what is served and how, that it says what the command says, and what it
-//! says when metadata is away.
+//! The cluster status page and its JSON endpoint: HTTP headers, agreement with `tricord cluster status`, and
+//! behavior while the metadata group is unavailable.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
 const PATH: &str = "/api/v1/status/cluster";
 
-/// Takes out what changes from call to call.
+/// Clears the fields that change between requests.
 fn settled(mut view: Value) -> Value {
     for (list, names) in [
         (
@@ -32,7 +32,7 @@ fn settled(mut view: Value) -> Value {
     view
 }
 
-/// The endpoint says what the command says.
+/// Checks that the endpoint and `tricord cluster status` return the same status, and returns it.
 async fn same(client: &Client, metadata: &str) -> Result<Value> {
     let answer = client.get(PATH, &[]).await?.success()?;
     ensure!(answer.headers["cache-control"] == "no-store", "{:?}", answer.headers);
@@ -43,7 +43,8 @@ async fn same(client: &Client, metadata: &str) -> Result<Value> {
     Ok(page)
 }
 
-/// What a browser gets at a path, without following it: the status, and where it is led.
+/// Requests `path` as a browser would, without following redirects. Returns the status and the `Location`
+/// header.
 async fn browse(client: &Client, path: &str) -> Result<(u16, String)> {
     let browser = tricord_testkit::http().redirect(reqwest::redirect::Policy::none()).build()?;
     let asked = browser.get(client.url(path)).header(ACCEPT, "text/html,application/xhtml+xml,*/*;q=0.8");
@@ -70,14 +71,14 @@ async fn one_process_serves_the_page() -> Result<()> {
         ensure!(page.text().contains(file) || file == "render.js", "the page does not load {file}");
         let answer = client.get(&format!("/ui/{file}"), &[]).await?.success()?;
         ensure!(answer.headers["content-type"].to_str()?.starts_with(kind), "{file}: {:?}", answer.headers);
-        // The browser's copy is good until another build runs.
+        // The ETag keeps a cached file valid until the binary changes.
         let tag = answer.headers["etag"].to_str()?.to_owned();
         let again = tricord_testkit::http().build()?.get(client.url(&format!("/ui/{file}")));
         let again = again.header("If-None-Match", tag).send().await?;
         ensure!(again.status() == 304, "{file}: {}", again.status());
     }
 
-    // Browsers are led there; what else asks gets what it always got.
+    // Browsers are redirected to the page. Other clients get the usual 404.
     for (path, to) in [("/", "ui/cluster"), ("/ui", "ui/cluster"), ("/ui/", "cluster")] {
         ensure!(browse(&client, path).await? == (307, to.to_owned()), "{path}");
         let other = client.get(path, &[]).await?;
@@ -102,7 +103,7 @@ async fn a_cluster_says_what_it_lacks() -> Result<()> {
     ensure!(view["headline"] == "everything is in sync: 16 shards with 3 copies each", "{view}");
     ensure!(view["members"].as_array().map(Vec::len) == Some(3), "{view}");
 
-    // A node is emptied.
+    // Drain a node.
     let id = cluster.member("querier-3")?.id;
     let node = id.to_string();
     let drain = ["cluster", "drain", &node, "--no-wait", "--allow-fewer-copies", "--metadata", &metadata];
@@ -118,7 +119,7 @@ async fn a_cluster_says_what_it_lacks() -> Result<()> {
     })
     .await?;
 
-    // One of the two that are left dies, and a metadata member.
+    // Kill one of the two remaining data nodes and a metadata member.
     let dead = cluster.member("querier-2")?.id;
     cluster.kill("querier-2").await?;
     cluster.kill("metadata-3").await?;
@@ -136,7 +137,7 @@ async fn a_cluster_says_what_it_lacks() -> Result<()> {
     })
     .await?;
 
-    // Without metadata the state is not known, and that is said soon. The page itself is there.
+    // Without the metadata group, the endpoint fails quickly. The static page is still served.
     cluster.kill("metadata-1").await?;
     cluster.kill("metadata-2").await?;
     eventually(LIMIT, async || {
@@ -152,7 +153,7 @@ async fn a_cluster_says_what_it_lacks() -> Result<()> {
     })
     .await?;
     proxy.get("/ui/cluster", &[]).await?.success()?;
-    // Neither is ready without the other.
+    // Start both members before waiting, because neither is ready without a quorum.
     cluster.start_again("metadata-1", &[], &[])?;
     cluster.restart("metadata-2").await?;
     eventually(LIMIT, || same(&proxy, &metadata)).await.map(|_| ())

@@ -1,4 +1,4 @@
-//! Wall clocks that jump by an hour while everything runs.
+//! Wall clocks that jump by an hour while the cluster is under load.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -9,25 +9,25 @@ use tricord_testkit::{LocalCluster, Shape, eventually};
 use super::oracle::{Writer, acknowledges, written};
 use super::{BINARY, LIMIT, faces, healthy, status};
 
-/// How long a clock stays off: longer than every lease and the time after which a node counts as dead.
+/// Duration of each clock offset. It exceeds every lease and the timeout after which a node is considered
+/// dead.
 const OFF: Duration = Duration::from_secs(5);
 
-/// The library that lets a process see another time.
+/// Finds libfaketime, which changes the wall clock that a process sees.
 fn library() -> Result<PathBuf> {
     let folders = std::fs::read_dir("/usr/lib")?.flatten().map(|entry| entry.path().join("faketime"));
     let found = folders.map(|folder| folder.join("libfaketimeMT.so.1")).find(|path| path.exists());
     found.context("libfaketime is missing: make test installs it (Debian's package faketime)")
 }
 
-/// The epochs of all shards.
 async fn epochs(metadata: &str) -> Result<Vec<u64>> {
     let status = status(metadata).await?;
     let shards = status["shards"].as_array().context("no shards")?;
     shards.iter().map(|shard| shard["epoch"].as_u64().context("no epoch")).collect()
 }
 
-/// Leases and heartbeats are counted on monotonic clocks: no shard changes hands, reads go on, nothing is lost. What a
-/// primary whose clock is behind takes for the future it refuses.
+/// Leases and heartbeats use monotonic clocks, so no primary changes, queries keep working and no data is
+/// lost. A primary whose clock lags rejects current samples as being in the future.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wall_clock_that_jumps_changes_no_lease() -> Result<()> {
     let library = library()?;
@@ -44,7 +44,7 @@ async fn a_wall_clock_that_jumps_changes_no_lease() -> Result<()> {
         "FAKETIME_NO_CACHE=1".to_owned(),
     ];
     let by: Vec<&str> = by.iter().map(String::as_str).collect();
-    // Those that stop last hand their shards over to one whose clock will jump.
+    // The nodes that restart last hand their shards over to the node whose clock will jump.
     for (name, jumps) in
         [("metadata-1", true), ("querier-2", true), ("querier-3", false), ("querier-1", false)]
     {

@@ -1,4 +1,4 @@
-//! Bytes of a data node's files that are not what they were, and files that are gone.
+//! Corrupt and missing SST files on a data node.
 
 use std::path::{Path, PathBuf};
 
@@ -8,13 +8,12 @@ use tricord_testkit::{Client, LocalCluster, Shape, eventually};
 use super::oracle::{Writer, written};
 use super::{BINARY, LIMIT, faces, healthy};
 
-/// The sorted files of a data node.
 fn sorted_files(node: &Path) -> Result<Vec<PathBuf>> {
     let files = std::fs::read_dir(node.join("store/rocks"))?.flatten().map(|entry| entry.path());
     Ok(files.filter(|path| path.extension().is_some_and(|end| end == "sst")).collect())
 }
 
-/// Flips some bytes in the first half of a file, where its data is: samples and log records of several shards.
+/// Flips bits in the first half of an SST file, which holds the samples and log records of several shards.
 fn flip(path: &Path) -> Result<()> {
     let mut bytes = std::fs::read(path)?;
     let part = bytes.len() / 16;
@@ -30,7 +29,7 @@ async fn metric(node: &Client, name: &str) -> Result<f64> {
     Ok(line.trim().parse()?)
 }
 
-/// Other replicas answer for the node, and it is copied again from them.
+/// Other replicas serve the queries, and the corrupt node resyncs from them.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_flipped_bytes_serves_nothing_wrong_and_is_copied_again() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
@@ -39,8 +38,8 @@ async fn a_node_with_flipped_bytes_serves_nothing_wrong_and_is_copied_again() ->
     let writer = Writer::start(ingester);
     eventually(LIMIT, || written(proxy.clone())).await?;
     let written = writer.finish().await?;
-    // Everything is in sorted files, and all of it is needed for the oracle's question.
-    // What nodes know of their shards beside that is written out with a merge.
+    // The flush moves all data that the oracle queries into SST files, and the compaction also flushes the
+    // shard state.
     for what in ["flush", "merge"] {
         proxy.post(&format!("/api/v1/admin/{what}"), &[], Vec::new()).await?.success()?;
     }
@@ -52,7 +51,8 @@ async fn a_node_with_flipped_bytes_serves_nothing_wrong_and_is_copied_again() ->
     let node = Client::new(&cluster.member("querier-3")?.http);
     eventually(LIMIT, || written.check_kept(&proxy)).await?;
     let found = async || {
-        // Whichever replica is asked next, the answer is the same, and some day it is the damaged one.
+        // Every query must be correct. Eventually one reaches the corrupt replica, which then detects the
+        // corruption.
         written.check_kept(&proxy).await?;
         let renewed = metric(&node, "tricord_replication_renewed_total ").await?;
         ensure!(renewed > 0.0, "nothing is copied again yet");
@@ -63,7 +63,8 @@ async fn a_node_with_flipped_bytes_serves_nothing_wrong_and_is_copied_again() ->
     written.check_kept(&proxy).await
 }
 
-/// Files of which RocksDB never lets go by itself are no obstacle: neither to a start nor to copying.
+/// Missing SST files prevent neither a restart nor a resync. This includes the files that RocksDB flushes on
+/// its own, which it never drops automatically.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_the_files_that_rocksdb_wrote_itself_is_copied_again() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
@@ -77,7 +78,8 @@ async fn a_node_without_the_files_that_rocksdb_wrote_itself_is_copied_again() ->
     }
     let dir = cluster.data_dir().join("querier-3");
     let mut kept: Vec<PathBuf> = Vec::new();
-    // First everything goes. Copying it again removes what was there, which RocksDB notes, and writes out with the next start.
+    // The first round deletes all SST files. The resync then writes tombstones for the old data, which
+    // RocksDB flushes at the next start. The second round deletes only those new files.
     for round in 0..2 {
         cluster.kill("querier-3").await?;
         let lost: Vec<PathBuf> =

@@ -1,4 +1,5 @@
-//! A disk that runs full under the only copy of everything: senders wait, and nothing that was acknowledged is lost.
+//! The disk of a single process fills up. Writes fail with a retryable error, and no acknowledged write is
+//! lost.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,10 +13,10 @@ use super::oracle::{Writer, acknowledges, written};
 use super::spans::acknowledges_spans;
 use super::{BINARY, LIMIT};
 
-/// Mounts a small file system in a namespace of its own, and keeps both.
+/// Mounts a small tmpfs, then sleeps to keep its mount namespace alive.
 const SMALL_DISK: &str = "mount -t tmpfs -o size=96m tmpfs \"$1\" && exec sleep infinity";
 
-/// `tricord` over a small disk that outlives it.
+/// A Tricord process on a small file system that survives restarts of the process.
 struct OnSmallDisk {
     tricord: Process,
     args: Vec<String>,
@@ -58,7 +59,7 @@ impl OnSmallDisk {
         eventually(LIMIT, || self.client.ready()).await.with_context(|| self.tricord.log())
     }
 
-    /// A file on the disk, as it is seen from here.
+    /// Returns the path of the file that fills the disk, as seen from outside the mount namespace.
     fn filler(&self) -> PathBuf {
         disk_of(&self.disk, &self.dir.path().join("data")).join("others-data")
     }
@@ -74,7 +75,7 @@ fn disk_of(holder: &Process, dir: &Path) -> PathBuf {
     PathBuf::from(format!("/proc/{}/root{}", holder.pid(), dir.display()))
 }
 
-/// A write is refused so that its sender keeps it.
+/// Checks that a write failed with status 503, so that the client retries it.
 fn is_to_be_repeated(answer: Result<()>) -> Result<()> {
     let refused = answer.err().context("there is still room")?;
     ensure!(format!("{refused:#}").contains("status 503"), "{refused:#}");

@@ -1,5 +1,5 @@
-//! A disk on which every sync takes long: the kernel throttles what one process writes. Needs root and a control group for
-//! block devices.
+//! A slow disk, simulated by throttling the writes of one process. Requires root and the blkio cgroup
+//! controller.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -11,17 +11,17 @@ use tricord_testkit::{LocalCluster, Shape, eventually};
 use super::oracle::{Writer, acknowledges, written};
 use super::{BINARY, LIMIT, faces, healthy, left_out};
 
-/// Writes a second; a sync takes a few.
+/// The IOPS limit of the slow disk. One fsync needs several writes.
 const WRITES_PER_S: u32 = 4;
 
-/// A control group whose processes write slowly to one device.
+/// A cgroup that throttles the writes of its processes to one block device.
 struct SlowDisk {
     group: PathBuf,
     device: String,
 }
 
 impl SlowDisk {
-    /// For the device under a directory.
+    /// Creates an unthrottled cgroup for the device that holds `dir`.
     fn under(dir: &Path) -> Result<Self> {
         let of = fs::metadata(dir)?.dev();
         let device = format!("{}:{}", rustix::fs::major(of), rustix::fs::minor(of));
@@ -33,7 +33,7 @@ impl SlowDisk {
         Ok(disk)
     }
 
-    /// Whoever is in the group may write so often per second; 0 is without bound.
+    /// Sets the write IOPS limit. 0 means unlimited.
     fn limit(&self, writes_per_s: u32) -> Result<()> {
         let line = format!("{} {writes_per_s}", self.device);
         let file = self.group.join("blkio.throttle.write_iops_device");
@@ -56,12 +56,13 @@ impl Drop for SlowDisk {
     }
 }
 
-/// A node whose disk takes long for everything does store, and holds up every write as long as it counts: it leads no shard
-/// any more, is left out of all in-sync sets, and comes back once its disk is quick again.
+/// A node with a slow disk still works, but delays every write while it is in sync. It must be removed from
+/// all in-sync sets, and rejoin when its disk recovers.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the control group blkio; make test runs it for root where there is one"]
 async fn a_node_with_a_slow_disk_is_left_out_until_it_is_quick() -> Result<()> {
-    // So few that each of them is written to all the time: where nothing is written, no disk is slow.
+    // Use few shards, so that all of them receive writes continuously. An idle shard cannot detect a slow
+    // disk.
     let shape = Shape { shards: 4, ..Shape::default() };
     let cluster = LocalCluster::start(BINARY, &shape).await?;
     let disk = SlowDisk::under(&cluster.data_dir())?;

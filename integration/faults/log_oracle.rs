@@ -1,5 +1,5 @@
-//! The oracle's log lines: a sender that numbers them and repeats a request until it is taken, as shippers do, and what must
-//! be there once afterwards.
+//! The test oracle for logs. It sends numbered lines, retries each request until it is acknowledged, as log
+//! shippers do, and then verifies that every line is stored exactly once.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,40 +13,38 @@ use tricord_testkit::Client;
 
 use super::oracle::now_ms;
 
-/// What a writer sends beside its samples, where nothing else is said.
 pub(crate) const LINES_PER_S: f64 = 1_000.0;
-/// Streams that the lines go into by turns; they spread over the shards.
+/// Lines are distributed round-robin over this many streams, which cover several shards.
 const STREAMS: u64 = 12;
-/// Lines in one request, and in one of a sender that has fallen behind.
+/// Normal number of lines per request. A sender that lags its target rate sends up to [`MAX_BATCH_LINES`].
 const TOGETHER: u64 = 48;
 const MOST_TOGETHER: u64 = 4_800;
-/// Time from one line to the next. Every fourth one has the time of the line before.
+/// Timestamp increment between lines. Every fourth line repeats the timestamp of the previous line.
 const STEP_NS: i64 = 1_000;
-/// Lines that one query looks at: less than one may answer, so that doubled ones are seen.
+/// Lines that one verification query covers. It is below [`QUERY_LIMIT`], so that duplicates are visible.
 const CHUNK: u64 = 4_000;
 const MOST_ANSWERED: &str = "5000";
-/// When a refused request is sent again.
 const AGAIN: Duration = Duration::from_millis(50);
 
-/// Senders of this process.
 static SENDERS: AtomicU64 = AtomicU64::new(0);
 
-/// What a sender was told.
+/// Records which lines one sender has sent and which were acknowledged.
 #[derive(Debug)]
 pub(crate) struct Lines {
     start_ms: i64,
-    /// Tells its streams from those of other senders.
+    /// A label value that distinguishes this sender's streams from those of other senders.
     run: String,
-    /// All before this one were acknowledged.
+    /// All lines with a lower number were acknowledged.
     pub(crate) taken: u64,
-    /// So many after them were sent, and nobody knows whether they are there.
+    /// The number of subsequent lines that were sent without an acknowledgement. They may or may not be
+    /// stored.
     unsure: u64,
-    /// Why requests had to be repeated.
+    /// The errors of failed attempts.
     pub(crate) refusals: Vec<String>,
 }
 
 impl Lines {
-    /// Sends so many lines a second until it is told to stop.
+    /// Sends `lines_per_s` lines per second until `stop` is set.
     pub(crate) async fn send(client: Client, lines_per_s: f64, stop: Arc<AtomicBool>) -> Self {
         let run = SENDERS.fetch_add(1, Ordering::Relaxed).to_string();
         let mut lines = Self { start_ms: now_ms(), run, taken: 0, unsure: 0, refusals: Vec::new() };
@@ -69,7 +67,7 @@ impl Lines {
         lines
     }
 
-    /// The numbers' time, which some of them share.
+    /// Returns the timestamp of line `number`.
     fn time_ns(&self, number: u64) -> i64 {
         let shared = number - u64::from(number % 4 == 3);
         self.start_ms * 1_000_000 + shared as i64 * STEP_NS
@@ -77,7 +75,7 @@ impl Lines {
 
     fn request(&self, numbers: Range<u64>) -> Value {
         let stream = |stream: u64| {
-            // Equal times are within a stream.
+            // Assign groups of four, so that lines with equal timestamps are in the same stream.
             let of_stream = numbers.clone().filter(|number| number / 4 % STREAMS == stream);
             let values = of_stream.map(|number| json!([self.time_ns(number).to_string(), text(number)]));
             let labels = json!({"app": "oracle", "run": self.run, "part": stream.to_string()});
@@ -86,7 +84,8 @@ impl Lines {
         json!({"streams": (0..STREAMS).map(stream).collect::<Vec<_>>()})
     }
 
-    /// Every acknowledged line is there once, at its time, and nothing else is.
+    /// Checks that every acknowledged line is stored exactly once with its timestamp, and that there are no
+    /// unexpected lines.
     pub(crate) async fn check_kept(&self, client: &Client) -> Result<()> {
         ensure!(self.taken > 0, "no line was acknowledged: {:?}", self.refusals.first());
         let sent = self.taken + self.unsure;
@@ -98,7 +97,8 @@ impl Lines {
 
     async fn check_chunk(&self, client: &Client, numbers: Range<u64>) -> Result<()> {
         let query = format!("{{app=\"oracle\", run=\"{}\"}}", self.run);
-        // It begins with a line that has a time of its own.
+        // A chunk starts at a multiple of four, so its first line never shares a timestamp with the previous
+        // chunk.
         let end_ns = self.start_ms * 1_000_000 + numbers.end as i64 * STEP_NS;
         let (start, end) = (self.time_ns(numbers.start).to_string(), end_ns.to_string());
         let parameters = [
@@ -134,7 +134,7 @@ fn text(number: u64) -> String {
     format!("request {number} took {}ms", number % 97)
 }
 
-/// A line into every stream is acknowledged.
+/// Writes one line to each of many probe streams. Succeeds if the write is acknowledged.
 pub(crate) async fn acknowledges_lines(client: &Client) -> Result<()> {
     let stream = |part: u64| {
         let time_ns = (now_ms() * 1_000_000).to_string();

@@ -1,4 +1,4 @@
-//! Log records under faults: what was acknowledged is there once, however often its sender had to repeat it.
+//! Log ingestion under faults. Acknowledged lines are stored exactly once, regardless of client retries.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,10 +12,10 @@ use super::log_oracle::{Lines, acknowledges_lines};
 use super::oracle::now_ms;
 use super::{BINARY, LIMIT, faces, healthy};
 
-/// Senders at once, and what each of them sends a second: together 20,000, or what the machine allows.
+/// Concurrent senders. Together they send 20,000 lines per second, or as many as the machine allows.
 const SENDERS: usize = 8;
 const EACH_PER_S: f64 = 2_500.0;
-/// Requests that are repeated, and the lines in each.
+/// The number of distinct requests that the deduplication test repeats.
 const REQUESTS: usize = 6;
 const TOGETHER: usize = 200;
 
@@ -48,7 +48,6 @@ async fn acknowledged_records_are_there_once_whoever_is_killed() -> Result<()> {
     Ok(())
 }
 
-/// How many lines of the repeated requests there are.
 async fn count(proxy: &Client) -> Result<f64> {
     let query = [("query", "sum(count_over_time({app=\"repeated\"}[1h]))"), ("partial_response", "deny")];
     let answer = proxy.get("/loki/api/v1/query", &query).await?.success()?.json()?;
@@ -56,8 +55,8 @@ async fn count(proxy: &Client) -> Result<f64> {
     value.as_str().with_context(|| format!("no value: {answer}"))?.parse().context("a number")
 }
 
-/// A sender that has missed an answer comes back after other replicas have taken over, have been started again, and have
-/// nothing of the first request in their logs.
+/// A client that missed a response retries after the primaries have changed, the nodes have restarted, and
+/// the original request has been flushed from their WALs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_is_repeated_after_failovers_counts_once() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;

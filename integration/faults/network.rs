@@ -1,5 +1,5 @@
-//! A cluster whose processes each have a network of their own, joined by a bridge, so that any two can be kept apart in
-//! either direction. Needs root.
+//! A cluster with one network namespace per process, connected by a bridge. Traffic between any two processes
+//! can be blocked in either direction. Requires root.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use tricord_testkit::{Client, Process, eventually};
 
 use super::{BINARY, LIMIT};
 
-/// Nobody has this address, so that what is sent there is lost without a word.
+/// An unused MAC address. Packets that are sent to it are dropped silently.
 const NOWHERE: &str = "02:00:00:00:00:99";
 
 fn ip(args: &[&str]) -> Result<()> {
@@ -22,7 +22,7 @@ fn ip(args: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// A process with its network.
+/// A process in its own network namespace.
 struct Place {
     namespace: String,
     address: String,
@@ -31,7 +31,7 @@ struct Place {
     process: Option<Process>,
 }
 
-/// A running cluster: three members of metadata, three data nodes, an ingester and a proxy.
+/// A running cluster with three metadata members, three data nodes, an ingester and a proxy.
 pub(crate) struct NetCluster {
     bridge: String,
     places: BTreeMap<String, Place>,
@@ -91,7 +91,7 @@ impl NetCluster {
         self.run(name)
     }
 
-    /// Starts a process in its network.
+    /// Starts a process in its network namespace.
     fn run(&mut self, name: &str) -> Result<()> {
         let place = self.places.get_mut(name).with_context(|| format!("no process {name}"))?;
         let mut command = ["netns", "exec", &place.namespace, BINARY].map(str::to_owned).to_vec();
@@ -126,13 +126,13 @@ impl NetCluster {
         self.places.get(name).with_context(|| format!("no process {name}"))
     }
 
-    /// Names of all other processes that begin with one of these words.
+    /// Returns the names of the processes that start with one of `prefixes`, except `excluded`.
     pub(crate) fn others(&self, than: &str, begin: &[&str]) -> Vec<String> {
         let fits = |name: &&String| *name != than && begin.iter().any(|word| name.starts_with(word));
         self.places.keys().filter(fits).cloned().collect()
     }
 
-    /// From now on nothing gets from one process to the other; the way back stays open.
+    /// Drops all packets from `from` to `to`. The opposite direction is unaffected.
     pub(crate) fn cut(&self, from: &str, to: &str) -> Result<()> {
         let (from, to) = (self.at(from)?, self.at(to)?);
         let device = self.inner_device(from)?;
@@ -145,7 +145,7 @@ impl NetCluster {
         Ok(format!("{}i{n}", self.bridge))
     }
 
-    /// Nothing gets from either to the other.
+    /// Drops all packets between `name` and each of `others`, in both directions.
     pub(crate) fn part(&self, one: &str, others: &[String]) -> Result<()> {
         others.iter().try_for_each(|other| {
             self.cut(one, other)?;
@@ -153,7 +153,7 @@ impl NetCluster {
         })
     }
 
-    /// All get everywhere again.
+    /// Removes all partitions.
     pub(crate) fn mend(&self) -> Result<()> {
         for place in self.places.values() {
             let device = self.inner_device(place)?;
@@ -170,7 +170,8 @@ impl Drop for NetCluster {
                 let _ = process.signal(rustix::process::Signal::KILL);
                 drop(process);
             }
-            // A network lives on for minutes while its last connections wait for answers; its link need not.
+            // Delete the link explicitly, because a namespace can linger for minutes until its last
+            // connections time out.
             let n = place.namespace.rsplit('-').next().unwrap_or_default();
             let _ = ip(&["link", "del", &format!("{}-{n}", self.bridge)]);
             let _ = ip(&["netns", "del", &place.namespace]);
@@ -179,5 +180,5 @@ impl Drop for NetCluster {
     }
 }
 
-/// How long a fault lasts: longer than every lease.
+/// Duration of a partition. It exceeds every lease.
 pub(crate) const FAULT: Duration = Duration::from_secs(8);

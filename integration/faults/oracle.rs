@@ -1,5 +1,6 @@
-//! The oracle of all fault stories: a writer that numbers what it writes, remembers what it was told is kept, and when. It
-//! sends log lines and spans beside its samples (see `lines` and `spans`).
+//! The test oracle of the fault tests. A background writer sends samples whose values are serial numbers, and
+//! records which writes were acknowledged and when. Afterwards, tests verify that all acknowledged writes are
+//! stored. The writer also sends log lines and spans; see `log_oracle` and `spans`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,27 +15,26 @@ use tricord_testkit::{Client, RemoteSeries};
 use super::log_oracle::{LINES_PER_S, Lines};
 use super::spans::{SPANS_PER_S, Spans};
 
-/// Series that each serial goes into; they spread over the shards.
+/// Each serial number is written to this many series, which cover several shards.
 pub(crate) const SERIES: usize = 24;
-/// Serials in one request of a writer that sends as much as it can.
+/// Normal number of serials per request.
 const TOGETHER: u64 = 3;
-/// Serials in one request of a writer at a rate that has fallen behind.
+/// Maximum number of serials per request, for a writer that lags its target rate.
 const MOST_TOGETHER: u64 = 250;
-/// Serials that one query looks at.
+/// Serials that one verification query covers.
 const CHUNK: u64 = 20_000;
 
 pub(crate) fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
 }
 
-/// Writes serials, each into [`SERIES`] series, a few at a time.
+/// A background task that writes consecutive serial numbers to [`ORACLE_SERIES`] series.
 pub(crate) struct Writer {
     stop: Arc<AtomicBool>,
     task: JoinHandle<Written>,
     beside: Option<(JoinHandle<Lines>, JoinHandle<Spans>)>,
 }
 
-/// What is sent beside samples.
 struct Beside {
     lines_per_s: f64,
     spans_per_s: f64,
@@ -46,37 +46,37 @@ impl Default for Beside {
     }
 }
 
-/// What a writer was told.
+/// The outcome of all writes of an [`OracleWriter`].
 #[derive(Default)]
 pub(crate) struct Written {
     pub(crate) start_ms: i64,
     pub(crate) acknowledged: BTreeSet<u64>,
-    /// When requests were sent, and when they were acknowledged.
+    /// The send time and acknowledgement time of each successful request.
     pub(crate) moments: Vec<(Instant, Instant)>,
-    /// Why others were not, log lines and spans among them.
+    /// The errors of failed requests, including those for log lines and spans.
     pub(crate) refusals: Vec<String>,
     pub(crate) lines: Option<Lines>,
     pub(crate) spans: Option<Spans>,
 }
 
 impl Writer {
-    /// Sends as much as it can, one request after another.
+    /// Starts a writer that sends samples as fast as it can, one request at a time.
     pub(crate) fn start(client: Client) -> Self {
         Self::run(client, None, Some(Beside::default()))
     }
 
-    /// Sends neither log lines, which older builds do not know, nor spans.
+    /// Starts a writer without log lines, which older versions do not support, and without spans.
     pub(crate) fn of_samples(client: Client) -> Self {
         Self::run(client, None, None)
     }
 
-    /// Sends so many samples a second: a request every few milliseconds, and what fell due while one was waited for with
-    /// the next ones.
+    /// Starts a writer that sends `samples_per_s` samples per second. After a slow request, it catches up
+    /// with larger batches.
     pub(crate) fn at_rate(client: Client, samples_per_s: f64) -> Self {
         Self::at_rates(client, samples_per_s, LINES_PER_S, SPANS_PER_S)
     }
 
-    /// As [`Writer::at_rate`], with so many log lines and spans a second.
+    /// Like [`OracleWriter::with_rate`], with explicit rates for log lines and spans.
     pub(crate) fn at_rates(client: Client, samples_per_s: f64, lines_per_s: f64, spans_per_s: f64) -> Self {
         let every = Duration::from_secs_f64(SERIES as f64 / samples_per_s);
         Self::run(client, Some(every), Some(Beside { lines_per_s, spans_per_s }))
@@ -123,7 +123,7 @@ impl Writer {
 }
 
 impl Written {
-    /// Writes these serials into all series.
+    /// Writes `serials` to all series and records the outcome.
     async fn send(&mut self, client: &Client, serials: Range<u64>) {
         let at = |serial: u64| (self.start_ms + serial as i64, serial as f64);
         let one = |n: usize| {
@@ -141,19 +141,19 @@ impl Written {
         }
     }
 
-    /// How many samples were acknowledged.
+    /// Returns the number of acknowledged samples.
     pub(crate) fn samples(&self) -> usize {
         self.acknowledged.len() * SERIES
     }
 
-    /// The longest time without an acknowledgement that began or ended between two moments.
+    /// Returns the longest interval between two acknowledgements that overlaps the range `from` to `to`.
     pub(crate) fn longest_gap(&self, from: Instant, to: Instant) -> Duration {
         let ended = |pair: &[(Instant, Instant)]| (pair[0].1, pair[1].1);
         let gaps = self.moments.windows(2).map(ended).filter(|(last, next)| *next >= from && *last <= to);
         gaps.map(|(last, next)| next - last).max().unwrap_or_default()
     }
 
-    /// What 99 of 100 writes took at most between two moments.
+    /// Returns the p99 latency of the writes between `from` and `to`.
     pub(crate) fn p99(&self, from: Instant, to: Instant) -> Result<Duration> {
         let within = self.moments.iter().filter(|(sent, ended)| *sent >= from && *ended <= to);
         let mut taken: Vec<Duration> = within.map(|(sent, ended)| *ended - *sent).collect();
@@ -161,8 +161,8 @@ impl Written {
         taken.get(taken.len() * 99 / 100).copied().context("nothing was acknowledged then")
     }
 
-    /// Every acknowledged serial is in every series, with its value, and nothing else is; every log line and every span is
-    /// there once.
+    /// Checks that every series contains every acknowledged serial and no incorrect value, and that every
+    /// acknowledged log line and span is stored exactly once.
     pub(crate) async fn check_kept(&self, client: &Client) -> Result<()> {
         let last = *self.acknowledged.last().context("nothing was acknowledged")?;
         for from in (0..=last).step_by(CHUNK as usize) {
@@ -203,14 +203,14 @@ impl Written {
     }
 }
 
-/// A write that touches every shard is acknowledged.
+/// Writes probe series to every shard. Succeeds if the write is acknowledged.
 pub(crate) async fn acknowledges(client: &Client) -> Result<()> {
     let series = |n: usize| RemoteSeries::new("probe", &[("n", &n.to_string())]).at(now_ms(), 1.0);
     let all: Vec<RemoteSeries> = (0..SERIES * 4).map(series).collect();
     client.remote_write(&all).await
 }
 
-/// Something was written and can be read.
+/// Checks that a query returns all series of an [`OracleWriter`].
 pub(crate) async fn written(client: Client) -> Result<()> {
     let count = client.value("count(count_over_time(serial[10m]))", None).await?;
     ensure!(count as usize == SERIES, "{count} series");

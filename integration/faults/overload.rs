@@ -1,5 +1,5 @@
-//! Too much of everything: more series than memory has room for, clients that come all at once, queries without end.
-//! Whoever asks for too much is refused, the processes stay, and others are served.
+//! Overload by too many series, connections or expensive queries. Excessive requests are rejected, no process
+//! crashes, and other clients are still served.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,15 +14,15 @@ use tricord_testkit::{Client, LocalCluster, RemoteSeries, Shape, eventually};
 use super::oracle::{Writer, acknowledges, now_ms, written};
 use super::{BINARY, LIMIT, faces, tricord};
 
-/// What each process may take.
+/// The `--memory-limit` of each process.
 const MEMORY_MIB: u64 = 160;
-/// What a process takes beside that which it counts, at most: code, threads, RocksDB's tables, what the allocator keeps.
+/// Allowance for untracked memory: code, thread stacks, RocksDB's tables and memory that the allocator
+/// retains.
 const BESIDE_MIB: u64 = 200;
 const NEW_SERIES_TOGETHER: u64 = 2_000;
-/// How long nothing is taken before memory counts as full.
+/// Memory counts as full after writes have been rejected for this duration.
 const FULL_FOR: Duration = Duration::from_secs(3);
 
-/// Resident memory of a process, in MiB.
 fn resident_mib(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
@@ -30,7 +30,7 @@ fn resident_mib(pid: u32) -> Result<u64> {
     Ok(kib / 1024)
 }
 
-/// Writes new series until it is told to stop, and counts how many were taken.
+/// Writes new series until `stop` is set. Returns the numbers of accepted series and rejected requests.
 async fn flood(client: Client, next: Arc<AtomicU64>, stop: Arc<AtomicBool>) -> Result<(u64, u64)> {
     let (mut taken, mut refused) = (0, 0);
     while !stop.load(Ordering::Relaxed) {
@@ -52,8 +52,8 @@ async fn flood(client: Client, next: Arc<AtomicU64>, stop: Arc<AtomicBool>) -> R
     Ok((taken, refused))
 }
 
-/// More new series than there is memory for: they are refused, nothing falls, what was acknowledged is there, and when the
-/// flood is over room is made for others without a restart.
+/// New series that exceed the memory limit are rejected, no process crashes, and acknowledged writes survive.
+/// After the flood, writes succeed again without a restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flood_of_new_series_is_refused_and_passes() -> Result<()> {
     let flags = ["--own-telemetry=false".to_owned(), format!("--memory-limit={MEMORY_MIB}MiB")];
@@ -68,7 +68,7 @@ async fn a_flood_of_new_series_is_refused_and_passes() -> Result<()> {
     for _ in 0..4 {
         floods.spawn(flood(ingester.clone(), next.clone(), stop.clone()));
     }
-    // Writing out windows makes room at first; then series alone fill it.
+    // At first, flushes free memory. Eventually the series themselves fill it.
     let full_since = std::sync::Mutex::new(None);
     let full = async || {
         let refused = acknowledges(&ingester).await.err().map(|error| format!("{error:#}"));
@@ -104,7 +104,7 @@ async fn a_flood_of_new_series_is_refused_and_passes() -> Result<()> {
     eventually(LIMIT, || written.check_kept(&proxy)).await
 }
 
-/// A tenant has a rate: what is beyond it is to be sent again later, and nobody else notices.
+/// Writes above a tenant's rate limit get a retryable error, and other tenants are unaffected.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_that_sends_too_much_is_refused_and_others_are_not() -> Result<()> {
     let cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
@@ -136,16 +136,17 @@ async fn a_tenant_that_sends_too_much_is_refused_and_others_are_not() -> Result<
     eventually(LIMIT, || written.check_kept(&proxy)).await
 }
 
-/// How many clients come at once, and how often.
+/// The number of concurrent clients in each round.
 const CLIENTS: usize = 500;
 const ROUNDS: usize = 3;
 
-/// Open files of a process, its connections among them.
+/// Returns the number of open file descriptors of a process, including sockets.
 fn open_files(pid: u32) -> Result<usize> {
     Ok(std::fs::read_dir(format!("/proc/{pid}/fd"))?.count())
 }
 
-/// A client of few words: it writes a sample, or stops in the middle of doing so. Either way it keeps its connection.
+/// Writes one sample over a raw connection and returns the open connection. Clients with an even `n` stall in
+/// the middle of the body.
 async fn visit(address: String, n: usize) -> Result<TcpStream> {
     let mut stream = TcpStream::connect(address).await?;
     let body = format!("visited{{client=\"{n}\"}} 1\n");
@@ -165,8 +166,8 @@ async fn visit(address: String, n: usize) -> Result<TcpStream> {
     Ok(stream)
 }
 
-/// Hundreds of clients come at the same moment, half of them stop half-way, and all hang up without a word: others are
-/// served meanwhile, and nothing of them stays.
+/// Hundreds of clients connect at the same time, half of them stall mid-request, and all disconnect abruptly.
+/// Other clients are still served, and no connection leaks.
 #[tokio::test(flavor = "multi_thread")]
 async fn hundreds_of_clients_come_and_go() -> Result<()> {
     let cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
@@ -201,7 +202,7 @@ async fn hundreds_of_clients_come_and_go() -> Result<()> {
     eventually(LIMIT, || written.check_kept(&proxy)).await
 }
 
-/// Queries that would take for ever, more of them than may run at once.
+/// Sends more queries than the concurrency limit allows, each too expensive to finish.
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_without_end_are_refused() -> Result<()> {
     let cluster = LocalCluster::start(BINARY, &Shape::default()).await?;

@@ -1,4 +1,4 @@
-//! Partitions between processes: whole ones, of data or of metadata alone, and of one direction.
+//! Network partitions: full, from the other data nodes only, from the metadata group only, and one-way.
 
 use std::time::Instant;
 
@@ -9,18 +9,18 @@ use super::network::{FAULT, NetCluster};
 use super::oracle::{Writer, acknowledges, written};
 use super::{LIMIT, healthy};
 
-/// Who is kept from whom.
+/// The connections that a partition blocks.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Partition {
-    /// A data node reaches nobody.
+    /// A data node is isolated from all processes.
     Whole,
-    /// A data node reaches metadata, the ingester and the proxy, but no other data node.
+    /// A data node is isolated from the other data nodes only.
     DataOnly,
-    /// A data node reaches everybody but metadata.
+    /// A data node is isolated from the metadata group only.
     MetadataOnly,
-    /// What a data node sends to the other data nodes is lost.
+    /// Packets from one data node to the other data nodes are dropped.
     OneWay,
-    /// A metadata member reaches nobody.
+    /// A metadata member is isolated from all processes.
     Member,
 }
 
@@ -43,7 +43,8 @@ impl Partition {
     }
 }
 
-/// Each write is read at once, while and after the network is cut.
+/// Checks throughout a partition that each acknowledged write is visible to the next query, unless that query
+/// fails or has a warning.
 async fn reads_what_was_acknowledged(ingester: &Client, proxy: &Client, marker: &str) -> Result<()> {
     let began = Instant::now();
     let mut round = 0_u32;
@@ -63,7 +64,7 @@ async fn reads_what_was_acknowledged(ingester: &Client, proxy: &Client, marker: 
     Ok(())
 }
 
-/// Cuts and mends a cluster's network in these ways, under load.
+/// Applies and heals each of `partitions` in turn, under load.
 pub(super) async fn run(partitions: &[Partition]) -> Result<()> {
     let cluster = NetCluster::start().await?;
     let (ingester, proxy) = (cluster.client("ingester-1")?, cluster.client("proxy-1")?);
@@ -83,7 +84,7 @@ pub(super) async fn run(partitions: &[Partition]) -> Result<()> {
     writer.finish().await?.check_kept(&proxy).await
 }
 
-/// (Elsewhere a paused process stands in for a partition.)
+/// Without root, the test that pauses a process approximates a partition.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs networks of its own; make test runs it for root"]
 async fn a_data_node_in_its_own_network_is_left_out_when_cut_off_and_comes_back() -> Result<()> {

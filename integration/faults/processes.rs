@@ -1,4 +1,4 @@
-//! Processes that stop, stand still, or lose their disk.
+//! Processes that shut down, are paused, or lose their disk.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use tricord_testkit::{Client, LocalCluster, Process, Shape, eventually};
 use super::oracle::{Writer, acknowledges, written};
 use super::{BINARY, LIMIT, faces, healthy};
 
-/// One node after the other is told to stop, and started again: no write is refused, since each hands its shards over.
+/// No write fails during a rolling restart, because each node hands over its shards before it stops.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_refuses_no_write() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
@@ -38,7 +38,7 @@ async fn a_rolling_restart_refuses_no_write() -> Result<()> {
     written.check_kept(&proxy).await
 }
 
-/// A node that stood still for longer than its leases does not answer with what it had then.
+/// A node that was paused for longer than its leases does not serve stale data.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_node_is_fenced_when_it_wakes() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
@@ -55,7 +55,7 @@ async fn a_paused_node_is_fenced_when_it_wakes() -> Result<()> {
             proxy.post_form("/api/v1/query", &[("query", "count(serial)")]).await?.success()?.json()?;
         ensure!(asked.get("warnings").is_none(), "copies remain, yet {asked}");
         cluster.process(node)?.resume()?;
-        // The newest acknowledged write is in every answer, also in those of the node that has just woken.
+        // Every query must see the latest acknowledged write, even right after the node resumes.
         for round in 0..50 {
             let marker = format!("woken_{}{round}", node.replace('-', "_"));
             ingester.import(&format!("{marker} {round}\n")).await.with_context(|| marker.clone())?;
@@ -67,7 +67,7 @@ async fn a_paused_node_is_fenced_when_it_wakes() -> Result<()> {
     writer.finish().await?.check_kept(&proxy).await
 }
 
-/// Starts a data node over a small file system of its own: whatever it had on its disk is gone.
+/// Starts a data node on a small, empty file system that hides its previous data directory.
 fn start_on_small_disk(cluster: &LocalCluster, name: &str) -> Result<Process> {
     let args = cluster.member(name)?.args.clone();
     let dir = cluster.data_dir().join(name);
@@ -76,13 +76,14 @@ fn start_on_small_disk(cluster: &LocalCluster, name: &str) -> Result<Process> {
     command.push(dir.display().to_string());
     command.push(BINARY.to_owned());
     command.extend(args);
-    // A process that runs in another namespace ends with the test by this.
+    // This flag makes the process exit with the test, even though it runs in another namespace.
     command.push(format!("--parent-pid={}", std::process::id()));
     let log = cluster.data_dir().join(format!("{name}.log"));
     Process::start_as_given(name, Path::new("unshare"), &command, &log)
 }
 
-/// A lost disk comes back as a new replica; when it is full, writes go on without it, and nothing is lost.
+/// A node that lost its disk rejoins as a new node. When its new disk is full, writes continue without it and
+/// no data is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_disk_and_a_full_one() -> Result<()> {
     let shape = Shape { flags: impatient(), ..Shape::default() };
@@ -94,7 +95,7 @@ async fn a_lost_disk_and_a_full_one() -> Result<()> {
     cluster.kill("querier-3").await?;
     let mut small = start_on_small_disk(&cluster, "querier-3")?;
     let node = Client::new(&cluster.member("querier-3")?.http);
-    // The lost node counts as gone after two seconds; the new one takes its place.
+    // The lost node is considered gone after two seconds, and the new node replaces it.
     eventually(LIMIT, || healthy(&metadata)).await.context("a new replica in place of the lost one")?;
     eventually(LIMIT, || node.ready()).await?;
 
@@ -107,13 +108,14 @@ async fn a_lost_disk_and_a_full_one() -> Result<()> {
     }
     small.signal(Signal::KILL)?;
     small.wait_ended(Duration::from_secs(20)).await?;
-    // Its directory beneath the small file system is the one that it had at first, with the identity that is gone.
+    // Without the mount, the node sees its original data directory again, with the identity that was marked
+    // as gone.
     cluster.restart("querier-3").await?;
     eventually(LIMIT, || healthy(&metadata)).await.context("the first disk is back")?;
     writer.finish().await?.check_kept(&proxy).await
 }
 
-/// A node that is away for two seconds is replaced.
+/// Returns flags that replace a node after it has been unreachable for two seconds.
 fn impatient() -> Vec<String> {
     let flags = ["--own-telemetry=false", "--node-gone-after=2s"];
     flags.map(str::to_owned).to_vec()

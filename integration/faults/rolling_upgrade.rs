@@ -1,4 +1,4 @@
-//! Two builds side by side: a cluster of an older build becomes one of this build, process by process, under load.
+//! A rolling upgrade from an older version to this one, one process at a time and under load.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use super::log_oracle::acknowledges_lines;
 use super::oracle::{Writer, acknowledges, written};
 use super::{BINARY, LIMIT, faces, healthy};
 
-/// A query is answered by whoever is there, whole.
+/// Checks that a query succeeds without warnings.
 async fn answers(proxy: &Client) -> Result<()> {
     let answer = proxy.post_form("/api/v1/query", &[("query", "count(serial)")]).await?.success()?.json()?;
     ensure!(answer.get("warnings").is_none(), "copies remain, yet {answer}");
     Ok(())
 }
 
-/// Starts ingester and proxy again, which store nothing.
+/// Restarts the ingester and the proxy.
 async fn replace_faces(cluster: &mut LocalCluster) -> Result<()> {
     for name in ["ingester-1", "proxy-1"] {
         cluster.process(name)?.terminate(Duration::from_secs(60)).await?;
@@ -25,8 +25,9 @@ async fn replace_faces(cluster: &mut LocalCluster) -> Result<()> {
     Ok(())
 }
 
-/// `SOAK_OLD_BINARY` names the older build. Where ingester and proxy are the first to be new, log lines are sent to data nodes
-/// that may not know any: senders keep them until all are new.
+/// `SOAK_OLD_BINARY` is the path of the older binary. If the ingester and the proxy are upgraded first, log
+/// lines reach data nodes that may not support logs. Clients must then get retryable errors until all nodes
+/// are upgraded.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an older build: SOAK_OLD_BINARY=… make soak"]
 async fn an_older_build_is_replaced_under_load() -> Result<()> {
@@ -49,7 +50,7 @@ async fn an_older_build_is_replaced_under_load() -> Result<()> {
             eventually(LIMIT, || acknowledges(&ingester)).await.with_context(|| format!("without {name}"))?;
             answers(&proxy).await?;
             cluster.restart(&name).await?;
-            // Both builds also have to get along when one of them dies.
+            // A cluster with mixed versions must also survive a crash.
             if name.ends_with('2') {
                 eventually(LIMIT, || healthy(&metadata)).await.with_context(|| format!("after {name}"))?;
                 cluster.kill(&name).await?;

@@ -1,4 +1,4 @@
-//! Shards on the move under load: processes die at any step of it, and a node is added.
+//! Shard moves under load: draining nodes while processes are killed, and adding a node.
 
 use std::time::{Duration, Instant};
 
@@ -12,15 +12,16 @@ use super::oracle::{Writer, acknowledges, written};
 use super::soak::{at_soak_rates, number};
 use super::{BINARY, LIMIT, faces, healthy, status, tricord};
 
-/// How long the quiet before a move is measured.
+/// Duration of the latency measurements before and after rebalancing.
 const QUIET: Duration = Duration::from_secs(20);
-/// How long evening out may take: a shard a second, after half a minute of calm.
+/// Rebalancing starts after the cluster has been stable for 30 seconds, and moves one shard per second.
 const EVEN_LIMIT: Duration = Duration::from_secs(300);
 
-/// Copies that a new node has before the story goes on.
+/// The test continues when the new node has this many in-sync replicas.
 const MOVED: usize = 4;
 
-/// How many shards a node holds or is about to hold, and how many are on their way to anybody.
+/// Returns the number of in-sync or joining replicas on `node`, and the number of shards with a joining
+/// replica on any node.
 fn held(status: &Value, node: u64) -> Result<(usize, usize)> {
     let shards = status["shards"].as_array().context("no shards")?;
     let lists = |shard: &Value, list: &str| shard[list].as_array().cloned().unwrap_or_default();
@@ -30,7 +31,7 @@ fn held(status: &Value, node: u64) -> Result<(usize, usize)> {
     Ok((shards.iter().filter(holds).count(), joining.count()))
 }
 
-/// Tells metadata that a node is to be emptied, or is not.
+/// Starts draining a node, or cancels the drain if `undo` is set.
 async fn drain(metadata: &str, node: u64, undo: bool) -> Result<()> {
     let node = node.to_string();
     let mut args = vec!["cluster", "drain", &node, "--metadata", metadata, "--no-wait"];
@@ -38,7 +39,7 @@ async fn drain(metadata: &str, node: u64, undo: bool) -> Result<()> {
     tricord(&args).await.map(drop)
 }
 
-/// Empties one node after the other, and kills whoever it hits meanwhile.
+/// In each round, drains a random node and kills a random process during the drain.
 async fn run(rounds: u64, seed: u64, write: fn(Client) -> Writer) -> Result<()> {
     let mut rng = StdRng::seed_from_u64(seed);
     let mut cluster = LocalCluster::start(BINARY, &Shape { data_nodes: 4, ..Shape::default() }).await?;
@@ -52,7 +53,7 @@ async fn run(rounds: u64, seed: u64, write: fn(Client) -> Writer) -> Result<()> 
         let leaver = format!("querier-{}", rng.random_range(1..=4));
         let id = cluster.member(&leaver)?.id;
         drain(&metadata, id, false).await.with_context(|| what.clone())?;
-        // At some step of it, which is another one each time.
+        // Wait for a random time, so that the kill hits a different step of the move in each round.
         let began = Instant::now();
         let wait = Duration::from_millis(rng.random_range(0..1_500));
         eventually(LIMIT, async || {
@@ -99,7 +100,7 @@ async fn many_moves() -> Result<()> {
     run(number("SOAK_MOVES", 20), number("SOAK_SEED", 1), at_soak_rates).await
 }
 
-/// A node joins three under load, and takes copies over: everything is there once, wherever it lies by then.
+/// A node joins a cluster of three under load and takes over replicas. No data is lost or duplicated.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_moves_to_a_new_node_is_there_once() -> Result<()> {
     let mut shape = Shape::default();
@@ -122,12 +123,13 @@ async fn what_moves_to_a_new_node_is_there_once() -> Result<()> {
     })
     .await?;
     let written = writer.finish().await?;
-    // Whoever had them before is asked no more.
+    // Kill one of the original nodes, so that queries are more likely to read the moved replicas.
     cluster.kill("querier-1").await?;
     eventually(LIMIT, || written.check_kept(&proxy)).await
 }
 
-/// Nothing but load for a while, and somebody who looks at the cluster as often as while it changes.
+/// Waits for [`BASELINE_DURATION`]. It polls the cluster status as often as the test does during rebalancing,
+/// so that the latencies are comparable.
 async fn quiet(metadata: &str) -> Result<()> {
     let began = Instant::now();
     eventually(LIMIT, async || {
@@ -138,7 +140,8 @@ async fn quiet(metadata: &str) -> Result<()> {
     .await
 }
 
-/// A fourth node joins three under load: copies even out, and writes hardly notice.
+/// A fourth node joins under load. Replicas are rebalanced without failed writes, and the test prints the
+/// effect on write latency.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "minutes: make soak"]
 async fn a_fourth_node() -> Result<()> {
@@ -156,7 +159,7 @@ async fn a_fourth_node() -> Result<()> {
         let status = status(&metadata).await?;
         let shards = status["shards"].as_array().context("no shards")?.len();
         let (held, moving) = held(&status, id)?;
-        // Three copies of each over four nodes.
+        // Each shard has three replicas, spread over four nodes.
         ensure!(
             moving == 0 && held >= shards * 3 / 4,
             "{name} holds {held} of {shards}, {moving} on their way"

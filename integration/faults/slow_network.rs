@@ -1,4 +1,4 @@
-//! A link on which everything takes half a second longer.
+//! A network link that adds 500 ms of latency.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use super::{BINARY, LIMIT, faces, healthy, left_out};
 
 const HELD_BACK: Duration = Duration::from_millis(500);
 
-/// A node that others reach only slowly does answer, and holds up every write as long as it counts: it leads no shard any
-/// more, is left out of all in-sync sets, and comes back once its link is quick again.
+/// A node with a slow link still responds, but delays every write while it is in sync. It must be removed
+/// from all in-sync sets, and rejoin when the link recovers.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_behind_a_slow_link_is_left_out_until_it_is_quick() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;

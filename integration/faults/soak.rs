@@ -1,4 +1,5 @@
-//! The long runs of `make soak`: many kills with the time that each costs writers, and every partition.
+//! The long tests of `make soak`: random kills, with the write gap that each one causes, and every kind of
+//! partition.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -12,22 +13,23 @@ use super::oracle::{Writer, acknowledges, written};
 use super::partitions::{Partition, run};
 use super::{BINARY, LIMIT, faces, healthy};
 
-/// No loss of a primary may keep writers waiting for longer.
+/// Maximum time without an acknowledged write after a primary is killed.
 const MOST_WAIT: Duration = Duration::from_secs(6);
 
-/// A number from the environment.
+/// Returns the value of an environment variable, or `default` if it is unset or not a number.
 pub(super) fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-/// A writer of what a busy cluster takes: `SOAK_SAMPLES_PER_S`, `SOAK_LINES_PER_S` and `SOAK_SPANS_PER_S`.
+/// Starts a writer at the rates of a busy cluster: `SOAK_SAMPLES_PER_S`, `SOAK_LINES_PER_S` and
+/// `SOAK_SPANS_PER_S`.
 pub(super) fn at_soak_rates(client: Client) -> Writer {
     let names = ["SOAK_SAMPLES_PER_S", "SOAK_LINES_PER_S", "SOAK_SPANS_PER_S"];
     let [samples, lines, spans] = names.map(|name| number(name, 20_000) as f64);
     Writer::at_rates(client, samples, lines, spans)
 }
 
-/// Kills data nodes and metadata members at random (`SOAK_KILLS` times, by `SOAK_SEED`), under load.
+/// Kills a random data node or metadata member `SOAK_KILLS` times under load. `SOAK_SEED` seeds the choice.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "minutes: make soak"]
 async fn kills() -> Result<()> {
@@ -43,7 +45,7 @@ async fn kills() -> Result<()> {
     let mut killed = BTreeSet::new();
     for round in 0..rounds {
         eventually(LIMIT, || healthy(&metadata)).await.with_context(|| format!("before round {round}"))?;
-        // Each data node leads some shards, so that the loss of any is the loss of primaries.
+        // Each data node is the primary of some shards, so killing any data node causes a failover.
         let role = if rng.random_bool(0.75) { "querier" } else { "metadata" };
         let name = format!("{role}-{}", rng.random_range(1..=3));
         let at = Instant::now();

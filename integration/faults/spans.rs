@@ -1,5 +1,6 @@
-//! The oracle's spans: a sender that numbers them and repeats a request until it is taken, as SDKs do, and what must be
-//! there afterwards: every span once, and the same traces by their ids, in searches and in counts.
+//! The test oracle for traces. It sends numbered spans and retries each request until it is acknowledged, as
+//! SDKs do. It then verifies that every span is stored exactly once, and that lookups by ID, searches and
+//! TraceQL metrics agree.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,46 +22,44 @@ use tricord_testkit::Client;
 
 use super::oracle::now_ms;
 
-/// What a writer sends beside its samples, where nothing else is said.
 pub(crate) const SPANS_PER_S: f64 = 500.0;
-/// Traces that grow at the same time; they spread over the shards.
+/// Consecutive spans are distributed round-robin over this many traces, which cover several shards.
 const TRACES: u64 = 12;
-/// Spans of a trace, which come with several requests.
+/// The spans of one trace arrive in several requests.
 const SPANS: u64 = 16;
-/// Spans in one request, and in one of a sender that has fallen behind.
+/// Normal number of spans per request. A sender that lags its target rate sends up to [`MAX_BATCH_SPANS`].
 const TOGETHER: u64 = 48;
 const MOST_TOGETHER: u64 = 4_800;
-/// Time from one span to the next.
+/// Increment of the start time between spans.
 const STEP_NS: u64 = 50_000;
-/// So much earlier the root of every eighth trace began: in another window.
+/// The root span of every eighth trace starts this much earlier, which puts it in another window.
 const EARLY_NS: u64 = 40 * 60 * 1_000_000_000;
-/// Traces that one search looks at.
+/// Traces that one verification search covers.
 const CHUNK: u64 = 240;
-/// More traces than a chunk has, so that others than expected are seen.
+/// It exceeds [`TRACES_PER_SEARCH`], so that unexpected traces are visible.
 const MOST_ANSWERED: &str = "1000";
-/// Of so many traces one is read by its id.
+/// Every trace whose number is a multiple of this value is also fetched by ID.
 const READ_ONE_OF: u64 = 24;
-/// When a refused request is sent again.
 const AGAIN: Duration = Duration::from_millis(50);
 
-/// Senders of this process.
 static SENDERS: AtomicU64 = AtomicU64::new(0);
 
-/// What a sender was told.
+/// Records which spans one sender has sent and which were acknowledged.
 #[derive(Debug)]
 pub(crate) struct Spans {
     start_ms: i64,
-    /// Tells its traces from those of other senders.
+    /// Distinguishes this sender's traces from those of other senders.
     run: u64,
-    /// All before this one were acknowledged.
+    /// All spans with a lower number were acknowledged.
     pub(crate) taken: u64,
-    /// So many after them were sent, and nobody knows whether they are there.
+    /// The number of subsequent spans that were sent without an acknowledgement. They may or may not be
+    /// stored.
     unsure: u64,
-    /// Why requests had to be repeated.
+    /// The errors of failed attempts.
     pub(crate) refusals: Vec<String>,
 }
 
-/// The trace of a span, and its place there.
+/// Returns the trace that span `number` belongs to, and the span's position in that trace.
 fn place(number: u64) -> (u64, u64) {
     let round = TRACES * SPANS;
     (number / round * TRACES + number % TRACES, number % round / TRACES)
@@ -75,7 +74,7 @@ fn attribute(key: &str, value: Any) -> KeyValue {
 }
 
 impl Spans {
-    /// Sends so many spans a second until it is told to stop.
+    /// Sends `spans_per_s` spans per second until `stop` is set.
     pub(crate) async fn send(client: Client, spans_per_s: f64, stop: Arc<AtomicBool>) -> Self {
         let run = SENDERS.fetch_add(1, Ordering::Relaxed);
         let mut spans = Self { start_ms: now_ms(), run, taken: 0, unsure: 0, refusals: Vec::new() };
@@ -102,7 +101,7 @@ impl Spans {
         u128::from(self.start_ms as u64) << 64 | u128::from(self.run) << 48 | u128::from(trace)
     }
 
-    /// What a search finds the traces of a chunk by.
+    /// Returns the value of the `part` attribute, by which a search selects the traces of a chunk.
     fn part(&self, chunk: u64) -> String {
         format!("{}-{}-{chunk}", self.start_ms, self.run)
     }
@@ -111,7 +110,7 @@ impl Spans {
         let (trace, place) = place(number);
         let early_ns = if trace % 8 == 7 && place == 0 { EARLY_NS } else { 0 };
         let start_time_unix_nano = self.start_ms as u64 * 1_000_000 + number * STEP_NS - early_ns;
-        // Each span calls two.
+        // The spans of a trace form a binary tree.
         let parent = place.checked_sub(1).map(|place| self::number(trace, place / 2));
         Span {
             trace_id: self.trace_id(trace).to_be_bytes().to_vec(),
@@ -134,7 +133,8 @@ impl Spans {
         request(spans)
     }
 
-    /// Every acknowledged span is there once, in its trace, and nothing else is.
+    /// Checks that every acknowledged span is stored exactly once in its trace, and that there are no
+    /// unexpected spans.
     pub(crate) async fn check_kept(&self, client: &Client) -> Result<()> {
         ensure!(self.taken > 0, "no span was acknowledged: {:?}", self.refusals.first());
         let sent = self.taken + self.unsure;
@@ -144,7 +144,7 @@ impl Spans {
         Ok(())
     }
 
-    /// The numbers of a trace that were sent, and whether each was acknowledged.
+    /// Returns the number of each sent span of `trace`, and whether it was acknowledged.
     fn sent(&self, trace: u64) -> impl Iterator<Item = (u64, bool)> {
         let numbers = (0..SPANS).map(move |place| number(trace, place));
         let sent = self.taken + self.unsure;
@@ -180,7 +180,7 @@ impl Spans {
         Ok(())
     }
 
-    /// By its id a trace has these spans, as they were sent.
+    /// Checks that a lookup by ID returns exactly the spans in `numbers`, unchanged.
     async fn check_trace(&self, client: &Client, trace: u64, mut numbers: Vec<u64>) -> Result<()> {
         let path = format!("/tempo/api/traces/{:032x}", self.trace_id(trace));
         let answer = client.get(&path, &[("partial_response", "deny")]).await?.success()?.json()?;
@@ -200,7 +200,7 @@ impl Spans {
         Ok(())
     }
 
-    /// The only value of a metric over all times of this sender.
+    /// Returns the single value of a TraceQL metrics query over this sender's time range.
     async fn count(&self, client: &Client, query: &str) -> Result<f64> {
         let (start, end) = (self.start_ms / 1000 - 3600, self.start_ms / 1000 + 3600);
         let parameters = [
@@ -217,7 +217,7 @@ impl Spans {
     }
 }
 
-/// The traces that a query finds, with the numbers of the spans that it names.
+/// Returns the traces that match `query`, each with the numbers of its matching spans.
 async fn search(client: &Client, query: &str) -> Result<BTreeMap<u128, Vec<u64>>> {
     let parameters = [("q", query), ("limit", MOST_ANSWERED), ("spss", "1000"), ("partial_response", "deny")];
     let answer = client.get("/tempo/api/search", &parameters).await?.success()?.json()?;
@@ -247,7 +247,7 @@ fn request(spans: Vec<Span>) -> ExportTraceServiceRequest {
     }
 }
 
-/// A span into every shard is acknowledged.
+/// Writes probe spans to every shard. Succeeds if the write is acknowledged.
 pub(crate) async fn acknowledges_spans(client: &Client) -> Result<()> {
     let start_time_unix_nano = now_ms() as u64 * 1_000_000;
     let span = |n: u64| Span {

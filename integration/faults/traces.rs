@@ -1,5 +1,5 @@
-//! Spans under faults: what was acknowledged is there once, in whole traces, however often its sender had to repeat it, and
-//! wherever its parts lie.
+//! Span ingestion under faults. Acknowledged spans are stored exactly once and assembled into complete
+//! traces, regardless of client retries, flushes and compactions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,12 +11,12 @@ use tricord_testkit::{LocalCluster, Shape, eventually};
 use super::spans::{Spans, acknowledges_spans};
 use super::{BINARY, LIMIT, faces, healthy};
 
-/// Senders at once, and what each of them sends a second.
+/// The number of concurrent senders.
 const SENDERS: usize = 3;
 const EACH_PER_S: f64 = 1_000.0;
 
-/// Nodes are killed by turns while spans come, some of which are written out and merged by then, so that traces lie in
-/// several places.
+/// Kills processes in turn while spans arrive. Flushes and compactions in between split traces across
+/// memtables and generations.
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_spans_are_there_once_whoever_is_killed() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &Shape::default()).await?;
@@ -41,7 +41,7 @@ async fn acknowledged_spans_are_there_once_whoever_is_killed() -> Result<()> {
     while let Some(spans) = senders.join_next().await {
         all.push(spans?);
     }
-    // Whether in memory, written out or merged, the same is there.
+    // The results must be the same before and after a flush and a compaction.
     for what in ["flush", "merge"] {
         for spans in &all {
             eventually(LIMIT, || spans.check_kept(&proxy)).await.with_context(|| format!("before {what}"))?;

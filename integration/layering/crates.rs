@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Graph, packages, short_name};
 
-/// The crates of `shared/`, each with those that it may depend on.
+/// The crates in `shared/`, each with its permitted dependencies.
 const SHARED: &[(&str, &[&str])] = &[
     ("files", &[]),
     ("model", &[]),
@@ -31,7 +31,7 @@ const SHARED: &[(&str, &[&str])] = &[
     ("testkit", &["model"]),
 ];
 
-/// Crates that are part of one role, each with that role and the crates that it may depend on.
+/// Crates that belong to one role, each with that role and its permitted dependencies.
 const PARTS: &[(&str, &str, &[&str])] = &[
     ("storage", "querier", &["files", "model", "promql", "logql", "traceql", "fragment", "rocks", "wire"]),
     (
@@ -55,7 +55,7 @@ const PARTS: &[(&str, &str, &[&str])] = &[
     ("alertmanager", "ruler", &["files", "model", "relabel", "discovery", "runtime", "yaml"]),
 ];
 
-/// These crates depend only on `shared/` and their own parts, never on each other.
+/// These crates depend only on `shared/` and their own subcrates, never on each other.
 const ROLES: &[&str] = &["ingester", "querier", "proxy", "metadata", "ruler", "backup"];
 
 /// The root package and the fuzz targets may depend on any crate.

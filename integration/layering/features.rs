@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::cargo;
 
-/// Returns each dependency with its enabled features. Build-time and run-time copies of a crate are listed separately.
+/// Returns each dependency with its enabled features. Build-time and run-time copies of a crate are listed
+/// separately.
 fn dependencies(selection: &str) -> BTreeSet<(String, String)> {
     // Without an explicit target, `cargo tree` merges the two copies.
     let version = cargo("--version --verbose");
@@ -15,8 +16,8 @@ fn dependencies(selection: &str) -> BTreeSet<(String, String)> {
     lines.map(|(package, features)| (package.to_owned(), features.to_owned())).collect()
 }
 
-/// If a test dependency enables one more feature of a library, Cargo compiles that library and everything above it a second time.
-/// Enable the feature for the binary too, or do without the dependency.
+/// If a test dependency enables an additional feature of a library, Cargo compiles that library and all its
+/// dependents a second time. Enable the feature for the binary too, or avoid the dependency.
 #[test]
 fn test_dependencies_do_not_change_the_features_of_the_binary() {
     let built = dependencies("--package tricord --edges no-dev");

@@ -1,6 +1,7 @@
 //! Checks that the top-level modules of a crate do not import each other in a cycle.
 //!
-//! Test code is exempt. Paths inside macro calls are not seen, but the `use` declarations that they rely on are.
+//! Test code is exempt. Paths inside macro calls are not seen, but the `use` declarations that they rely on
+//! are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,4 +1,5 @@
-//! Logs at the command line: `tricord query` with LogQL, and `tricord logs`, which follows them through a restart.
+//! The log commands of the CLI: `tricord query` with LogQL, and `tricord logs`, including `--follow` across a
+//! server restart.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
@@ -12,7 +13,7 @@ use tricord_testkit::{Client, Process, Single, eventually};
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Sends lines of a service, so many seconds old.
+/// Pushes `lines` for a service, with timestamps `age_s` seconds in the past.
 async fn push(client: &Client, service: &str, age_s: u64, lines: &[&str]) -> Result<()> {
     let time = SystemTime::now() - Duration::from_secs(age_s);
     let time_ns = time.duration_since(SystemTime::UNIX_EPOCH)?.as_nanos();
@@ -28,14 +29,13 @@ async fn tricord(url: &str, arguments: &[&str]) -> Result<Output> {
     Ok(command.args(arguments).args(["--url", url]).output().await?)
 }
 
-/// What a command prints that must succeed.
+/// Runs a command that must succeed, and returns its stdout.
 async fn printed(url: &str, arguments: &[&str]) -> Result<String> {
     let output = tricord(url, arguments).await?;
     ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// The printed lines without their times.
 fn untimed(printed: &str) -> Vec<&str> {
     printed.lines().map(|line| line.split_once(' ').map_or(line, |(_, rest)| rest)).collect()
 }
@@ -50,7 +50,7 @@ async fn queries_are_in_both_languages() -> Result<()> {
 
     let found = printed(url, &["query", "{service_name=\"shop\"} |= \"tea\""]).await?;
     ensure!(untimed(&found) == ["ERROR shop: error: no tea"], "{found}");
-    // A selector alone is one of metrics, unless it is said to be one of logs.
+    // A bare selector is parsed as PromQL unless `--language logql` is given.
     let found = printed(url, &["query", "{service_name=\"shop\"}"]).await?;
     ensure!(found.contains("up{service_name=\"shop\"}  7"), "{found}");
     let hint = tricord(url, &["query", "{service_name=\"cart\"}"]).await?;
@@ -137,14 +137,14 @@ async fn following_ends_with_its_reader() -> Result<()> {
     let mut line = String::new();
     let stdout = following.stdout.take().context("it has a pipe")?;
     tokio::task::block_in_place(|| BufReader::new(stdout).read_line(&mut line))?;
-    // The pipe is closed now, and no line comes that would tell.
+    // The pipe is now closed. The command must detect that even though it has no further line to write.
     let mut ended = None;
     let has_ended = eventually(LIMIT, || {
         ended = following.try_wait().ok().flatten();
         std::future::ready(ended.context("it goes on"))
     });
     let waited = has_ended.await;
-    // Whatever has happened, it must not outlive this story.
+    // Kill the command in any case, so that it does not outlive the test.
     let _ = following.kill();
     let output = following.wait_with_output()?;
     let told = String::from_utf8_lossy(&output.stderr);

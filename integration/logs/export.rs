@@ -1,5 +1,5 @@
-//! Logs read to their end: pages that lose and repeat nothing whatever happens between them, exports that go on after a
-//! crash, and the lines around one.
+//! Log export: pagination that neither skips nor repeats lines, resuming after a server crash, and context
+//! lines.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -14,13 +14,13 @@ const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const EXPORT: &str = "/api/v1/logs/export";
 const SECOND: i64 = 1_000_000_000;
 
-/// Some minutes ago, in nanoseconds.
+/// Returns the Unix time ten minutes ago, in nanoseconds.
 fn past_ns() -> Result<i64> {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
     Ok((now.as_secs() as i64 - 600) * SECOND)
 }
 
-/// Sends lines of a pod, each with its time.
+/// Pushes timestamped lines for a pod.
 async fn push(client: &Client, pod: &str, lines: &[(i64, String)]) -> Result<()> {
     let values: Vec<Value> = lines.iter().map(|(time_ns, line)| json!([time_ns.to_string(), line])).collect();
     let stream = json!({"stream": {"service_name": "shop", "pod": pod}, "values": values});
@@ -29,7 +29,7 @@ async fn push(client: &Client, pod: &str, lines: &[(i64, String)]) -> Result<()>
     Ok(())
 }
 
-/// Four pods that log most lines in two single moments, some in each request.
+/// Pushes lines for four pods in several requests. Most lines share one of two timestamps.
 async fn push_moments(client: &Client, first_ns: i64) -> Result<()> {
     for request in 0..6 {
         for pod in ["a", "b", "c", "d"] {
@@ -43,7 +43,7 @@ async fn push_moments(client: &Client, first_ns: i64) -> Result<()> {
     Ok(())
 }
 
-/// The lines of an export, and its last object.
+/// Runs an export and returns its lines and its trailing summary object.
 async fn export(client: &Client, parameters: &[(&str, &str)]) -> Result<(Vec<Value>, Value)> {
     let mut all = vec![("query", "{service_name=\"shop\"}")];
     all.extend(parameters);
@@ -59,7 +59,8 @@ fn texts(lines: &[Value]) -> Vec<&str> {
     lines.iter().filter_map(|line| line["line"].as_str()).collect()
 }
 
-/// Reads pages of seven lines to the end; before each, something may happen.
+/// Reads all pages, seven lines each. `before_page` receives the page number and the last line so far, and
+/// returns the client to use.
 async fn pages(
     direction: &str,
     range: (i64, i64),
@@ -97,7 +98,7 @@ async fn pages_are_exact_through_late_lines_a_flush_a_merge_and_a_restart() -> R
         let mut late = Vec::new();
         let paged = pages(direction, range, async |page, shown| {
             match page {
-                // One more line in the midst of the moment and the stream where the last page has ended.
+                // Add a line with the same timestamp and stream as the last line of the previous page.
                 1 | 3 | 6 => {
                     let shown = shown.context("a line")?;
                     let time: jiff::Timestamp = shown["timestamp"].as_str().context("a time")?.parse()?;
@@ -120,12 +121,14 @@ async fn pages_are_exact_through_late_lines_a_flush_a_merge_and_a_restart() -> R
         let (old, new): (Vec<&str>, Vec<&str>) =
             texts(&paged).into_iter().partition(|text| !late.iter().any(|late| late == text));
         ensure!(old == texts(&before), "{direction}: {old:?}\n{:?}", texts(&before));
-        // What arrives last stands behind the place forward, and is past backward.
+        // A late line sorts after the cursor, so a forward export returns it and a backward export has
+        // already passed it.
         let expected =
             if direction == "forward" { late.iter().map(String::as_str).collect() } else { vec![] };
         ensure!(new == expected, "{direction}: {new:?}");
     }
-    // One way is the other one reversed, and a pod's lines of one moment are as they arrived.
+    // Backward order is the reverse of forward order, and lines with the same stream and timestamp keep their
+    // arrival order.
     let start = first_ns.to_string();
     let (mut forward, _) = export(&single.client(), &[("start", &start)]).await?;
     let (backward, _) = export(&single.client(), &[("start", &start), ("direction", "backward")]).await?;
@@ -153,7 +156,7 @@ async fn pages_are_exact_whichever_replica_answers() -> Result<()> {
         let (whole, last) = export(&Client::new(&proxy), &all).await?;
         ensure!(last == json!({"end": "complete", "lines": 120}), "{last}");
         let paged = pages(direction, (first_ns, first_ns + SECOND), async |page, _| {
-            // From now on one of three has it on its disk, and the others in memory.
+            // Flush one of the three replicas, so that it reads from disk while the others read from memory.
             if page == 5 {
                 let node = Client::new(&cluster.member("querier-2")?.http);
                 node.post("/api/v1/admin/flush", &[], "").await?;
@@ -181,7 +184,7 @@ async fn the_command_goes_on_after_a_crash_of_the_server() -> Result<()> {
         .spawn()?;
     let mut stdout = exporting.stdout.take().context("it has a pipe")?;
     let mut begin = vec![0; 1 << 20];
-    // Much more than that is left, which nobody takes meanwhile.
+    // Read only the start, so that the export is blocked on the pipe when the server is killed.
     tokio::task::block_in_place(|| stdout.read_exact(&mut begin))?;
     single.kill().await?;
     let reading = tokio::task::spawn_blocking(move || stdout.read_to_end(&mut begin).map(|_| begin));
@@ -205,7 +208,7 @@ async fn a_line_is_shown_with_those_around_it() -> Result<()> {
     let single = Single::start(BINARY).await?;
     let (client, first_ns) = (single.client(), past_ns()?);
     let text = |at: i64| if at % 8 == 4 { format!("{at} panic") } else { format!("{at}") };
-    // Three lines in each moment.
+    // Three lines share each timestamp.
     let lines: Vec<_> = (0..20).map(|at| (first_ns + at / 3, text(at))).collect();
     push(&client, "a", &lines).await?;
     push(&client, "b", &lines[..4]).await?;

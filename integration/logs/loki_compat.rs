@@ -1,5 +1,6 @@
-//! What a real Loki has answered to 1,400 questions is answered here too: by one process and by a cluster, before and after
-//! everything is written out, merged and read from disk. The questions lie beside the checkout, with a script that asks them.
+//! Compares responses with those that a real Loki returned for 1,400 recorded queries: on a single process
+//! before and after a compaction and a restart, and on a cluster. The cases and the scripts that run them are
+//! in `../shared/logql`, outside the repository.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use tricord_testkit::{LocalCluster, Shape, Single};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
-/// Answers that differ on purpose, and why.
+/// The reason for each intentional difference from Loki, and the IDs of the affected cases.
 const ON_PURPOSE: [(&str, &[&str]); 10] = [
     (
         "the order of equal values, and of lines of one time whose streams a stage makes one, goes by labels, not by hashes",
@@ -55,13 +56,13 @@ fn run(script: &str, args: &[&str]) -> Result<()> {
     let mut command = Command::new("python3");
     command.arg(folder()?.join(script)).args(args);
     let output = tokio::task::block_in_place(|| command.output())?;
-    // It ends with 1 where answers differ, which is looked at here.
+    // Exit code 1 means that some responses differ, which the caller checks.
     let told = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code().is_some_and(|code| code < 2) && told.is_empty(), "{script}: {told}");
     Ok(())
 }
 
-/// Asks all questions but those that write; answers what is different, by question.
+/// Runs all cases except those that write. Returns the responses that differ from Loki's, by case ID.
 fn ask(address: &str, dir: &Path) -> Result<BTreeMap<String, Value>> {
     let cases = std::fs::read_to_string(folder()?.join("cases.jsonl"))?;
     let mut areas = BTreeSet::new();

@@ -1,4 +1,5 @@
-//! Numbers made of lines are the same whether whole lines are read, as in memory, or only the columns that a query needs.
+//! LogQL metric queries return the same results from memory, where entire lines are parsed, and from disk,
+//! where only the required columns are read.
 
 use std::time::SystemTime;
 
@@ -10,7 +11,8 @@ const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const SECOND: i64 = 1_000_000_000;
 const LINES: i64 = 4_000;
 
-/// Requests in JSON, in logfmt, and in JSON with a label of the stream in the way. Some have no number where others do.
+/// Returns request log line `n` as logfmt or JSON. In some JSON lines, `took` is not a number. The stream
+/// `taken` also has a `took` label, which collides with the extracted field.
 fn line(form: &str, n: i64) -> String {
     let (path, took) = (["/", "/cart", "/pay"][n as usize % 3], n * 7919 % 3600);
     let (bytes, cost) = (n * 104_729 % 9_000_000, format!("{}.{:02}", n % 90, n * 31 % 100));
@@ -79,7 +81,7 @@ async fn numbers_in_lines_are_the_same_from_memory_and_from_disk() -> Result<()>
 
     let end_ns = first_ns + LINES * SECOND / 2;
     let before = ask(&client, end_ns).await?;
-    // By hand, so that both cannot be wrong in the same way.
+    // Compute one result independently, in case both read paths have the same bug.
     let slow = (0..LINES).filter(|n| n % 50 != 7 && n * 7919 % 3600 > 2000 && n % 3 == 1).count();
     let pair = before[0].as_array().into_iter().flatten().find(|pair| pair["metric"]["path"] == "/cart");
     let count = pair.and_then(|pair| pair["value"][1].as_str()?.parse::<usize>().ok());

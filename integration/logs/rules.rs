@@ -1,4 +1,4 @@
-//! Rules for logs: they hold for every protocol, and follow their file while the process runs.
+//! Log rules apply to every ingestion protocol and are reloaded when their file changes.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -24,10 +24,11 @@ rules:
   - { name: noise, match: '{service_name=~".+"} |= "noise"', action: drop }
   - { name: secrets, action: { mask: { find: 'password=(\S+)', hash: true } } }
 "#;
-/// What the key makes of `hunter2`, by `printf hunter2 | openssl dgst -sha256 -hmac 0123456789abcdef`.
+/// The truncated HMAC of `hunter2`, from `printf hunter2 | openssl dgst -sha256 -hmac 0123456789abcdef`.
 const HASHED: &str = "deda27db21d02fd2c8f56d22f15960ff";
 
-/// Puts a file in place as Kubernetes does for a mounted ConfigMap: by a link to a new folder.
+/// Replaces the rules file as Kubernetes updates a mounted ConfigMap: by switching a symlink to a new
+/// directory.
 fn mount(dir: &Path, version: &str, text: &str) -> Result<()> {
     fs::create_dir(dir.join(version))?;
     fs::write(dir.join(version).join("rules.yaml"), text)?;
@@ -35,7 +36,7 @@ fn mount(dir: &Path, version: &str, text: &str) -> Result<()> {
     Ok(fs::rename(dir.join("next"), dir.join("data"))?)
 }
 
-/// Sends a line by each protocol, always for the service of that name.
+/// Sends `line` once per protocol, each time with a service named after the protocol.
 async fn send(tricord: &Single, syslog: &str, line: &str) -> Result<()> {
     let (client, now) = (tricord.client(), now_ns()?.to_string());
     let push = json!({"streams": [{"stream": {"service": "loki"}, "values": [[now, line]]}]});
@@ -56,7 +57,7 @@ async fn send(tricord: &Single, syslog: &str, line: &str) -> Result<()> {
     Ok(stream.write_all(format!("<30>1 - syslog syslog - - - {line}\n").as_bytes()).await?)
 }
 
-/// Waits until each protocol's service has just these lines.
+/// Waits until the stream of each protocol contains exactly the `expected` lines.
 async fn all_have(client: &Client, expected: &[&str]) -> Result<()> {
     for selector in [
         "{service=\"loki\"}",
@@ -70,7 +71,7 @@ async fn all_have(client: &Client, expected: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// A metric's value, from its name and labels on.
+/// Checks that `/metrics` reports `value` for `series`, which includes the name and labels.
 async fn metric(client: &Client, series: &str, value: &str) -> Result<()> {
     let metrics = client.get("/metrics", &[]).await?.success()?.text();
     ensure!(
@@ -101,7 +102,7 @@ async fn rules_hold_for_all_protocols_and_follow_their_file() -> Result<()> {
     let noise = "tricord_ingester_log_rule_records_total{rule=\"noise\",result=\"dropped\"}";
     eventually(LIMIT, || metric(&client, noise, "5")).await?;
 
-    // What is broken changes nothing but the metric and the log.
+    // An invalid file is reported in the metric and the log, and the previous rules stay active.
     let reload = "tricord_ingester_log_rules_last_reload_successful";
     metric(&client, reload, "1").await?;
     mount(dir.path(), "v2", "rules: [{name: secrets, action: {mask: {find: '('}}}]")?;

@@ -1,4 +1,5 @@
-//! Who sends logs: an SDK, the start-up calls and batches of shippers, and syslog. Each asks back for what it sent.
+//! Log ingestion from the OpenTelemetry SDK, Elasticsearch and Loki shippers, and syslog. Each test queries
+//! the lines that it sent.
 
 use std::process::Command;
 use std::time::{Duration, SystemTime};
@@ -19,7 +20,8 @@ pub(crate) fn now_ns() -> Result<u128> {
     Ok(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_nanos())
 }
 
-/// The lines of the last hour that a query finds, oldest first, each with its labels and metadata.
+/// Returns the lines of the last hour that match `query`, oldest first, each with its labels and structured
+/// metadata.
 async fn lines(client: &Client, query: &str) -> Result<Vec<(String, Value)>> {
     let parameters = [("query", query), ("limit", "1000"), ("direction", "forward")];
     let answer = client.get("/loki/api/v1/query_range", &parameters).await?.success()?.json()?;
@@ -35,7 +37,7 @@ async fn lines(client: &Client, query: &str) -> Result<Vec<(String, Value)>> {
     Ok(lines.into_iter().map(|(_, line, labels)| (line, labels)).collect())
 }
 
-/// Finds just these lines.
+/// Checks that `query` returns exactly the `expected` lines, and returns their labels.
 pub(crate) async fn finds(client: &Client, query: &str, expected: &[&str]) -> Result<Vec<Value>> {
     let (found, labels): (Vec<String>, Vec<Value>) = lines(client, query).await?.into_iter().unzip();
     ensure!(found == expected, "{query}: {found:?}, not {expected:?}");
@@ -66,7 +68,8 @@ async fn records_of_the_sdk_lead_to_their_trace() -> Result<()> {
     Ok(())
 }
 
-/// A shipper's calls before its first batch: each path with a part that the answer must have.
+/// Replays the requests that a shipper sends before its first batch. Each of `calls` is a path and a
+/// substring that its response must contain.
 async fn begins(client: &Client, agent: &str, calls: &[(&str, &str)]) -> Result<()> {
     for (path, part) in calls {
         let http = raw_get(client, agent, path).await?;
@@ -78,7 +81,7 @@ async fn begins(client: &Client, agent: &str, calls: &[(&str, &str)]) -> Result<
     Ok(())
 }
 
-/// The answer to a GET with that agent, head and all.
+/// Sends a GET request with `user_agent` and returns the raw response, including its headers.
 async fn raw_get(client: &Client, agent: &str, path: &str) -> Result<String> {
     let url = client.url("");
     let address = url.trim_start_matches("http://").trim_end_matches('/');
@@ -92,7 +95,7 @@ async fn raw_get(client: &Client, agent: &str, path: &str) -> Result<String> {
     Ok(answer)
 }
 
-/// Sends documents in bulk, and answers the text of the response.
+/// Sends a bulk request and returns the response body.
 async fn bulk(client: &Client, path: &str, action: &str, documents: &[Value]) -> Result<String> {
     let body: String =
         documents.iter().map(|document| format!("{{\"{action}\":{{}}}}\n{document}\n")).collect();
@@ -153,7 +156,7 @@ async fn each_document_learns_whether_it_was_taken() -> Result<()> {
         document("b", "tomorrow", now_s + 86_400),
         document("c", "a minute ago", now_s - 60),
     ];
-    // Whoever repeats them has the same answer, though nothing is written any more.
+    // A retry gets the same response, although it writes nothing.
     for _ in 0..2 {
         let answer: Value =
             serde_json::from_str(&bulk(&client, "/elasticsearch/_bulk", "create", &sent).await?)?;
@@ -196,7 +199,7 @@ async fn syslog_comes_as_daemons_write_it() -> Result<()> {
     let udp = UdpSocket::bind("127.0.0.1:0").await?;
     udp.send_to(b"<11>web-1 is no host here", &address).await?;
     let mut tcp = TcpStream::connect(&address).await?;
-    // What rsyslog forwards, in its own and in the newer form.
+    // RFC 5424 messages as rsyslog forwards them, without and with structured data.
     tcp.write_all(b"<38>1 - web sshd 71 - - session opened\n<30>1 - web cron 72 - [job@1 id=\"9\"] done\n")
         .await?;
     let client = tricord.client();
@@ -222,7 +225,7 @@ async fn syslog_comes_as_daemons_write_it() -> Result<()> {
     let query = "{app_name=\"partial\"} | truncated=\"true\"";
     eventually(limit, || finds(&client, query, &["first half"])).await?;
 
-    // util-linux' own client, where there is one.
+    // Use the `logger` client of util-linux, if it is installed.
     let port = port.to_string();
     let mut logger = Command::new("logger");
     logger.args([

@@ -1,5 +1,5 @@
-//! A stream that is too heavy for one shard is spread over several, and nobody who asks can tell: a cluster answers what one
-//! process answers that keeps it whole, also after senders have repeated themselves.
+//! Spreading a high-volume stream over several shards is invisible to queries. A cluster returns the same
+//! results as a single process that does not spread the stream, even after client retries.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
@@ -11,18 +11,18 @@ use crate::metrics::prometheus_api::metric;
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const ADMIN: &str = "--proxy-enable-admin-api=true";
 const JSON: (&str, &str) = ("Content-Type", "application/json");
-/// Lines of a request. Two neighbours have the same time.
+/// Each pair of consecutive lines shares a timestamp.
 const LINES: i64 = 20;
-/// Requests at most until the stream is spread; each is a second long.
+/// Maximum number of requests to send before the stream must be spread. Each covers one second.
 const MAX_REQUESTS: i64 = 3000;
-/// Lines that have to go to other shards than the stream's own.
+/// The number of lines that must be routed away from the stream's home shard.
 const AWAY: f64 = 500.0;
 
 async fn push(to: &Client, body: &str) -> Result<()> {
     to.post("/loki/api/v1/push", &[JSON], body.to_owned()).await?.success().map(drop)
 }
 
-/// Pushes until enough lines went to other shards; answers the requests.
+/// Pushes until enough lines have been spread to other shards. Returns the request bodies.
 async fn push_until_spread(to: &Client, start_ms: i64) -> Result<Vec<String>> {
     let mut sent = Vec::new();
     for request in 0..MAX_REQUESTS {
@@ -33,7 +33,7 @@ async fn push_until_spread(to: &Client, start_ms: i64) -> Result<Vec<String>> {
         let values: Vec<Value> = (0..LINES).map(line).collect();
         let body = json!({"streams": [{"stream": {"app": "heavy"}, "values": values}]}).to_string();
         push(to, &body).await?;
-        // A sender that has not seen the answer.
+        // Simulate a client that missed the response and retries.
         if request % 5 == 0 {
             push(to, &body).await?;
         }
@@ -45,7 +45,7 @@ async fn push_until_spread(to: &Client, start_ms: i64) -> Result<Vec<String>> {
     anyhow::bail!("{MAX_REQUESTS} requests at once do not make a stream heavy")
 }
 
-/// What is answered to a question over the time of all lines.
+/// Runs a query over `range_ms` and returns the response.
 async fn ask(of: &Client, (path, query, more): (&str, &str, &str), times: (i64, i64)) -> Result<Value> {
     let (start, end) = (format!("{}000000", times.0), format!("{}000000", times.1));
     let mut parameters = vec![("query", query), ("start", &start), ("end", &end)];
@@ -88,7 +88,7 @@ async fn nobody_can_tell_that_a_heavy_stream_is_spread() -> Result<()> {
     for body in &sent {
         push(&whole, body).await?;
     }
-    // Now that it is spread, what was sent before is repeated too.
+    // Retry all earlier requests now that the stream is spread.
     for body in &sent {
         push(&ingester, body).await?;
     }

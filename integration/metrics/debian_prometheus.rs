@@ -1,4 +1,5 @@
-//! Debian's Prometheus scrapes itself and a node-exporter and remote-writes to Tricord; then both are asked the same.
+//! Compares query results with Debian's Prometheus, which scrapes itself and a node exporter and
+//! remote-writes the samples to Tricord.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -12,7 +13,7 @@ use tricord_testkit::{Client, Single, eventually, free_ports};
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// A child that ends with the test.
+/// Kills a child process when dropped.
 struct Peer(Child);
 
 impl Peer {
@@ -25,7 +26,7 @@ impl Peer {
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -67,7 +68,7 @@ async fn scrape() -> Result<Scraped> {
     Ok(Scraped { tricord, prometheus, address, _peers: vec![exporter, peer], _dir: dir })
 }
 
-/// Questions over counters, gauges and classic histograms of both targets.
+/// Queries over the counters, gauges and classic histograms of both scrape targets.
 const QUERIES: [&str; 44] = [
     "up",
     "sum(up)",
@@ -115,7 +116,7 @@ const QUERIES: [&str; 44] = [
     "avg_over_time(sum by (job) (up)[15s:5s] offset 2s)",
 ];
 
-/// The answers as series in the order of their labels, values as numbers.
+/// Parses a range query result into series, sorted by labels.
 fn series(data: &Value) -> Vec<(String, Vec<(f64, f64)>)> {
     let number = |value: &Value| value.as_str().and_then(|text| text.parse().ok()).unwrap_or(f64::NAN);
     let point = |pair: &Value| (pair[0].as_f64().unwrap_or_default(), number(&pair[1]));
@@ -158,8 +159,8 @@ async fn answers_as_prometheus_does() -> Result<()> {
         Ok(())
     };
     eventually(LIMIT, enough).await?;
-    // Off the grid of scrapes: 3.x ranges are left-open, those of Debian's 2.42 are not. The last seconds are left out,
-    // since they may still be on their way.
+    // Avoid evaluating exactly at a scrape timestamp, because ranges are left-open in Prometheus 3 but closed
+    // in Debian's 2.42. Skip the last seconds, whose samples may still be in flight.
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs_f64().floor() - 4.0 + 0.0137;
     let (start, end) = (format!("{:.4}", now_s - 10.0), format!("{now_s:.4}"));
     for query in QUERIES {
@@ -172,11 +173,12 @@ async fn answers_as_prometheus_does() -> Result<()> {
     promtool(scraped.tricord.http(), &scraped.address)
 }
 
-/// Over its rate a tenant is asked to come back, in a way that Prometheus understands: it drops what gets 429.
+/// A tenant that exceeds its rate limit must get a status that Prometheus retries. Prometheus drops samples
+/// that are rejected with 429.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_limited_tenant_loses_nothing() -> Result<()> {
-    // More than what is scraped each second, and less at once than one scrape. Debian's build leaves out the headers that
-    // its settings name, so it is the default tenant that is limited.
+    // The rate is above the scrape rate, but the burst is smaller than one scrape. Debian's build does not
+    // send the configured headers, so the limit applies to the default tenant.
     let flags = ["--ingester-limits-unnamed-rate=3000", "--ingester-limits-unnamed-burst=200"];
     let tricord = Single::builder(BINARY).flags(flags).start().await?;
     let dir = TempDir::new()?;
@@ -218,7 +220,7 @@ async fn a_limited_tenant_loses_nothing() -> Result<()> {
     Ok(())
 }
 
-/// `promtool query instant` reads our answers as it reads Prometheus' own.
+/// Checks that `promtool query instant` prints the same result for Tricord and Prometheus.
 fn promtool(ours: &str, theirs: &str) -> Result<()> {
     let ask = |address: &str| -> Result<String> {
         let url = format!("http://{address}");

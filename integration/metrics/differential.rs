@@ -1,8 +1,10 @@
-//! Random queries over random data, asked of Tricord and of Debian's Prometheus, whose answers must be the same.
+//! Differential test: runs random queries over random data on Tricord and Debian's Prometheus, and compares
+//! the results.
 //!
-//! Everything follows from seeds. A difference is shrunk, in the query and then in the data, until nothing can be left
-//! out; it fails the test unless [`known`] explains it by a change between Prometheus 2.42 and 3.14.
-//! `make test` runs a few seeds; `make fuzz-promql SEEDS=1..100 QUERIES=500` runs many.
+//! Data and queries are generated from seeds. A difference fails the test unless [`known_differences`]
+//! attributes it to a change between Prometheus 2.42 and 3.14 or to a deliberate deviation. An unexplained
+//! difference is shrunk, first the query and then the data. `make test` runs a few seeds;
+//! `make fuzz-promql SEEDS=1..100 QUERIES=500` runs many.
 
 mod compare;
 mod data;
@@ -20,11 +22,11 @@ use tricord_testkit::Single;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
-/// What `make test` asks: seeds, and queries for each.
+/// The seeds that `make test` runs.
 const SEEDS: &str = "1..5";
 const QUERIES: usize = 200;
 
-/// `3`, or `1..5` without its end.
+/// Parses one seed (`3`) or a range with an exclusive end (`1..5`).
 fn seeds(text: &str) -> Result<Vec<u64>> {
     let (from, until) = text.split_once("..").unwrap_or((text, ""));
     let from: u64 = from.trim().parse().with_context(|| format!("seeds {text:?} are not like 3 or 1..5"))?;

@@ -1,4 +1,4 @@
-//! What becomes of data that does not come as it should: late, repeated, or with something beside it that cannot be kept.
+//! Tests of late and duplicate OTLP deltas, and of exemplars that are too old to store.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -7,7 +7,7 @@ use serde_json::json;
 use tricord_testkit::prompb::{Exemplar, Label, Sample, TimeSeries, WriteRequest};
 use tricord_testkit::{Client, Single};
 
-/// How long a sender of increments counts.
+/// Length of the interval that each delta covers.
 const STEP_MS: i64 = 10_000;
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
@@ -15,7 +15,7 @@ fn now_ms() -> Result<i64> {
     Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64)
 }
 
-/// Sends the increment of one interval by OTLP; answers what is said of it.
+/// Sends the OTLP delta of one interval and returns the response body.
 async fn increment(otlp: &Client, start_ms: i64, value: i64) -> Result<String> {
     let ns = |ms: i64| format!("{ms}000000");
     let point =
@@ -44,7 +44,8 @@ async fn increments_count_once_in_whatever_order_they_come() -> Result<()> {
             tricord.restart().await?;
         }
     }
-    // Another value of the same interval is of another sender, and nobody can tell it from a repeated one.
+    // A different value for the same interval suggests a second client with the same labels. The response
+    // recommends setting `service.instance.id`.
     let said = increment(&Client::new(tricord.otlp_http()), start_ms + 10 * STEP_MS, 5).await?;
     ensure!(said.contains("service.instance.id"), "{said}");
     Ok(())

@@ -1,4 +1,5 @@
-//! The parts of the Prometheus API that need real data nodes: exemplars, bounds, and queries whose askers go.
+//! Tests of the Prometheus API that need real data nodes: exemplars, query limits, statistics and
+//! cancellation.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -43,7 +44,7 @@ async fn exemplars_are_found_by_any_expression_over_their_series() -> Result<()>
             .api("/api/v1/query_exemplars", &[("query", query), ("start", &start), ("end", &end)])
             .await?;
         ensure!(found == both, "{found}");
-        // All of time where no times are given, and several selectors.
+        // Without `start` and `end`, the query covers all time. It may have several selectors.
         let two = "latency_bucket{le=\"0.5\"} + on () other";
         let found = client.api("/api/v1/query_exemplars", &[("query", two)]).await?;
         let names: Vec<&Value> =
@@ -95,7 +96,7 @@ async fn a_bound_that_a_data_node_finds_is_named() -> Result<()> {
     Ok(())
 }
 
-/// One of the numbers of `/metrics`, summed over its labels.
+/// Returns the value of a metric from `/metrics`, summed over all label sets.
 pub(crate) async fn metric(client: &Client, name: &str) -> Result<f64> {
     let text = client.get("/metrics", &[]).await?.success()?.text();
     let lines =
@@ -140,7 +141,7 @@ async fn data_nodes_stop_when_the_asker_goes() -> Result<()> {
     const CANCELLED: &str = "tricord_querier_fragments_cancelled_total";
     ensure!(sum(CANCELLED).await? == 0.0, "cancelled before anybody went");
 
-    // Each of 200 series sorts 1,000 values at each of 11,000 steps: minutes of work.
+    // This query takes minutes: it sorts 1,000 values for each of 200 series at each of 11,000 steps.
     let start = (start_ms / 1000 + 3000).to_string();
     let end = (start_ms / 1000 + 3000 + 11_000).to_string();
     let slow = [
@@ -162,7 +163,7 @@ async fn data_nodes_stop_when_the_asker_goes() -> Result<()> {
         Ok(())
     };
     eventually(LIMIT, all_run).await?;
-    // The connection goes with the request.
+    // Aborting the request closes its connection.
     asking.abort();
     ensure!(
         asking.await.is_err_and(|error| error.is_cancelled()),
@@ -176,7 +177,7 @@ async fn data_nodes_stop_when_the_asker_goes() -> Result<()> {
     };
     eventually(LIMIT, stopped).await.context("after the asker went")?;
 
-    // A deadline stops them as well.
+    // A query timeout also cancels the fragments.
     let mut late = slow.to_vec();
     late.push(("timeout", "300ms"));
     let answer = proxy.post_form("/api/v1/query_range", &late).await?;

@@ -1,8 +1,8 @@
-//! The language through the whole system: every case is written over HTTP, flushed to RocksDB, and asked over HTTP, at
-//! 1, 3 and 7 shards and of three data nodes, which must all answer with the same bytes, and with the values and notes
-//! of the engine over the same series in memory.
+//! Runs the promqltest scripts end to end. The data is written over HTTP and flushed to RocksDB, then queried
+//! over HTTP with 1, 3 and 7 shards and on a cluster of three data nodes. All systems must return
+//! byte-identical responses, whose values and annotations must match the in-memory evaluator.
 //!
-//! The cases are the project's own (`integration/cases`) and, where they are at hand, those of Prometheus.
+//! The scripts are those in `integration/cases` and, if available, the upstream scripts of Prometheus.
 
 mod corpus;
 mod responses;
@@ -23,7 +23,7 @@ use systems::{Asker, System};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
-/// What upstream's test engine is set to, and a store that keeps samples from 1970.
+/// Matches the options of upstream's test engine, and disables retention because the samples date from 1970.
 const FLAGS: [&str; 6] = [
     "--retention=0",
     "--own-telemetry=false",
@@ -33,10 +33,10 @@ const FLAGS: [&str; 6] = [
     "--proxy-max-samples=10000",
 ];
 
-/// So many states are asked, or written, at once.
+/// Number of fixtures that are written or queried concurrently.
 const WORKERS: usize = 6;
 
-/// How one script went.
+/// The results of one script.
 #[derive(Default)]
 struct Tally {
     evals: usize,
@@ -47,7 +47,7 @@ struct Tally {
 
 type Report = BTreeMap<String, Tally>;
 
-/// Writes every state to every system, each system's own data in order, and flushes.
+/// Writes every fixture to every system, then flushes. The loads of one fixture are written in order.
 async fn write_all(systems: &[System], states: &'static [State]) -> Result<()> {
     let mut writing = JoinSet::new();
     for system in systems {
@@ -68,7 +68,7 @@ async fn write_all(systems: &[System], states: &'static [State]) -> Result<()> {
     Ok(())
 }
 
-/// Asks the questions of a state.
+/// Runs the `eval` commands of one fixture.
 fn ask(runtime: &Handle, systems: &[System], state: &State) -> Tally {
     let mut asker = Asker::new(runtime, systems, state);
     let mut tally = Tally { evals: state.evals.len(), ..Tally::default() };
@@ -116,7 +116,7 @@ fn every_case_is_answered_alike_at_any_number_of_shards() -> Result<()> {
         ensure!(!of_folder.is_empty(), "there are no cases in {}", folder.name);
         states.extend(of_folder);
     }
-    // For tasks that may outlive this frame.
+    // Leak the fixtures, because spawned tasks need a `'static` lifetime.
     let states: &'static [State] = Vec::leak(states);
     let runtime = Runtime::new()?;
     let start = |shards: u32| {

@@ -1,5 +1,5 @@
-//! Remote read: Debian's Prometheus reads through it and answers as Tricord does; and the chunks that it streams are
-//! those of Prometheus itself.
+//! Tests of remote read. Debian's Prometheus must return Tricord's results when it reads from Tricord, and
+//! the streamed chunks must be byte-identical to those of Prometheus.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -16,10 +16,9 @@ use tricord_testkit::{Client, LocalCluster, Shape, Single, eventually, free_port
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
-/// Prometheus' marker of a series that has ended.
 const STALE: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 
-/// Debian's Prometheus, which ends with the test.
+/// A running instance of Debian's Prometheus, killed when dropped.
 struct Peer {
     child: Child,
     client: Client,
@@ -50,7 +49,7 @@ impl Peer {
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -63,14 +62,15 @@ fn labels(name: &str, more: &[(&str, String)]) -> Vec<(String, String)> {
     all
 }
 
-/// Minutes ago, on a full two hours: so that Prometheus cuts its chunks where the samples alone tell it to.
+/// Start of the previous two-hour block. All samples fall into this block, so no block boundary makes
+/// Prometheus cut a chunk.
 fn start_ms() -> i64 {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
     let block_ms = 2 * 3600 * 1000;
     now_ms / block_ms * block_ms - block_ms
 }
 
-/// 20 minutes of scrapes every 15 s, a few milliseconds early or late.
+/// Returns 20 minutes of scrape timestamps at 15 s intervals, with a few milliseconds of jitter.
 fn times() -> impl Iterator<Item = i64> {
     let start_ms = start_ms();
     (0..80i64).map(move |at| start_ms + at * 15_000 + if at == 0 { 0 } else { at * at % 7 })
@@ -93,7 +93,7 @@ fn series() -> Vec<ReadSeries> {
                 7 => f64::INFINITY,
                 11 => -0.0,
                 15 => STALE,
-                // Halves, thirds and powers are far apart in their bits.
+                // Thirds and powers of ten give consecutive values very different bit patterns.
                 step => (step - 9) as f64 / 3.0 * 10f64.powi((step % 5) as i32),
             };
             (t_ms, value)
@@ -109,7 +109,7 @@ fn series() -> Vec<ReadSeries> {
     all
 }
 
-/// Latencies that only grow.
+/// Returns a latency histogram whose counts only increase.
 fn native(target: i64) -> ReadSeries {
     let histogram = |(at, t_ms): (usize, i64)| {
         let n = at as f64 + 1.0;
@@ -151,8 +151,8 @@ async fn read(client: &Client, queries: &[ReadQuery], accepted: &[i32]) -> Resul
     Ok(client.post("/api/v1/read", &headers, body).await?.success()?.body)
 }
 
-/// Of floats alone: Prometheus takes native histograms by remote read since 2.44, and Debian has 2.42. How they come is
-/// seen in the chunks below.
+/// These queries read only floats, because Prometheus supports native histograms in remote read only since
+/// 2.44 and Debian has 2.42. The chunk test below covers histograms.
 const QUERIES: [&str; 10] = [
     "requests_total",
     "temperature",
@@ -162,12 +162,12 @@ const QUERIES: [&str; 10] = [
     "max_over_time(temperature{job!=\"job-0\"}[3m])",
     "count_over_time(temperature[4m] offset 2m)",
     "temperature > 0 and on (instance) requests_total",
-    // Off the grid of samples, on which the subquery's own steps lie.
+    // The offset moves the subquery's steps away from the sample timestamps.
     "max_over_time(sum by (job) (rate(requests_total[1m] offset 513ms))[5m:30s])",
     "absent(nothing)",
 ];
 
-/// The answer's series, with numbers that may differ in their last digits rounded.
+/// Formats the series of a result, sorted, with values rounded to hide differences in the last digits.
 fn result(data: &Value) -> Vec<String> {
     let number = |value: &Value| match value.as_str().and_then(|text| text.parse::<f64>().ok()) {
         Some(number) => format!("{number:.9e}"),
@@ -187,14 +187,15 @@ fn result(data: &Value) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prometheus_reads_through_it() -> Result<()> {
     let tricord = Single::start(BINARY).await?;
-    // Debian's 2.42 sends no headers of its own with reads: it reads the default tenant.
+    // Debian's 2.42 does not send custom headers with remote reads, so it reads the default tenant.
     let client = tricord.client();
     write(&client).await?;
     let dir = TempDir::new()?;
     let config =
         format!("remote_read:\n- {{url: 'http://{}/api/v1/read', read_recent: true}}\n", tricord.http());
     let peer = Peer::start(dir.path(), "reader", &config, &[]).await?;
-    // Off the grid of samples: 3.x ranges are left-open, those of Debian's 2.42 are not.
+    // Avoid evaluating exactly at a sample timestamp, because ranges are left-open in Prometheus 3 but closed
+    // in Debian's 2.42.
     let start = start_ms() as f64 / 1000.0 + 300.513;
     let (start, end) = (format!("{start:.3}"), format!("{:.3}", start + 800.0));
     let mut series = 0;
@@ -209,20 +210,20 @@ async fn a_prometheus_reads_through_it() -> Result<()> {
     }
     ensure!(series > 30, "{series} series were compared");
 
-    // Lists of series come through it too.
+    // The series API also works through remote read.
     let window = [("match[]", "{job=\"job-1\"}"), ("start", start.as_str()), ("end", end.as_str())];
     let ours = client.api("/api/v1/series", &window).await?;
     let theirs = peer.client.api("/api/v1/series", &window).await?;
     ensure!(ours == theirs && ours.as_array().is_some_and(|list| list.len() == 6), "{ours} against {theirs}");
 
-    // Another tenant's reader sees nothing.
+    // Another tenant sees no series.
     let everything = [ReadQuery::named("requests_total", 0, i64::MAX / 2)];
     let nothing = samples(&read(&client.clone().tenant("shop"), &everything, &[]).await?)?;
     ensure!(nothing == [vec![]], "{nothing:?}");
     Ok(())
 }
 
-/// A series' labels with its chunks: first time, last time, encoding and bytes of each.
+/// The labels of a series, and each chunk's minimum time, maximum time, encoding and bytes.
 type ChunkedSeries = (Vec<(String, String)>, Vec<(i64, i64, i32, Vec<u8>)>);
 
 fn of_series(frames: &[Frame], name: &str) -> Vec<ChunkedSeries> {
@@ -261,7 +262,7 @@ async fn its_chunks_are_those_of_prometheus() -> Result<()> {
             let of = ours.iter().filter(|frame| frame.query_index == at as i64).count();
             ensure!(of == our.len(), "{of} frames for query {at}");
         }
-        // What was written comes back to the bit, in both kinds of answers.
+        // Histograms round-trip exactly in both response types.
         let plain = samples(&read(&client, &queries, &[]).await?)?;
         for (read, written) in plain[2].iter().zip((0..3).map(native)) {
             let unknown = |(t, h): (i64, ReadHistogram)| (t, ReadHistogram { hint: 0, ..h });

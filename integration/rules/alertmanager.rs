@@ -1,4 +1,4 @@
-//! An Alertmanager that only tells what it gets.
+//! A mock Alertmanager that records the alerts it receives.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 pub(super) struct Alertmanager {
     /// `host:port`
     pub(super) address: String,
-    /// Alerts, each with the time when it came.
+    /// Alerts with their arrival times.
     got: UnboundedReceiver<(Value, Timestamp)>,
 }
 
@@ -22,7 +22,7 @@ impl Alertmanager {
     pub(super) async fn start() -> Result<Self> {
         let (tell, got) = unbounded_channel();
         let take = move |Json(alerts): Json<Vec<Value>>| async move {
-            // The test may have ended.
+            // Sending fails if the test has already finished.
             alerts.into_iter().for_each(|alert| drop(tell.send((alert, Timestamp::now()))));
             StatusCode::OK
         };
@@ -33,18 +33,18 @@ impl Alertmanager {
         Ok(Self { address, got })
     }
 
-    /// The next alert.
+    /// Waits for the next alert.
     pub(super) async fn next(&mut self, limit: Duration) -> Result<Value> {
         let got = timeout(limit, self.got.recv()).await.context("no alert in time")?;
         Ok(got.context("no server")?.0)
     }
 
-    /// All alerts that have come, each with the time when it did.
+    /// Returns the alerts received so far, with their arrival times.
     pub(super) fn all(&mut self) -> Vec<(Value, Timestamp)> {
         std::iter::from_fn(|| self.got.try_recv().ok()).collect()
     }
 
-    /// The next alert that had ended when it came.
+    /// Waits for the next alert that was already resolved when it arrived.
     pub(super) async fn resolved(&mut self, limit: Duration) -> Result<Value> {
         timeout(limit, async {
             loop {

@@ -1,4 +1,5 @@
-//! `tricord rules backfill`: what rules would have written before they were there, beside what they write now.
+//! Tests of `tricord rules backfill`, which evaluates recording rules for the past while the ruler evaluates
+//! the present.
 
 use std::process::{Command, Output};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -38,7 +39,7 @@ async fn the_past_joins_what_the_ruler_writes() -> Result<()> {
         Single::builder(BINARY).flags([format!("--rule-files={}", rules.display())]).start().await?;
     let client = tricord.client();
     let now_s = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs())?;
-    // One series counts seconds, and goes on while the ruler evaluates it. The other one ends in the past.
+    // Series `a` counts seconds and continues while the ruler evaluates it. Series `b` ends in the past.
     let (begin_s, end_s) = (now_s - 300, now_s - 100);
     let counts = (begin_s..now_s + 500).map(|at| format!("work{{app=\"a\"}} {} {at}000\n", at - begin_s));
     let ends = (begin_s..end_s).map(|at| format!("work{{app=\"b\"}} 7 {at}000\n"));
@@ -54,7 +55,7 @@ async fn the_past_joins_what_the_ruler_writes() -> Result<()> {
     .await?;
     let live = samples(&client, counted).await?;
 
-    // The file may lie elsewhere than the server has it.
+    // The file's path need not match the path that the server loaded.
     let copy = tempfile::tempdir()?;
     let copy = write(copy.path(), "rules.yaml", RULES).map(|path| (copy, path))?;
     let (url, start_s) = (format!("http://{}", tricord.http()), now_s - 200);
@@ -65,7 +66,7 @@ async fn the_past_joins_what_the_ruler_writes() -> Result<()> {
     let done = backfill(&["--url", &url, "--start", &start, &file])?;
     ensure!(done.status.success() && text(&done).contains("1 alerting rule"), "{}", text(&done));
 
-    // All rounds are there, and each has read what the rule before it wrote.
+    // No evaluation is missing, and each rule saw the output of the previous rule.
     let all = samples(&client, counted).await?;
     ensure!((start_s * 1000..start_s * 1000 + 1000).contains(&all[0].0), "it begins at {:?}", all[0]);
     for pair in all.windows(2) {

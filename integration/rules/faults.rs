@@ -1,5 +1,5 @@
-//! Those who evaluate rules are killed and paused, again and again: no round is missing or wrong, and no alert begins anew
-//! or ends. `make soak` runs it.
+//! Soak test that repeatedly kills and pauses the proxies that evaluate rules. No evaluation may be missing
+//! or incorrect, and no alert may restart or resolve. `make soak` runs it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use tricord_testkit::{Client, LocalCluster, Shape, eventually};
 use super::alertmanager::Alertmanager;
 use super::{BINARY, LIMIT, samples, write};
 
-/// Series that are written all the time.
+/// Number of series that are written continuously.
 const SERIES: usize = 30;
 
-/// How long data is cut off: longer than leases, and than alerts wait to be sent again.
+/// Duration of a data node outage. It is longer than a lease and than the alert resend delay.
 const CUT_OFF_S: f64 = 20.0;
 
-/// `Long` waits through several kills.
+/// The `Long` alert stays pending across several kills.
 const RULES: &str = r#"
 groups:
 - name: chain
@@ -34,9 +34,9 @@ groups:
   - { alert: Long, expr: "load:count > 0", for: 1m }
 "#;
 
-/// The groups, with the milliseconds between their rounds.
+/// Each group's name and evaluation interval in milliseconds.
 const GROUPS: [(&str, i64); 2] = [("chain", 1000), ("load", 5000)];
-/// What they write at each round.
+/// The series that the rules write, with their intervals in milliseconds.
 const WRITTEN: [(&str, i64); 5] = [
     ("chain:seconds", 1000),
     ("chain:twice", 1000),
@@ -54,7 +54,7 @@ fn completed(group: &str) -> String {
     format!("tricord_rule_group_completed{{rule_group=\"{group}\"}}")
 }
 
-/// All groups have a complete round that is later.
+/// Checks that every group has completed an evaluation after `after_s`.
 async fn goes_on(client: &Client, after_s: f64) -> Result<()> {
     for (group, _) in GROUPS {
         let last = samples(client, &completed(group)).await?.last().context("no rounds")?.1;
@@ -63,7 +63,8 @@ async fn goes_on(client: &Client, after_s: f64) -> Result<()> {
     Ok(())
 }
 
-/// Every round of the last minutes is there once, with the value that it must have.
+/// Checks that every recent evaluation was recorded exactly once with the correct value. Returns the number
+/// of samples checked.
 async fn check(client: &Client) -> Result<usize> {
     let mut count = 0;
     let rounds = GROUPS.map(|(group, every_ms)| (completed(group), every_ms));
@@ -92,12 +93,12 @@ async fn keep_sending(client: Client) -> Result<()> {
     let mut turn = tokio::time::interval(Duration::from_secs(1));
     loop {
         turn.tick().await;
-        // As senders do while data is cut off.
+        // Retry during an outage, as real clients do.
         eventually(LIMIT, || send(&client)).await?;
     }
 }
 
-/// Pauses all data nodes until rounds wait for them, and sees that these are made up for.
+/// Pauses all data nodes for `OUTAGE_DURATION_S`, then checks that the groups catch up.
 async fn cut_off_data(cluster: &mut LocalCluster, proxy: &Client) -> Result<()> {
     let nodes = ["querier-1", "querier-2", "querier-3"];
     let cut_s = proxy.value("time()", None).await?;
@@ -111,7 +112,8 @@ async fn cut_off_data(cluster: &mut LocalCluster, proxy: &Client) -> Result<()> 
     eventually(LIMIT, || goes_on(proxy, cut_s + CUT_OFF_S)).await.context("the data was cut off")
 }
 
-/// Alerts that go on firing are told as one, in time, and never as ended.
+/// Checks that each firing alert keeps its start time, is resent before it expires, and is never reported as
+/// resolved.
 fn check_notices(notices: &[(Value, Timestamp)]) -> Result<()> {
     let mut known: BTreeMap<String, (Timestamp, Timestamp)> = BTreeMap::new();
     for (notice, came) in notices {
@@ -128,8 +130,8 @@ fn check_notices(notices: &[(Value, Timestamp)]) -> Result<()> {
     Ok(())
 }
 
-/// `SOAK_RULER_KILLS` says how often; every fifth time the process is only paused, and wakes when another has taken over. Every
-/// tenth time the data is cut off for a while, too.
+/// `SOAK_RULER_KILLS` sets the number of rounds. Every fifth round pauses the proxy instead of killing it,
+/// and resumes it after the takeover. Every tenth round adds a data node outage.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "minutes: make soak"]
 async fn groups_lose_no_round_when_proxies_are_killed() -> Result<()> {
@@ -147,14 +149,14 @@ async fn groups_lose_no_round_when_proxies_are_killed() -> Result<()> {
     let names = ["proxy-1", "proxy-2"];
     let proxies = [cluster.proxy()?, Client::new(&cluster.member("proxy-2")?.http)];
     let ingester = cluster.ingester()?;
-    // The first round sees all series.
+    // Write before loading the rules, so that the first evaluation sees all series.
     send(&ingester).await?;
     write(dir.path(), "rules.yaml", RULES)?;
     let mut sender = tokio::spawn(keep_sending(ingester));
     eventually(LIMIT, || goes_on(&proxies[0], 0.0)).await?;
     let mut checked = 0;
     for round in 0..kills {
-        // Whoever has taken over is next.
+        // Stop the proxy that took over in the previous round.
         let (name, other) = (names[round % 2], &proxies[(round + 1) % 2]);
         let is_paused = round % 5 == 4;
         if is_paused {

@@ -1,4 +1,4 @@
-//! Files with recording and alerting rules and their tests: `tricord rules` and Debian's promtool say the same of them.
+//! Compares `tricord rules check` and `tricord rules test` with Debian's promtool.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -12,7 +12,7 @@ use rand::{Rng, SeedableRng};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
-/// What both say of a file: ours, then theirs.
+/// Runs the same command on `file` with Tricord and promtool, and returns their outputs in that order.
 fn both(what: [&str; 2], file: &Path) -> Result<[Output; 2]> {
     let [verb, thing] = what;
     let ours = Command::new(BINARY).args([thing, verb]).arg(file).output()?;
@@ -23,7 +23,8 @@ fn errors(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// The places `line:column` at the begin of error lines, without those that promtool does not know.
+/// Returns the `line:column` positions that start the error lines. Skips `0:0`, which promtool prints for an
+/// unknown position.
 fn places(errors: &str, file: &Path) -> Vec<String> {
     let name = format!("{}: ", file.display());
     let is_place = |word: &&str| {
@@ -112,7 +113,7 @@ groups:
   - {record: 'alerts:count', expr: 'count by (alertname) (ALERTS{alertstate="firing"})'}
 "#;
 
-/// A test of [`RULES`] with what it expects.
+/// Returns a unit test file for [`RULES`] with the given expectations.
 fn test_file(expected: &str) -> String {
     format!(
         r#"
@@ -184,7 +185,8 @@ fn promtool_passes_and_fails_the_same_tests() -> Result<()> {
     Ok(())
 }
 
-/// Rules of all kinds over two series, with random times.
+/// Returns recording and alerting rules with random expressions and random `for` and `keep_firing_for`
+/// durations.
 fn random_rules(rng: &mut StdRng) -> String {
     let rules = ["{record: 'up:count', expr: count(up)}", "{alert: Zero, expr: up == 0}"];
     let mut text = format!("groups:\n- name: g\n  rules:\n  - {}\n  - {}\n", rules[0], rules[1]);
@@ -202,7 +204,8 @@ fn random_rules(rng: &mut StdRng) -> String {
 fn random_input(rng: &mut StdRng) -> String {
     let mut text = "tests:\n- interval: 1m\n  input_series:\n".to_owned();
     for instance in 0..2 {
-        // Gaps stay short: Debian's promtool still knows a sample that is exactly as old as it looks back.
+        // Keep gaps short, because Debian's promtool still sees a sample that is exactly as old as the
+        // lookback delta.
         let choices =
             |at: usize| if at.is_multiple_of(3) { &["0", "1"][..] } else { &["0", "1", "_", "stale"] };
         let values: Vec<&str> =
@@ -213,8 +216,7 @@ fn random_input(rng: &mut StdRng) -> String {
     text + "  promql_expr_test:\n"
 }
 
-/// What our own run of a test wrote, as expectations for each minute: series with their values, out of the data that
-/// `--debug` shows.
+/// Converts the series that `tricord rules test --debug` prints into one expectation per minute.
 fn expectations(data: &str) -> Result<String> {
     let mut minutes: BTreeMap<u32, Vec<String>> = (0..30).map(|minute| (minute, Vec::new())).collect();
     let written = ["ALERTS", "ALERTS_FOR_STATE", "up:count", "firing:count"];
@@ -243,8 +245,8 @@ fn expectations(data: &str) -> Result<String> {
     Ok(text)
 }
 
-/// Whatever our rules make of random data, promtool's make of it too: alerts, their states and since when, and what other
-/// rules count of them.
+/// Uses Tricord's results on random data as promtool's expectations: alert states, activation times and
+/// series recorded from `ALERTS`.
 #[test]
 fn promtool_sees_the_same_alerts_in_random_data() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -266,8 +268,8 @@ fn promtool_sees_the_same_alerts_in_random_data() -> Result<()> {
     Ok(())
 }
 
-/// Files that Prometheus' own tests of promtool have, with the exit statuses that they expect there: they are newer than
-/// Debian's promtool.
+/// Files from promtool's upstream tests, with their arguments and expected exit codes. Debian's promtool is
+/// too old to run them.
 const RECORDED: [(&str, &[&str], i32); 20] = [
     ("unittest.yml", &["test"], 0),
     ("long-period.yml", &["test"], 0),
@@ -291,6 +293,7 @@ const RECORDED: [(&str, &[&str], i32); 20] = [
     ("prometheus-rules.lint.yml", &["check", "--lint-fatal"], 3),
 ];
 
+// scripts/test.sh selects this test by the prefix `promtools_own_files`.
 #[test]
 #[ignore = "needs promtool's test data; make test runs it if PROMTOOL_DIR is set"]
 fn promtools_own_files_end_as_they_should() -> Result<()> {

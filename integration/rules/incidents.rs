@@ -1,4 +1,5 @@
-//! A fault that hundreds of alerts tell of, on their way through a stock Alertmanager with the configuration that is shipped.
+//! Tests that a fault with hundreds of alerts causes only a few notifications, using a real Alertmanager with
+//! the shipped configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -33,7 +34,7 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-/// The shipped configuration with a receiver, and without long waits.
+/// Returns the shipped configuration with a webhook receiver and short group waits.
 fn configuration(url: &str) -> Result<String> {
     let mut shipped: Yaml = serde_yaml_ng::from_str(CONFIGURATION)?;
     let more = format!("webhook_configs: [{{ url: '{url}', send_resolved: false }}]");
@@ -46,7 +47,8 @@ fn configuration(url: &str) -> Result<String> {
     Ok(serde_yaml_ng::to_string(&shipped)?)
 }
 
-/// Sends traces of requests that fail at the last of these services, and so at all.
+/// Sends traces that call `services` in order. The last service fails, and the error propagates to all its
+/// callers.
 async fn fail(client: &Client, services: &[&str], traces: Range) -> Result<()> {
     let now = now_ns();
     let mut resources = Vec::new();
@@ -75,14 +77,15 @@ async fn fail(client: &Client, services: &[&str], traces: Range) -> Result<()> {
 
 type Range = std::ops::Range<u32>;
 
-/// What the Alertmanager knows of alerts of that name.
+/// Returns the alerts with this name from Alertmanager.
 async fn alerts(alertmanager: &Client, name: &str) -> Result<Vec<Value>> {
     let filter = format!("alertname=\"{name}\"");
     let answer = alertmanager.get("/api/v2/alerts", &[("filter", &filter)]).await?.success()?.json()?;
     Ok(answer.as_array().context("no list")?.clone())
 }
 
-/// Whether all alerts of the storm are there, each with its incident; answers their labels.
+/// Checks that every alert of the storm was sent after `since` and has the correct incident. Returns their
+/// label sets.
 async fn storm(alertmanager: &Client, since: Timestamp) -> Result<BTreeSet<String>> {
     let found = alerts(alertmanager, "Broken").await?;
     ensure!(found.len() == 4 * PODS, "{} alerts", found.len());
@@ -101,7 +104,8 @@ async fn storm(alertmanager: &Client, since: Timestamp) -> Result<BTreeSet<Strin
     Ok(found.iter().map(|alert| alert["labels"].to_string()).collect())
 }
 
-/// Whether the alert that always fires tells of this cause. It keeps the incident that it was sent with.
+/// Checks that the always-firing alert names `cause`, and keeps the incident label that it was first sent
+/// with.
 async fn cause_is(alertmanager: &Client, cause: &str) -> Result<()> {
     let found = alerts(alertmanager, "Watchdog").await?;
     let [alert] = found.as_slice() else { anyhow::bail!("{found:?}") };
@@ -129,7 +133,7 @@ async fn a_storm_is_a_few_notices_and_one_names_the_cause() -> Result<()> {
     ];
     let mut tricord = Single::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client();
-    // It has no calls yet when this fires.
+    // The watchdog fires before any traces exist for its service.
     eventually(LIMIT, || async {
         ensure!(alerts(alertmanager, "Watchdog").await?.len() == 1, "it does not fire");
         Ok(())
@@ -156,7 +160,7 @@ async fn a_storm_is_a_few_notices_and_one_names_the_cause() -> Result<()> {
         Ok(())
     })
     .await?;
-    // What helps goes out as soon as it is found.
+    // Enrichment annotations are sent as soon as they are available.
     eventually(LIMIT, || async {
         let found = alerts(alertmanager, "Broken").await?;
         let of = |service| found.iter().find(|alert| alert["labels"]["service_name"] == service);
@@ -164,7 +168,7 @@ async fn a_storm_is_a_few_notices_and_one_names_the_cause() -> Result<()> {
         ensure!(annotations["log_lines"] == "error: no money" && annotations["owner"] == "Bank team");
         let trace = text(&annotations["trace_url"]);
         ensure!(trace.starts_with("http://tricord.example/api/v1/traces/"), "{annotations}");
-        // What the rule says stays.
+        // Enrichment does not overwrite an annotation that the rule sets.
         ensure!(of("web").context("no alert")?["annotations"]["owner"] == "Web team");
         Ok(())
     })
@@ -172,7 +176,7 @@ async fn a_storm_is_a_few_notices_and_one_names_the_cause() -> Result<()> {
     let notices = receiver.incidents();
     ensure!(notices.len() <= 5, "{} notices: {notices:?}", notices.len());
 
-    // What is known later changes no labels, also not when another process goes on.
+    // A new cause does not change the labels, even after a restart.
     fail(&client, &["web", "shop", "bank", "store"], 100..180).await?;
     eventually(LIMIT, || cause_is(alertmanager, "store")).await?;
     tricord.kill().await?;

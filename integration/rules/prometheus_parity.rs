@@ -1,4 +1,4 @@
-//! Debian's Prometheus evaluates the same file, and tells the same of it.
+//! Compares the rules API with Debian's Prometheus, which evaluates the same rule file.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ groups:
     expr: label_replace(vector(1), "alertname", "a", "", "") or label_replace(vector(1), "alertname", "b", "", "")
 "#;
 
-/// What an answer says apart from times.
+/// Removes timestamps, durations and error messages from a response.
 fn timeless(value: &mut Value) {
     match value {
         Value::Object(fields) => {

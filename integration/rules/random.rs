@@ -1,5 +1,6 @@
-//! Random rules over data that changes in phases: Debian's Prometheus evaluates the same file over the same samples, and a stock
-//! Alertmanager behind each of the two gets and tells the same.
+//! Differential test of the ruler. Tricord and Debian's Prometheus evaluate the same random rules over data
+//! that changes in phases, and each notifies its own real Alertmanager. Rule states, recorded series and
+//! notifications must match.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -20,7 +21,7 @@ use super::{BINARY, LIMIT, write};
 const GROUPS: usize = 6;
 const PODS: usize = 6;
 const PHASES: usize = 6;
-/// Longer than any alert waits or lingers.
+/// Returns the current phase once it has lasted longer than any `for` or `keep_firing_for` duration.
 const SETTLED: &str = "min_over_time(phase[7s])";
 const WRITE_EVERY: Duration = Duration::from_millis(500);
 
@@ -28,7 +29,7 @@ fn pick<'a>(rng: &mut StdRng, all: &[&'a str]) -> &'a str {
     all[rng.random_range(0..all.len())]
 }
 
-/// A group whose rules read the samples, and what the rules before them wrote.
+/// Returns a group whose rules read the `load` series or the output of earlier rules.
 fn group(rng: &mut StdRng, at: usize) -> String {
     let mut text = format!("- name: g{at}\n  interval: 1s\n  rules:\n");
     let mut recorded = vec!["load".to_owned()];
@@ -68,12 +69,12 @@ fn group(rng: &mut StdRng, at: usize) -> String {
     text
 }
 
-/// The values of a phase; none for a series that has ended.
+/// Returns each pod's value for one phase. `None` marks the series as stale.
 fn values(rng: &mut StdRng) -> Vec<Option<f64>> {
     (0..PODS).map(|_| rng.random_bool(0.8).then(|| f64::from(rng.random_range(0..5)))).collect()
 }
 
-/// Writes the same samples to all, over and over.
+/// Writes the same samples to both servers at every `WRITE_INTERVAL`.
 async fn keep_writing(clients: [Client; 2], phase: usize, values: Vec<Option<f64>>) -> Result<()> {
     let mut turn = tokio::time::interval(WRITE_EVERY);
     loop {
@@ -91,7 +92,7 @@ async fn keep_writing(clients: [Client; 2], phase: usize, values: Vec<Option<f64
     }
 }
 
-/// What an answer says apart from times and the wording of errors, each list in order.
+/// Removes timestamps, paths and error messages from a response, and sorts its arrays.
 fn comparable(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -100,7 +101,7 @@ fn comparable(value: &mut Value) {
             {
                 fields.remove(field);
             }
-            // Prometheus 2 leaves out labels where a rule has none, and 3 does not.
+            // Prometheus 2 omits empty label sets, but Prometheus 3 includes them.
             fields.retain(|_, field| field.as_object().is_none_or(|inner| !inner.is_empty()));
             fields.values_mut().for_each(comparable);
         }
@@ -112,7 +113,7 @@ fn comparable(value: &mut Value) {
     }
 }
 
-/// Rules with their alerts, what they recorded, and the alerts that the Alertmanager knows.
+/// Returns the rules with their alerts, the recorded series, and the active alerts in Alertmanager.
 async fn state(client: &Client, alertmanager: &Client) -> Result<[Value; 3]> {
     let mut rules = client.get("/api/v1/rules", &[]).await?.success()?.json()?;
     let mut recorded = client.query(r#"{__name__=~"g.+:r.+"}"#, None).await?;
@@ -160,7 +161,7 @@ async fn random_rules_tell_alertmanagers_what_prometheus_tells_them() -> Result<
         let config = format!("route: {route}\nreceivers: [{{ name: all, {hooks} }}]\n");
         alertmanagers.push(Stock::start(dir.path(), &config)?);
     }
-    // A request's samples lie on several shards, and are not there at one moment.
+    // The query offset is needed because the samples of one request reach their shards at different times.
     let flags = [
         format!("--rule-files={}", rules.display()),
         format!("--alertmanager=http://{}", alertmanagers[0].address),
@@ -174,7 +175,8 @@ async fn random_rules_tell_alertmanagers_what_prometheus_tells_them() -> Result<
     let ours = tricord.client();
     eventually(LIMIT, || async { theirs.get("/-/ready", &[]).await?.success() }).await?;
     for phase in 0..=PHASES {
-        // They start at different times: what fires without any data has to fire in both before there is some.
+        // The servers start at different times. The first phases have no data, so that alerts on absent
+        // series fire in both.
         let values = if phase < 2 { vec![None; PODS] } else { values(rng) };
         let clients = [ours.clone(), theirs.clone()];
         let writing = tokio::spawn(keep_writing(clients, phase, values.clone()));
@@ -197,7 +199,7 @@ async fn random_rules_tell_alertmanagers_what_prometheus_tells_them() -> Result<
         writing.abort();
         settled.with_context(|| format!("seed {seed}, phase {phase}, {values:?}\n{groups}"))?;
     }
-    // Whoever is notified hears of the same alerts, that they fire and that they have ended.
+    // Both receivers must have been notified of the same firing and resolved alerts.
     eventually(LIMIT, || async {
         let [ours, theirs] = [receivers[0].told(), receivers[1].told()];
         let differ: BTreeSet<_> = ours.symmetric_difference(&theirs).collect();

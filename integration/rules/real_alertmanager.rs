@@ -1,4 +1,4 @@
-//! A stock Alertmanager, and somebody whom it notifies.
+//! Runs a real Alertmanager process, and a webhook receiver for its notifications.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -13,7 +13,7 @@ use tricord_testkit::{Client, Process, free_ports};
 
 use super::write;
 
-/// Somebody who is notified.
+/// An HTTP server that records Alertmanager's webhook notifications.
 pub(super) struct Receiver {
     pub(super) url: String,
     got: Arc<Mutex<Vec<Value>>>,
@@ -30,14 +30,14 @@ impl Receiver {
         Ok(Self { url, got })
     }
 
-    /// The incidents of all notices so far.
+    /// Returns the `incident` group label of each notification received so far.
     pub(super) fn incidents(&self) -> Vec<String> {
         let incident =
             |notice: &Value| notice["groupLabels"]["incident"].as_str().unwrap_or_default().to_owned();
         self.got.lock().iter().map(incident).collect()
     }
 
-    /// The alerts that notices have told of so far, each with whether it fired or had ended.
+    /// Returns the status (firing or resolved) and labels of each alert received so far.
     pub(super) fn told(&self) -> BTreeSet<String> {
         let got = self.got.lock();
         let alerts = got.iter().flat_map(|notice| notice["alerts"].as_array().into_iter().flatten());
@@ -54,7 +54,7 @@ pub(super) struct Stock {
 }
 
 impl Stock {
-    /// Starts one with its files in a folder.
+    /// Starts an Alertmanager that keeps its files in `dir`.
     pub(super) fn start(dir: &Path, configuration: &str) -> Result<Self> {
         let config = write(dir, "alertmanager.yaml", configuration)?;
         let [port] = free_ports::<1>()?;

@@ -1,4 +1,4 @@
-//! Tenants belong to those who come in: nobody reads, writes or manages for another one, whichever way he asks.
+//! Tests that no route lets a user or token read, write or administer another tenant.
 
 use std::fs;
 use std::process::Command;
@@ -8,9 +8,9 @@ use reqwest::Method;
 use tricord_testkit::Single;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-/// `secret`, by bcrypt.
+/// The bcrypt hash of the password `secret`.
 pub(crate) const HASH: &str = "$2b$04$J3x4u.LTFnDuvPQ8dLNhS.DB5ktliRcfoovAeupe0T5dKhIr2PzTW";
-/// Of the token `abc`.
+/// The SHA-256 hash of the token `abc`.
 pub(crate) const TOKEN: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
 
 const ACCESS: &str = "\
@@ -22,7 +22,7 @@ tokens:
   ci: {sha256: [TOKEN], tenants: [shop], rights: [write]}
 ";
 
-/// All that can be read of a tenant.
+/// Routes that read a tenant's data.
 const READ: &[&str] = &[
     "/api/v1/query?query=orders",
     "/api/v1/query_range?query=orders&start=0&end=1&step=1",
@@ -69,7 +69,7 @@ const READ: &[&str] = &[
     "/jaeger/api/dependencies?endTs=1",
     "/jaeger/api/v3/services",
 ];
-/// All that changes something of a tenant.
+/// Routes that modify a tenant's data or rules.
 const CHANGED: &[&str] = &[
     "/api/v1/write",
     "/api/v1/import/prometheus",
@@ -93,7 +93,7 @@ const CHANGED: &[&str] = &[
     "/loki/api/v1/rules/orders",
     "/api/prom/rules/orders",
 ];
-/// What tells of all tenants.
+/// Routes that expose information about all tenants.
 const CLUSTER: &[&str] = &["/metrics", "/ui/cluster", "/api/v1/status/cluster"];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -129,7 +129,7 @@ async fn nobody_comes_to_the_data_of_others() -> Result<()> {
         let (status, text) = ask(Method::POST, who, tenant, import, body).await?;
         ensure!(status < 300, "{who}: {status} {text}");
     }
-    // Each sees his own tenant without naming it.
+    // A user with exactly one tenant needs no tenant header.
     for (who, expected) in [("shop", "\"7\""), ("pay", "\"8\"")] {
         let (_, text) = ask(Method::GET, who, None, "/api/v1/query?query=orders", "").await?;
         ensure!(text.contains(expected), "{who}: {text}");
@@ -161,13 +161,13 @@ async fn nobody_comes_to_the_data_of_others() -> Result<()> {
     let (_, text) = ask(Method::GET, "all", Some("shop"), "/api/v1/query?query=orders", "").await?;
     ensure!(text.contains("\"7\""), "somebody has changed it: {text}");
 
-    // No method is a way around.
+    // An `OPTIONS` request does not bypass authentication.
     let grpc = "/jaeger.storage.v2.TraceReader/GetServices";
     let options = http.request(Method::OPTIONS, format!("http://{}{grpc}", tricord.http()));
     let options = options.header("Access-Control-Request-Method", "POST").header("X-Scope-OrgID", "pay");
     ensure!(options.send().await?.status() == 401, "a service answers nobody");
 
-    // What is withdrawn holds no longer.
+    // A token stops working after it is removed from the file.
     fs::write(&access, ACCESS.replace("TOKEN", &TOKEN.replace('a', "b")))?;
     let withdrawn = async || {
         let (status, _) = ask(Method::POST, "ci", None, import, "orders 9").await?;
@@ -177,7 +177,7 @@ async fn nobody_comes_to_the_data_of_others() -> Result<()> {
     tricord_testkit::eventually(std::time::Duration::from_secs(60), withdrawn).await.context("the token")
 }
 
-/// What the check of both files says of those whom only one of them names.
+/// `check-web-config` warns about users that appear in only one of the web configuration and the access file.
 #[test]
 fn the_check_finds_users_of_one_file_alone() -> Result<()> {
     let dir = tempfile::tempdir()?;

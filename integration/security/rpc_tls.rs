@@ -1,4 +1,5 @@
-//! Certificates between the processes of a cluster: put in one process after another, while all goes on.
+//! Tests of mutual TLS for internal RPC: enabling it with a rolling restart, and authorizing calls by
+//! certificate role.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,7 +23,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Where a role listens: for users, or for the others.
+    /// Returns the HTTP or RPC address of the role at this index in `ROLES`.
     fn address(&self, role: usize, is_rpc: bool) -> String {
         format!("127.0.0.1:{}", self.port + 2 * role as u16 + u16::from(is_rpc))
     }
@@ -47,14 +48,14 @@ impl Cluster {
         Process::start(ROLES[role], Path::new(BINARY), &args, &self.dir.join(format!("{}.log", ROLES[role])))
     }
 
-    /// Asks metadata from the command line.
+    /// Runs a `tricord cluster` command and returns whether it succeeded.
     fn ask(&self, arguments: &[&str], flags: &[String]) -> Result<bool> {
         let mut command = Command::new(BINARY);
         command.arg("cluster").args(arguments).args(["--metadata", &self.address(0, true)]).args(flags);
         Ok(command.output()?.status.success())
     }
 
-    /// Writes a value, and reads it again.
+    /// Writes a value and waits until a query returns it.
     async fn works(&self, value: u32) -> Result<()> {
         let (ingester, proxy) = (self.client(2), self.client(3));
         let sample = format!("kept {value}\n");
@@ -94,7 +95,7 @@ async fn a_cluster_gets_certificates_without_a_stop() -> Result<()> {
         }
     }
     cluster.works(1).await?;
-    // Those with a certificate and those without call each other meanwhile.
+    // During the rolling restart, processes with and without certificates call each other.
     for role in [1, 3, 0, 2] {
         cluster.processes[role].terminate(LIMIT).await?.context("it does not end")?;
         cluster.processes[role] = cluster.start(role, &flags)?;
@@ -109,7 +110,7 @@ async fn a_cluster_gets_certificates_without_a_stop() -> Result<()> {
     eventually(LIMIT, is_refused).await?;
     ensure!(cluster.ask(&["status"], &flags)?, "who has one does not");
     cluster.works(20).await?;
-    // Connections that begin now have to show a certificate.
+    // New connections must now present a certificate.
     for role in [3, 1] {
         cluster.processes[role].kill().await?;
         cluster.processes[role] = cluster.start(role, &flags)?;

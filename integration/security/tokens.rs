@@ -1,5 +1,6 @@
-//! Tokens that the metadata group keeps: made and withdrawn by command, known to all processes at once, and never refused while
-//! nobody can say whether they are right.
+//! Tests of OIDC tokens and of tokens stored in the metadata group. A stored token is valid in all processes
+//! as soon as it is created. While the metadata group is down, an unknown token gets a retryable error
+//! instead of 401.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::faults::tricord;
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Writes a sample, or asks for it, with a token; answers the status and the text.
+/// Sends a POST if there is a body and a GET otherwise. Returns the status and the response body.
 async fn ask(http: &str, token: &str, path: &str, body: Option<&str>) -> Result<(u16, String)> {
     let (client, url) = (tricord_testkit::http().build()?, format!("http://{http}{path}"));
     let request = match body {
@@ -45,7 +46,7 @@ async fn a_token_counts_at_once_everywhere_until_it_is_withdrawn() -> Result<()>
     ensure!(error.contains("is new"), "{error}");
     let make = ["token", "shop-sender", "--tenants", "shop", "--rights", "write"];
     let first = eventually(LIMIT, || tenant(&make)).await?.trim().to_owned();
-    // The very first request must not be refused: its sender would drop what it has.
+    // Even the first request must be accepted, because a client drops its data after a 401.
     let (status, text) = ask(&ingester, &first, IMPORT, Some("orders 7\n")).await?;
     ensure!(status < 300, "{status} {text}");
     let reader = tenant(&["token", "grafana", "--tenants", "shop,pay", "--rights", "read"]).await?;
@@ -56,7 +57,7 @@ async fn a_token_counts_at_once_everywhere_until_it_is_withdrawn() -> Result<()>
     let (status, _) = ask(&ingester, "tricord_wrong", IMPORT, Some("orders 8\n")).await?;
     ensure!(status == 401, "{status}");
 
-    // A further secret, and then the first one is withdrawn.
+    // Rotate the token: add a second secret, then revoke the first.
     let second = tenant(&["token", "shop-sender"]).await?.trim().to_owned();
     let list = async || -> Result<Value> { Ok(serde_json::from_str(&tenant(&["tokens", "--json"]).await?)?) };
     let is_used = async || {
@@ -76,7 +77,8 @@ async fn a_token_counts_at_once_everywhere_until_it_is_withdrawn() -> Result<()>
     };
     eventually(LIMIT, is_withdrawn).await?;
 
-    // While metadata is away, known tokens go on, and nobody can say that another one is wrong.
+    // While the metadata group is down, cached tokens keep working. An unknown token cannot be verified, so
+    // it gets 503.
     for member in ["metadata-1", "metadata-2", "metadata-3"] {
         cluster.kill(member).await?;
     }
@@ -124,7 +126,7 @@ async fn an_identity_providers_tokens_are_taken() -> Result<()> {
     Ok(())
 }
 
-/// An identity provider that tells its key; answers its address.
+/// Starts a mock OIDC provider that publishes `key`. Returns its issuer URL and its server task.
 async fn issuer(key: &rcgen::KeyPair) -> Result<(String, tokio::task::JoinHandle<()>)> {
     use base64::Engine as _;
     let point = key.public_key_raw();

@@ -1,4 +1,5 @@
-//! Prometheus' web configuration at the ports of users: who may come in, with real clients, while certificates change.
+//! Tests of the Prometheus web configuration file on the client ports: basic authentication, TLS and
+//! certificate reloads, with real clients.
 
 use std::fs;
 use std::path::Path;
@@ -13,19 +14,20 @@ use crate::api::otel_sdk::send_with;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
-/// `secret`, by bcrypt.
+/// The bcrypt hash of the password `secret`.
 const HASH: &str = "$2b$04$J3x4u.LTFnDuvPQ8dLNhS.DB5ktliRcfoovAeupe0T5dKhIr2PzTW";
 
-/// Writes an authority and a certificate for this machine that it has signed.
+/// Writes a CA certificate and a localhost certificate signed by it.
 pub(crate) fn write_certificate(dir: &Path) -> Result<()> {
     write_certificates(dir, &[("", None)])
 }
 
-/// Writes an authority and certificates for this machine that it has signed, each with a name of its files and a URI.
+/// Writes a CA certificate and one signed localhost certificate per identity. An identity is a file name
+/// prefix and an optional URI SAN.
 pub(crate) fn write_certificates(dir: &Path, all: &[(&str, Option<&str>)]) -> Result<()> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    // Else others would take what it signs for signed by itself.
+    // The CA needs a distinct name, or clients would treat the certificates that it signs as self-signed.
     params.distinguished_name.push(DnType::CommonName, "authority");
     let authority = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
     fs::write(dir.join("ca.pem"), authority.pem())?;
@@ -42,10 +44,10 @@ pub(crate) fn write_certificates(dir: &Path, all: &[(&str, Option<&str>)]) -> Re
     Ok(())
 }
 
-/// An HTTPS client that trusts the authority of a folder.
+/// Returns an HTTPS client that trusts only the CA in `dir`.
 pub(crate) fn https(dir: &Path) -> Result<reqwest::Client> {
     let authority = reqwest::Certificate::from_pem(&fs::read(dir.join("ca.pem"))?)?;
-    // Without this it would also keep connections that began before.
+    // Disable connection pooling, so that every request sees the server's current certificate.
     Ok(tricord_testkit::http().tls_certs_only([authority]).pool_max_idle_per_host(0).build()?)
 }
 
@@ -66,7 +68,7 @@ async fn real_clients_come_in_with_passwords_over_tls_that_changes() -> Result<(
     let answer = tricord.client().get("/api/v1/query", &[("query", "1")]).await?;
     ensure!(answer.status == 401, "{}", answer.text());
 
-    // TLS can be switched on while it runs.
+    // TLS can be enabled without a restart.
     fs::write(&file, format!("{users}tls_server_config:\n  cert_file: cert.pem\n  key_file: key.pem\n"))?;
     let (address, client) = (format!("https://{}", tricord.http()), https(dir.path())?);
     let metrics = |client: reqwest::Client| {
@@ -77,7 +79,8 @@ async fn real_clients_come_in_with_passwords_over_tls_that_changes() -> Result<(
     eventually(LIMIT, || metric(metrics(client.clone()), good)).await?;
     ensure!(tricord.client().ready().await.is_err(), "it still speaks without TLS");
 
-    // An SDK over gRPC, and one with a wrong password.
+    // Export with an OpenTelemetry SDK over gRPC, first with the correct password and then with an incorrect
+    // one.
     let (ca, grpc) =
         (dir.path().join("ca.pem").display().to_string(), format!("https://{}", tricord.otlp_grpc()));
     let sent = send_with("otel_secure.py", &[&grpc, &ca, "ann:secret", "shop"])?;
@@ -89,7 +92,7 @@ async fn real_clients_come_in_with_passwords_over_tls_that_changes() -> Result<(
     let trace = client.get(&trace).basic_auth("ann", Some("secret")).send().await?.error_for_status()?;
     ensure!(trace.bytes().await?.windows(11).any(|part| part == b"GET /secure"), "the span is not there");
 
-    // Debian's Prometheus writes, and the command line asks.
+    // Debian's Prometheus writes samples, and `tricord query` reads them.
     let _prometheus = write_by_prometheus(dir.path(), &address)?;
     let url = address.replace("https://", "https://ann:secret@");
     let ask = || async {
@@ -107,7 +110,7 @@ async fn real_clients_come_in_with_passwords_over_tls_that_changes() -> Result<(
     };
     eventually(LIMIT, ask).await?;
 
-    // A renewed certificate of a new authority is taken, a broken one is not.
+    // A renewed certificate from a new CA is loaded. An invalid key is rejected.
     write_certificate(dir.path())?;
     let renewed = https(dir.path())?;
     eventually(LIMIT, || metric(metrics(renewed.clone()), good)).await?;
@@ -120,7 +123,7 @@ async fn real_clients_come_in_with_passwords_over_tls_that_changes() -> Result<(
     Ok(())
 }
 
-/// A Prometheus that scrapes itself and writes what it gets.
+/// Starts a Prometheus that scrapes itself and remote-writes to `address`.
 fn write_by_prometheus(dir: &Path, address: &str) -> Result<Process> {
     let [port] = free_ports::<1>()?;
     let own = format!("127.0.0.1:{port}");
@@ -139,7 +142,6 @@ fn write_by_prometheus(dir: &Path, address: &str) -> Result<Process> {
     Process::start_as_given("prometheus", Path::new("prometheus"), &arguments, &dir.join("prometheus.log"))
 }
 
-/// What Prometheus' own tool takes and refuses is taken and refused here.
 #[test]
 fn promtool_agrees() -> Result<()> {
     let dir = tempfile::tempdir()?;

@@ -1,5 +1,5 @@
-//! What large answers take in memory: of clients that stop reading, and of what a limit cuts off. Large traces have a story of
-//! their own.
+//! Tests of the cost of large responses: memory held for clients that stop reading, and work saved by the
+//! `limit` parameter. Large traces are tested in `traces/large_traces.rs`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -11,21 +11,21 @@ use tricord_testkit::{Client, Single, eventually};
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A value that the process tells of itself.
+/// Returns the value of one series from `/metrics`.
 pub(crate) async fn metric(client: &Client, name: &str) -> Result<f64> {
     let text = client.get("/metrics", &[]).await?.success()?.text();
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.with_context(|| format!("no metric {name}"))?.trim().parse().context("no number")
 }
 
-/// The most memory that the process has had resident since it started, in MiB.
+/// Returns the peak resident memory of a process, in MiB.
 fn peak_mib(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("no VmHWM")?;
     Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? >> 10)
 }
 
-/// Series with one sample each.
+/// Returns `count` series with one sample each, in the text exposition format.
 fn series(count: usize) -> String {
     (0..count).map(|at| format!("many{{place=\"{at:06}\",pad=\"{}\"}} {at}\n", "x".repeat(80))).collect()
 }
@@ -35,7 +35,7 @@ async fn clients_that_stop_reading_take_a_bounded_part_of_memory() -> Result<()>
     let mut tricord = Single::builder(BINARY).flags(["--memory-limit=256MiB"]).start().await?;
     let client = tricord.client();
     client.import(&series(1_000)).await?;
-    // Some 20 MB for each: one value is in force for five minutes of seconds.
+    // Each response is about 20 MB, because the lookback repeats every sample at each of the 961 steps.
     let now_s = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
     let path = format!("/api/v1/query_range?query=many&start={now_s}&end={}&step=0.25", now_s + 240);
     let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n");
@@ -45,7 +45,7 @@ async fn clients_that_stop_reading_take_a_bounded_part_of_memory() -> Result<()>
         stream.write_all(request.as_bytes())?;
         stalled.push(stream);
     }
-    // Each has its answer, or the word that there is no room for it.
+    // Each client gets either its response or a 503 because the memory budget is exhausted.
     let (mut answered, mut refused) = (0, 0);
     for stream in &mut stalled {
         stream.set_read_timeout(Some(LIMIT))?;

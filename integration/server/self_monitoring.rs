@@ -1,5 +1,5 @@
-//! Tricord watches itself: its metrics draw a line under tenant `tricord`, a query's own trace can be opened from its line in
-//! the log, and every role's pages are there.
+//! Tests of self-monitoring: Tricord stores its own metrics, traces and logs in the tenant `tricord`, and a
+//! slow query's log line links to its trace.
 
 use std::time::Duration;
 
@@ -77,7 +77,8 @@ async fn its_log_lines_are_logs_too() -> Result<()> {
         let answer = own.get("/loki/api/v1/query_range", &[("query", query)]).await?.success()?.json()?;
         Ok(answer["data"]["result"].as_array().context("no streams")?.clone())
     };
-    // Work for the own tenant is on the terminal only; the line after it shows that it would be there by now.
+    // Queries of the tenant `tricord` are logged only to the terminal. Once the second query's line is
+    // stored, the first would be too.
     own.query(&slow(4711), None).await?;
     client.query(&slow(4712), None).await?;
     let found = || async {

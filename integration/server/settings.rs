@@ -1,4 +1,4 @@
-//! Settings and flags that people, files and manifests use go on working, and the page about them is current.
+//! Tests that released settings and flags keep working, and that `docs/configuration.md` is up to date.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,13 +7,13 @@ use std::process::{Command, Output};
 use serde_yaml_ng::Value;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-/// Nothing may ever be removed from here.
+/// Every released setting. Never remove an entry from this file.
 const RELEASED: &str = include_str!("settings/released.yaml");
-/// What it means: the same settings as they are printed today.
+/// The same settings as `tricord config` prints them in the current version.
 const PRINTED: &str = include_str!("settings/printed.yaml");
 
-/// Command lines with every flag of the first release that is not a setting, and every setting that commands of
-/// `tricord cluster` take.
+/// Command lines that cover every flag of the first release that is not a setting, and every setting that
+/// `tricord cluster` commands accept.
 const COMMANDS: [&str; 20] = [
     "--version",
     "all --parent-pid=1",
@@ -56,7 +56,7 @@ fn config(args: &[String], variables: &[(String, String)]) -> String {
     String::from_utf8(output.stdout).expect("settings are text")
 }
 
-/// Each setting of a file with the text that a flag or a variable has for it.
+/// Maps the dotted path of each setting in a file to its value in flag or environment variable syntax.
 fn flat(yaml: &str) -> BTreeMap<String, String> {
     fn walk(prefix: &str, value: &Value, settings: &mut BTreeMap<String, String>) {
         let is_section = !["retention_classes", "ingester.limits.tenants"].contains(&prefix);
@@ -98,7 +98,7 @@ fn every_released_setting_has_its_key_its_flag_and_its_variable() {
         released.iter().map(|(path, text)| (variable(path), text.clone())).collect();
     assert_eq!(config(&[], &variables), PRINTED);
 
-    // One that is the same as by default would not be missed above.
+    // Every value must differ from its default, or the checks above would not detect an ignored setting.
     let defaults = flat(&config(&[], &[]));
     let printed = flat(PRINTED);
     assert_eq!(printed.len(), released.len());
@@ -116,7 +116,7 @@ fn a_setting_is_given_by_one_of_its_names() {
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && error.contains("are the same setting"), "{error}");
 
-    // Of flags the last one counts, whatever it is called and wherever it stands.
+    // The last flag wins, regardless of which alias it uses and whether it precedes the subcommand.
     for (flags, lease) in [
         (["--querier-lease-ms=1200", "--querier-lease=1s"], "lease: 1s"),
         (["--querier-lease=1s", "--querier-lease-ms=1200"], "lease: 1200ms"),
@@ -157,7 +157,7 @@ fn every_released_flag_of_a_command_is_known() {
     }
 }
 
-/// `UPDATE_DOCS=1` writes the page.
+/// Run with `UPDATE_DOCS=1` to regenerate the page.
 #[test]
 fn the_page_of_settings_is_current() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md");

@@ -1,4 +1,5 @@
-//! One process: what was acknowledged is in the next answer, and survives both a stop and a kill.
+//! Tests of a single process: acknowledged writes are immediately queryable, and survive both a graceful stop
+//! and a kill.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -25,7 +26,7 @@ async fn keeps_what_it_acknowledged() -> Result<()> {
     tricord.restart().await?;
     assert_eq!(client.value("greetings_total", None).await?, 41.0, "after SIGTERM and a start");
 
-    // Times of their own: of two samples for one millisecond only the first would count.
+    // Use distinct timestamps, because only the first sample for a millisecond is stored.
     let start = now_ms() - 1_000;
     let series = |n: i64| RemoteSeries::new("serial", &[("writer", "a")]).at(start + n, n as f64);
     for n in 0..20 {

@@ -1,4 +1,5 @@
-//! Starting: settings from file, variables and flags, and errors that say what to do.
+//! Tests of startup: the precedence of the file, environment variables and flags, and actionable error
+//! messages.
 
 use std::process::{Command, Output};
 
@@ -58,7 +59,7 @@ fn file_then_variables_then_flags() -> Result<()> {
         assert!(printed.contains(line), "no {line:?} in\n{printed}");
     }
 
-    // What is printed is a file that gives the same again.
+    // The output is a valid configuration file that round-trips.
     let again = dir.path().join("again.yaml");
     std::fs::write(&again, &printed)?;
     let output = tricord(&["config", "--config", &again.to_string_lossy()], &[]);
@@ -81,7 +82,7 @@ fn settings_may_stand_before_the_command() -> Result<()> {
         tricord(&["--config", &file, "--retention", "9d", "config", "--retention", "7d"], &variables);
     assert_eq!(text(&before.stdout), text(&behind.stdout), "{}", text(&before.stderr));
 
-    // Whatever a command does with its settings, it finds them.
+    // Client commands also read settings that precede the subcommand.
     let metadata = ["--metadata", "127.0.0.1:1", "cluster", "status"];
     for command in [&metadata[..], &["query", "up"]] {
         let args = [&["--config", &file][..], command].concat();
@@ -173,7 +174,7 @@ fn help_teaches() {
     {
         assert!(help.contains(part), "no {part} in\n{help}");
     }
-    // A metadata member has neither.
+    // A metadata member serves neither API, so the help must name the roles that use these ports.
     let metadata = text(&tricord(&["metadata", "--help"], &[]).stdout);
     let metadata = metadata.split_whitespace().collect::<Vec<_>>().join(" ");
     for part in ["APIs of proxies", "OTLP over gRPC, to ingesters"] {
@@ -205,7 +206,7 @@ async fn a_second_start_says_what_is_taken() -> Result<()> {
     Ok(())
 }
 
-/// The disk is a small tmpfs in a mount namespace of its own, filled to the brim.
+/// Uses a small, completely full tmpfs in a private mount namespace.
 #[test]
 fn a_start_on_a_full_disk_says_so() -> Result<()> {
     let dir = tempfile::tempdir()?;

@@ -1,4 +1,5 @@
-//! Damage on a stopped node's disk: `tricord check` names it and changes nothing, and a start fences it.
+//! Tests of corruption in a stopped node's data directory. `tricord check` must report it without modifying
+//! any file, and a restart must fence the affected time range.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ fn check(dir: &Path, flags: &[&str]) -> Result<Output> {
     Ok(Command::new(BINARY).arg("check").args(flags).arg(dir).output()?)
 }
 
-/// The findings of a damaged directory.
+/// Runs `tricord check` on a directory that must be corrupt, and returns the findings.
 fn findings(dir: &Path) -> Result<Vec<Value>> {
     let output = check(dir, &["--json"])?;
     let text = String::from_utf8_lossy(&output.stdout);
@@ -31,7 +32,7 @@ fn findings(dir: &Path) -> Result<Vec<Value>> {
     Ok(report["findings"].as_array().context("findings")?.clone())
 }
 
-/// All files with their content.
+/// Returns the contents of every file under `dir`.
 fn files(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut all = BTreeMap::new();
     for entry in std::fs::read_dir(dir)? {
@@ -51,7 +52,7 @@ fn find(dir: &Path, what: &str) -> Result<PathBuf> {
     files(dir)?.keys().find(is_it).cloned().with_context(|| format!("no file {what}"))
 }
 
-/// What is in a directory, damaged elsewhere.
+/// A temporary copy of a data directory that a test can corrupt.
 struct Copied {
     dir: tempfile::TempDir,
 }
@@ -81,7 +82,8 @@ fn flip(bytes: &mut [u8]) {
     bytes[middle] ^= 0x10;
 }
 
-/// A node with samples of now and of some hours ago, stopped.
+/// Writes samples at both timestamps to a new node, checks that `tricord check` rejects the running node, and
+/// stops it.
 async fn stopped(old_ms: i64, now_ms: i64) -> Result<Single> {
     let mut tricord = Single::start(BINARY).await?;
     let client = tricord.client();
@@ -135,7 +137,7 @@ async fn damage_is_named_and_fenced() -> Result<()> {
         ensure!(files(copy.dir.path())? == before, "a check of damaged {what} writes nothing");
     }
 
-    // Of a sorted file the shard and the time are named.
+    // A finding for an SST file names the affected shard and time range.
     let mut fenced = None;
     for file in files(&dir)?.keys().filter(|path| path.extension().is_some_and(|end| end == "sst")) {
         let name = file.file_name().context("a name")?.to_string_lossy();
@@ -166,7 +168,7 @@ async fn damage_is_named_and_fenced() -> Result<()> {
     };
     let answer = ask(old_ms, &[]).await?;
     let body: Value = answer.json()?;
-    // Shards share blocks of a small file.
+    // Shards share the blocks of a small SST file, so the number of affected shards varies.
     let warning = "damaged on";
     ensure!(answer.status == 200 && body["warnings"].to_string().contains(warning), "{body}");
     let denied = ask(old_ms, &[("partial_response", "deny")]).await?;
@@ -180,7 +182,7 @@ async fn damage_is_named_and_fenced() -> Result<()> {
     ensure!(damaged.is_some_and(|count| count != "0"), "{metrics}");
     ensure!(tricord.log().contains("stored data is damaged"), "{}", tricord.log());
 
-    // An entry of the log that others follow.
+    // Corrupt a WAL entry that is followed by other entries.
     for n in 0..5 {
         client.import(&format!("more{{n=\"{n}\"}} {n}\n")).await?;
     }
@@ -188,7 +190,7 @@ async fn damage_is_named_and_fenced() -> Result<()> {
     let of_log = |found: &[Value]| found.iter().any(|one| one["place"].to_string().contains("/log/"));
     ensure!(!of_log(&findings(&dir)?), "what a kill leaves of the log is no damage");
     let copy = Copied::of(&dir)?;
-    // Behind the records are zeros that were written ahead.
+    // The records are followed by preallocated zeros.
     let written = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
     copy.change("store/log/", |bytes| {
         let end = written(bytes);

@@ -1,4 +1,5 @@
-//! Deleting series: what was acknowledged as deleted never comes back, and what was written later stays.
+//! Tests of deletes: data never reappears after its delete is acknowledged, and data written after the delete
+//! is kept.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +16,7 @@ const ENABLED: &str = "--proxy-enable-admin-api=true";
 const DELETE: &str = "/api/v1/admin/tsdb/delete_series";
 const CLEAN: &str = "/api/v1/admin/tsdb/clean_tombstones";
 
-/// Series of a name, spread over the shards, each with ten samples one second apart.
+/// Returns 30 series of one metric, spread over the shards, each with ten samples one second apart.
 fn series(name: &str, start_ms: i64) -> Vec<RemoteSeries> {
     let one = |n: usize| {
         let series = RemoteSeries::new(name, &[("writer", &n.to_string())]);
@@ -24,7 +25,6 @@ fn series(name: &str, start_ms: i64) -> Vec<RemoteSeries> {
     (0..30).map(one).collect()
 }
 
-/// How many samples of a name a query finds.
 async fn samples(client: &Client, name: &str) -> Result<usize> {
     let found = client.query(&format!("sum(count_over_time({name}[1h]))"), None).await?;
     found.first().map_or(Ok(0), |(_, count)| count.parse().with_context(|| count.clone()))
@@ -62,7 +62,7 @@ async fn one_process_keeps_deletes_when_it_is_killed() -> Result<()> {
     for (client, name) in [(&client, "one"), (&client, "two"), (&client, "three"), (&other, "one")] {
         client.remote_write(&series(name, start_ms)).await?;
     }
-    // One in memory alone, one when it is on disk, and a part of the third in both.
+    // Delete `one` from the memtable, `two` after a flush, and a part of `three` before and after the flush.
     delete(&client, &[("match[]", "one")]).await?;
     let from = ((start_ms + 2_000) as f64 / 1e3).to_string();
     let until = ((start_ms + 3_000) as f64 / 1e3).to_string();
@@ -71,7 +71,7 @@ async fn one_process_keeps_deletes_when_it_is_killed() -> Result<()> {
     delete(&client, &[("match[]", "two"), ("match[]", "nothing")]).await?;
     let from = ((start_ms + 8_000) as f64 / 1e3).to_string();
     delete(&client, &[("match[]", "three{writer=~\"1.*\"}"), ("start", &from)]).await?;
-    // Later than the delete, for times that are deleted.
+    // A write after the delete is kept, even though its timestamps are in the deleted range.
     client.remote_write(&series("two", start_ms)[..3]).await?;
 
     for round in 0..4 {
@@ -112,7 +112,7 @@ async fn three_data_nodes_keep_deletes_whoever_dies() -> Result<()> {
     delete(&proxy, &[("match[]", "before")]).await?;
     proxy.post("/api/v1/admin/flush", &[], "").await?.success()?;
 
-    // One after the other is away while something is deleted, and then leads again.
+    // Each data node in turn misses a delete while it is down, then restarts.
     for (round, node) in ["querier-1", "querier-2", "querier-3"].into_iter().enumerate() {
         cluster.kill(node).await?;
         let selector = format!("meanwhile{{writer=~\"{round}.*\"}}");
@@ -124,7 +124,8 @@ async fn three_data_nodes_keep_deletes_whoever_dies() -> Result<()> {
     let left = 300 - 10 * (0..30).filter(|n: &usize| n.to_string().starts_with(['0', '1', '2'])).count();
     eventually(LIMIT, || kept(&proxy, left)).await?;
 
-    // Two of three are away: the shards that cannot acknowledge are named, and nothing is half said.
+    // With two of three data nodes down, the delete fails with an error that names the shards, and the data
+    // is unchanged.
     cluster.kill("querier-1").await?;
     cluster.kill("querier-2").await?;
     let refused = proxy.post_form(DELETE, &[("match[]", "kept"), ("start", "1"), ("end", "2")]).await?;
@@ -150,11 +151,12 @@ async fn delete_from(proxy: &Client, selector: &str) -> Result<()> {
     delete(proxy, &[("match[]", selector)]).await
 }
 
-/// Whether all is there that was not deleted, and nothing else.
+/// Checks that the deleted samples are gone and all others exist. `remaining` is the sample count of the
+/// partly deleted metric.
 async fn kept(proxy: &Client, meanwhile: usize) -> Result<()> {
     let whole = [("query", "count(kept)"), ("partial_response", "deny")];
     proxy.post_form("/api/v1/query", &whole).await?.success()?;
-    // Several times, as each replica may answer.
+    // Repeat, because any replica may serve a query.
     for _ in 0..6 {
         let found = [
             samples(proxy, "before").await?,

@@ -1,5 +1,6 @@
-//! What released builds have stored opens and is answered as it was. Each `format-N.tar.gz` here is the data directory of a
-//! build that wrote that format, with the answers that the build gave.
+//! Tests that the data directories of released versions still open and return the same query results. Each
+//! `released/format-N.tar.gz` contains a data directory in format N and the results that the released version
+//! returned.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -23,7 +24,7 @@ fn tar(args: &[&str], archive: &Path, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// One that keeps data for ever, as the archives grow old.
+/// Starts a process with a retention of 100 years, so that the archived data does not expire.
 async fn start(binary: &str, config: &Path) -> Result<Single> {
     settings(config, "36500d", "36500d")?;
     Single::builder(binary)
@@ -48,13 +49,13 @@ async fn data_of_released_builds_is_answered_as_it_was() -> Result<()> {
         let stored: Value = serde_json::from_slice(&std::fs::read(single.data_dir().join("answers.json"))?)?;
         let at_ms = stored["at_ms"].as_i64().context("at_ms")?;
         let data = Data { at_ms, has_logs: stored["has_logs"] == true };
-        // Released builds returned no status for a span that was sent without one.
+        // Released versions returned no status for a span that was sent without one.
         let answers =
             stored["answers"].to_string().replace(r#""status":null"#, r#""status":{"code":0,"message":""}"#);
         let answers: Vec<(String, Value)> = serde_json::from_str(&answers)?;
         let name = archive.display().to_string();
         data.check(&single.client(), &answers).await.with_context(|| name.clone())?;
-        // Merging rewrites what was stored.
+        // Compaction rewrites the data in the current format.
         single.client().post("/api/v1/admin/merge", &[], "").await?.success()?;
         data.check(&single.client(), &answers).await.with_context(|| format!("{name}, merged"))?;
         count += 1;
@@ -63,7 +64,8 @@ async fn data_of_released_builds_is_answered_as_it_was() -> Result<()> {
     Ok(())
 }
 
-/// Makes an archive with a released build: `RELEASED_BINARY=… RELEASED_FORMAT=… cargo test … write_an_archive -- --ignored`.
+/// Creates the archive of a released version: `RELEASED_BINARY=… RELEASED_FORMAT=… cargo test …
+/// write_an_archive -- --ignored`.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "only for a build that is about to be released, whose format has none yet"]
 async fn write_an_archive() -> Result<()> {

@@ -1,5 +1,6 @@
-//! Retention classes: tenants keep data for different times, may change their class, and no class goes while it has data.
-//! Rules for log records: what is past is not seen, and leaves the disk.
+//! Tests of retention classes and log retention rules. Tenants have different retention periods and can
+//! change their class, and a class cannot be removed while it has data. Expired log records are hidden from
+//! queries and later removed from disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,7 +16,7 @@ use crate::metrics::prometheus_api::metric;
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const DAY_MS: i64 = 86_400_000;
 
-/// Settings with the times that two classes keep data, and the class of the tenant `archive`.
+/// Writes a configuration file with the given retention classes and the class of the tenant `archive`.
 fn settings(file: &Path, classes: &str, archive: &str) -> Result<()> {
     let text = format!(
         "retention: 30d\nretention_classes: {classes}\ningester:\n  limits:\n    named:\n      retention_class: short\n    \
@@ -31,7 +32,7 @@ async fn write(client: &Client, days_ago: &[i64]) -> Result<()> {
     client.remote_write(&[days_ago.iter().fold(series, at)]).await
 }
 
-/// How many samples a tenant sees.
+/// Returns the number of samples that the client's tenant can query.
 async fn seen(client: &Client) -> Result<f64> {
     let found = client.query("count_over_time(kept[500d])", None).await?;
     Ok(found.first().map_or(0.0, |(_, count)| count.parse().unwrap_or(f64::NAN)))
@@ -67,7 +68,7 @@ async fn tenants_keep_data_as_long_as_their_class_says() -> Result<()> {
         ensure!(class_metric(&default, &name).await? == windows, "{name}");
     }
 
-    // In another class a tenant sees no further than that, and what it has stays where it is.
+    // Moving a tenant to a shorter class hides its older data, but does not delete it.
     settings(&file, "{short: 3d, long: 400d}", "short")?;
     tricord.terminate().await?;
     tricord.restart().await?;
@@ -77,7 +78,7 @@ async fn tenants_keep_data_as_long_as_their_class_says() -> Result<()> {
     tricord.restart().await?;
     check([3.0, 2.0, 2.0]).await?;
 
-    // What is past is dropped, in its class alone.
+    // Expired windows are dropped only in their own class.
     settings(&file, "{short: 5m, long: 400d}", "long")?;
     tricord.terminate().await?;
     tricord.restart().await?;
@@ -90,7 +91,7 @@ async fn tenants_keep_data_as_long_as_their_class_says() -> Result<()> {
     check([3.0, 2.0, 0.0]).await?;
     ensure!(metric(&default, "tricord_querier_class_samples").await? == 5.0);
 
-    // A class that has data cannot be left out; one whose data is past can.
+    // The node does not start if the settings omit a class that still has data.
     tricord.terminate().await?;
     settings(&file, "{short: 5m}", "short")?;
     let error = format!("{:#}", tricord.restart().await.expect_err("a class is missing"));
@@ -100,7 +101,7 @@ async fn tenants_keep_data_as_long_as_their_class_says() -> Result<()> {
     check([1.0, 2.0, 0.0]).await
 }
 
-/// A line of `/metrics`, by its name with labels.
+/// Returns the value of a series in `/metrics`, given its name with labels, or 0 if it is absent.
 async fn class_metric(client: &Client, name: &str) -> Result<f64> {
     let text = client.get("/metrics", &[]).await?.success()?.text();
     let line = text.lines().find_map(|line| line.strip_prefix(name));
@@ -139,7 +140,7 @@ async fn log_records_go_as_soon_as_a_rule_says() -> Result<()> {
         lines(&client).await? == "access debug 5, access info 1 4 9, shop debug 1 4 9, shop info 1 4 9 20"
     );
 
-    // In memory and on disk, before and after they have left it.
+    // Expired records are hidden before and after a flush, and after they are removed from disk.
     std::fs::write(&file, format!("retention: 30d\n{rules}"))?;
     tricord.terminate().await?;
     tricord.restart().await?;
@@ -158,7 +159,7 @@ async fn log_records_go_as_soon_as_a_rule_says() -> Result<()> {
     Ok(())
 }
 
-/// How many days old the lines of each app and level are.
+/// Lists the ages in days of the visible log lines, grouped by app and level.
 async fn lines(client: &Client) -> Result<String> {
     let start = ((now_ms() - 29 * DAY_MS) / 1_000).to_string();
     let query = [("query", "{app=~\".+\"}"), ("start", &start), ("limit", "100")];

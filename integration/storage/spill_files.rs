@@ -1,4 +1,4 @@
-//! Recent samples that lie in scratch files are answered like all others, also after a crash.
+//! Tests that recent samples that were spilled to scratch files can be queried, also after a crash.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -14,12 +14,13 @@ const LIMIT: Duration = Duration::from_secs(60);
 const WINDOW_MS: i64 = 30 * 60_000;
 const SERIES: i64 = 500;
 
-/// Without a pattern: it takes eight bytes.
+/// Returns a value that does not compress, so each sample takes eight bytes.
 fn value(series: i64, sample: i64) -> f64 {
     (series as f64 + sample as f64 * 0.7).sin()
 }
 
-/// Writes to the series of one target, which lie in one shard, a sample each millisecond.
+/// Writes one sample per millisecond to each series. The series belong to one target, so they are all in one
+/// shard.
 async fn write(client: &Client, start_ms: i64, samples: Range<i64>) -> Result<()> {
     let one = |n: i64| {
         let series = RemoteSeries::new("noise", &[("job", "a"), ("instance", "b"), ("n", &n.to_string())]);

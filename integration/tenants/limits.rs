@@ -1,4 +1,5 @@
-//! Limits that the metadata group keeps for single tenants: ingesters follow them, also while metadata is away.
+//! Tests of per-tenant limits, which the metadata group stores. Ingesters keep enforcing them while the
+//! metadata group is down.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::faults::tricord;
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A series with four labels, its name included.
+/// Writes a series with four labels, including its name.
 async fn write(client: &Client, serial: u32) -> Result<()> {
     client.import(&format!("limited{{a=\"1\",b=\"2\",c=\"3\"}} {serial}\n")).await
 }
@@ -49,7 +50,8 @@ async fn a_tenants_limits_are_kept_by_metadata() -> Result<()> {
         ensure!(error.contains(text), "{error}");
     }
 
-    // The whole metadata group dies, and is there again: ingesters keep what they know, metadata what it was told.
+    // Kill and restart the entire metadata group. Ingesters keep their cached limits, and the group recovers
+    // the stored ones.
     let members = ["metadata-1", "metadata-2", "metadata-3"];
     for member in members {
         cluster.kill(member).await?;
@@ -103,7 +105,7 @@ async fn known_series_go_on_when_new_ones_are_too_many() -> Result<()> {
     };
     eventually(LIMIT, || async { shop.import(&series(0, 100, 1)).await }).await?;
     eventually(LIMIT, || async { tenant(&["limits", "shop", "--max-series", "120"]).await }).await?;
-    // What the shards have is known with the first answers.
+    // The ingester learns the series counts of the shards from its first write responses.
     let is_full = async || {
         let error = shop.import(&series(0, 300, 2)).await.err().context("it takes them all")?.to_string();
         ensure!(error.contains("limit of 120 series in use") && error.contains("--max-series"), "{error}");

@@ -1,4 +1,4 @@
-//! `X-Scope-OrgID: a|b`: whoever reads several tenants at once sees the data of each and of no other, by every API.
+//! Tests that every API returns the data of exactly the tenants listed in `X-Scope-OrgID: a|b`.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -8,14 +8,14 @@ use tricord_testkit::remote_read::{ReadQuery, SAMPLES, remote_read_body, samples
 use tricord_testkit::{Client, Single};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-/// A trace that all tenants have spans of.
+/// Every tenant has a span in this trace.
 const TRACE: &str = "5b8efff798038103d269b633813fc60c";
 const JSON: &[(&str, &str)] = &[("Content-Type", "application/json")];
-/// What selects series and streams below.
 const SERIES: &str = "orders";
 const STREAMS: &str = "{app=\"x\"}";
 
-/// Paths with parameters whose answers name the tenants that data is of.
+/// Requests whose responses contain the marker of each tenant that contributed data. The marker of tenant `a`
+/// is `of-a`.
 const TELLING: &[(&str, &[(&str, &str)])] = &[
     ("/api/v1/query", &[("query", SERIES)]),
     ("/api/v1/query", &[("query", "sum by (who) (orders)")]),
@@ -41,7 +41,7 @@ const TELLING: &[(&str, &[(&str, &str)])] = &[
     ("/jaeger/api/v3/services", &[]),
 ];
 
-/// The others, which must answer.
+/// Requests that only have to succeed without exposing another tenant's data.
 const ANSWERING: &[(&str, &[(&str, &str)])] = &[
     ("/api/v1/labels", &[]),
     ("/api/v1/metadata", &[]),
@@ -65,7 +65,7 @@ const ANSWERING: &[(&str, &[(&str, &str)])] = &[
     ("/api/v1/traces/5b8efff798038103d269b633813fc60c/analysis", &[]),
 ];
 
-/// Writes a sample, a line and a span that name their tenant.
+/// Writes a sample, a log line and a span that contain the tenant's marker.
 async fn write(client: &Client, tenant: &str, value: u32) -> Result<()> {
     let (client, who) = (client.clone().tenant(tenant), format!("of-{tenant}"));
     client.import(&format!("orders{{who=\"{who}\"}} {value}\n")).await?;
@@ -83,7 +83,7 @@ async fn write(client: &Client, tenant: &str, value: u32) -> Result<()> {
     client.post("/v1/traces", JSON, body).await?.success().map(|_| ())
 }
 
-/// Which tenants' data an answer tells of.
+/// Returns the tenant markers that appear in a response.
 fn told(text: &str) -> Vec<&'static str> {
     ["of-a", "of-b", "of-c"].into_iter().filter(|who| text.contains(who)).collect()
 }

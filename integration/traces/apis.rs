@@ -1,4 +1,4 @@
-//! Traces by the APIs of Jaeger, Tempo and Zipkin, where their clients differ from what the documentation says.
+//! Tests of the Jaeger, Tempo and Zipkin APIs, especially where real clients deviate from the documentation.
 
 use std::io::Write as _;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,7 +11,7 @@ use tricord_testkit::{Client, Single};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 pub(crate) const ID: &str = "5b8efff798038103d269b633813fc60c";
-/// The labels of a pod, as the Collector makes attributes of them.
+/// The attribute key that the OpenTelemetry Collector derives from a pod label.
 const LABEL: &str = "k8s.pod.label.app.kubernetes.io/name";
 
 pub(crate) fn now_ns() -> u64 {
@@ -22,7 +22,7 @@ fn text(key: &str, value: &str) -> Value {
     json!({ "key": key, "value": { "stringValue": value } })
 }
 
-/// A root span and one whose parent has not come.
+/// Writes a trace with a root span and an orphan span, whose parent is missing.
 pub(crate) async fn write(client: &Client, at_ns: u64) -> Result<()> {
     let span = |id: &str, parent: &str, name: &str, more: Value| {
         let mut span = json!({
@@ -66,7 +66,8 @@ async fn jaeger() -> Result<()> {
     let at_ns = now_ns();
     write(&client, at_ns).await?;
 
-    // Grafana sends the range of a trace in milliseconds; and a range is a hint.
+    // Grafana sends the time range of a trace lookup in milliseconds. The range is only a hint and never
+    // hides the trace.
     let (start, end) = ((at_ns / 1_000_000 - 60_000).to_string(), (at_ns / 1_000_000 + 60_000).to_string());
     let path = format!("/jaeger/api/traces/{ID}");
     for range in [[("start", start.as_str()), ("end", end.as_str())], [("start", "1"), ("end", "2")]] {
@@ -74,7 +75,7 @@ async fn jaeger() -> Result<()> {
         ensure!(trace["data"][0]["spans"].as_array().map(Vec::len) == Some(2), "{trace}");
     }
 
-    // Tags are texts, whatever the attribute is.
+    // Tag values are strings, regardless of the attribute's type.
     for (tags, found) in [
         (json!({ "http.status_code": "503" }), 1),
         (json!({ "http.status_code": 503, "retried": "true", "ratio": "2.0" }), 1),
@@ -118,7 +119,7 @@ async fn analysis() -> Result<()> {
     Ok(())
 }
 
-/// What `tricord query` prints for a query, which must succeed.
+/// Runs `tricord query`, which must succeed, and returns its output.
 async fn printed(tricord: &Single, arguments: &[&str]) -> Result<String> {
     let mut command = tokio::process::Command::new(BINARY);
     let output = command.args(["query", "--url", tricord.http()]).args(arguments).output().await?;
@@ -137,7 +138,7 @@ async fn at_the_command_line() -> Result<()> {
     ensure!(lines[1] == "      2ms  shop/cart: SELECT  status=error", "{found}");
     let found = printed(&tricord, &["{} | count_over_time() by(name)"]).await?;
     ensure!(found.contains("{name=\"SELECT\"}  1"), "{found}");
-    // Anything may be read here; to be sure, it can be said.
+    // This query is valid in several languages, so it needs `--language` to be parsed as TraceQL.
     let found = printed(&tricord, &["{name=\"SELECT\"}"]).await?;
     ensure!(found == "nothing\n", "{found}");
     let found = printed(&tricord, &["--language", "traceql", "--json", "{name=\"SELECT\"}"]).await?;
@@ -149,7 +150,6 @@ async fn at_the_command_line() -> Result<()> {
     Ok(())
 }
 
-/// What the current UI calls.
 #[tokio::test(flavor = "multi_thread")]
 async fn version_3_of_jaeger() -> Result<()> {
     let tricord = Single::start(BINARY).await?;
@@ -167,7 +167,7 @@ async fn version_3_of_jaeger() -> Result<()> {
         json!({ "name": "SELECT", "spanKind": "internal" }),
     ];
     ensure!(operations == json!({ "operations": expected }), "{operations}");
-    // Of any service, within a range as the UI writes it.
+    // Search all services, with the time range in the UI's format.
     let range = [
         ("query.startTimeMin", "2026-01-01T00:00:00.000Z"),
         ("query.startTimeMax", "2126-01-01T00:00:00.000Z"),
@@ -241,7 +241,7 @@ async fn tempo() -> Result<()> {
     Ok(())
 }
 
-/// A trace that began in another window, of which a part was sent again after the first was written out.
+/// The trace spans several windows, and one of its spans is resent after a flush.
 #[tokio::test(flavor = "multi_thread")]
 async fn spans_count_once_wherever_their_traces_lie() -> Result<()> {
     const MINUTE_NS: u64 = 60_000_000_000;
@@ -253,7 +253,8 @@ async fn spans_count_once_wherever_their_traces_lie() -> Result<()> {
             "name": "work", "startTimeUnixNano": start_ns.to_string(), "endTimeUnixNano": now_ns.to_string(),
         })
     };
-    // Two windows lie between the first and the last one, wherever these begin.
+    // The spans start 89 minutes apart, so at least one other window is between theirs, regardless of
+    // alignment.
     let [early, late] = [span(1, now_ns - 90 * MINUTE_NS), span(2, now_ns - MINUTE_NS)];
     for spans in [json!([early, late]), json!([late]), json!([span(3, now_ns - MINUTE_NS)])] {
         let body = json!({ "resourceSpans": [{ "scopeSpans": [{ "spans": spans }] }] }).to_string();
@@ -271,7 +272,7 @@ async fn spans_count_once_wherever_their_traces_lie() -> Result<()> {
     Ok(())
 }
 
-/// Spans as Zipkin's tracers send them, where both halves of a call may have one id.
+/// Zipkin tracers may use the same span ID for the client and server side of a call.
 #[tokio::test(flavor = "multi_thread")]
 async fn zipkin() -> Result<()> {
     let tricord = Single::start(BINARY).await?;
@@ -319,7 +320,7 @@ async fn zipkin() -> Result<()> {
         (format!("{of_stock} > {{ span.peer.service = \"mysql\" && statusMessage = \"deadlock\" }}"), 1),
         ("{ rootServiceName = \"shop\" && duration = 2ms } | count() = 4".to_owned(), 1),
         ("{ span.error != nil }".to_owned(), 0),
-        // Of two spans with one id, the client is the parent of the server.
+        // If two spans share an ID, the client span is the parent of the server span.
         (
             "{ parent.service.name = \"shop\" && resource.service.name = \"stock\" } | count() = 1"
                 .to_owned(),

@@ -1,4 +1,4 @@
-//! Structured filters of Jaeger's API, on everything that a span has, in memory and on disk.
+//! Tests the structured filters of the Jaeger API on span fields and text, before and after a flush.
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -57,7 +57,7 @@ async fn every_field_and_every_word_is_found() -> Result<()> {
             (compared("eq", field("event", "time"), &at(3)), 1),
             (call("gt", field("event", "time"), field("span", "endTime")), 0),
             (compared("eq", field("span", "traceState"), "vendor=a"), 1),
-            // A span without one is not found by what it does not have.
+            // A span without a trace state does not match `ne`.
             (compared("ne", field("span", "traceState"), "vendor=b"), 1),
             (compared("regex", field("link", "traceState"), "r=b"), 1),
             (compared("eq", field("resource", "schemaURL"), "https://a/1"), 1),

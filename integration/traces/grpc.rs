@@ -1,4 +1,4 @@
-//! Traces by the gRPC services that clients other than Tricord's own call.
+//! Tests of the gRPC trace services that Jaeger and Grafana call.
 
 mod jaeger;
 mod tempo;
@@ -14,10 +14,10 @@ use tonic::{Request, Status};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
-/// What most clients take.
+/// The default message size limit of most gRPC clients.
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
 
-/// A client of one listener, for one tenant.
+/// A gRPC client for one address and one tenant.
 struct Caller {
     client: Grpc<tonic::transport::Channel>,
     tenant: &'static str,
@@ -30,7 +30,7 @@ impl Caller {
         Ok(Self { client, tenant })
     }
 
-    /// Calls a method; answers its messages, of which a unary one has a single one.
+    /// Calls a method and returns all response messages. A unary method returns one.
     async fn call<Asked, Answered>(&self, path: &'static str, asked: Asked) -> Result<Vec<Answered>, Status>
     where
         Asked: Message + 'static,

@@ -1,5 +1,5 @@
-//! Traces of a hundred thousand spans: found, read by every API, analysed and queried, and in how much memory; and what an
-//! answer tells of those that it has no room for.
+//! Tests of traces with 100,000 spans: lookup through every API, analysis and TraceQL within a memory limit,
+//! and the warnings for a truncated trace.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -16,14 +16,12 @@ use tricord_testkit::{Answer, Client, Single};
 use crate::traces::apis::{ID, now_ns};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-/// Spans of the trace, unless `LARGE_TRACE_SPANS` says otherwise.
+/// `LARGE_TRACE_SPANS` overrides this size.
 const SPANS: usize = 100_000;
-/// Spans in one request.
 const TOGETHER: usize = 5_000;
 const SERVICES: usize = 20;
-/// How many each span calls.
 const CALLS: usize = 4;
-/// Memory that a question may take for each span, at most: about that of its message, three times.
+/// Limit on a query's peak memory per span: about three times the size of an encoded span.
 const BYTES_PER_SPAN: usize = 1_500;
 
 fn text(key: &str, value: String) -> KeyValue {
@@ -80,17 +78,18 @@ async fn send(client: &Client, at_ns: u64, spans: std::ops::Range<usize>) -> Res
     Ok(())
 }
 
-/// A number of `/proc/<pid>/status`, in bytes.
+/// Returns a memory field of `/proc/<pid>/status`, in bytes.
 fn memory(pid: u32, name: &str) -> Result<usize> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix(name)).context("no such line")?;
     Ok(line.trim_matches([':', '\t', ' ', 'k', 'B']).parse::<usize>()? * 1024)
 }
 
-/// Asks, and tells how long the answer took and how much memory more the process had then.
+/// Sends a request and logs its cost. Returns the response and how far the server's peak resident memory
+/// rose, in bytes.
 async fn ask(tricord: &mut Single, path: &str, parameters: &[(&str, &str)]) -> Result<(Answer, usize)> {
     let (client, pid) = (tricord.client().within(Duration::from_secs(300)), tricord.process().pid());
-    // The peak counts from here on.
+    // Reset the peak (`VmHWM`) to the current resident size.
     std::fs::write(format!("/proc/{pid}/clear_refs"), "5")?;
     let (before, began) = (memory(pid, "VmRSS")?, Instant::now());
     let answer = client.get(path, parameters).await?;
@@ -110,7 +109,7 @@ async fn a_trace_of_a_hundred_thousand_spans_is_read_analysed_and_queried() -> R
     let spans = std::env::var("LARGE_TRACE_SPANS").ok().and_then(|spans| spans.parse().ok()).unwrap_or(SPANS);
     let mut tricord = Single::start(BINARY).await?;
     let (client, at_ns) = (tricord.client(), now_ns() - 60_000_000_000);
-    // A part lies in files, the rest in memory.
+    // Half of the trace is flushed, and half stays in the memtable.
     send(&client, at_ns, 0..spans / 2).await?;
     client.post("/api/v1/admin/flush", &[], "").await?.success()?;
     send(&client, at_ns, spans / 2..spans).await?;
@@ -163,7 +162,7 @@ async fn a_trace_of_a_hundred_thousand_spans_is_read_analysed_and_queried() -> R
     Ok(())
 }
 
-/// As much as there is room for is there, and the answer says that there is more.
+/// The response contains as many spans as fit, and reports how many are missing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_trace_larger_than_an_answer_comes_in_part() -> Result<()> {
     const ALL: usize = 20_000;

@@ -1,4 +1,5 @@
-//! Old traces are sampled by rules: what these keep is whole, the rest is known to have been there, and counts stay.
+//! Tests of rule-based sampling of old traces. Kept traces are complete, lookups of dropped traces report the
+//! reason, and span counts are preserved.
 
 use std::fs;
 use std::time::Duration;
@@ -13,7 +14,7 @@ const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
 const TRACES: u64 = 800;
 const SPANS: u64 = 3;
-/// Traces that a query pins.
+/// Traces that the test pins with a query.
 const PINNED: std::ops::Range<u64> = 100..120;
 const RULES: &str = "\
 rules:
@@ -21,7 +22,7 @@ rules:
   - { name: rest, keep: 0.2 }
 ";
 
-/// An id like those that SDKs make: its end is random.
+/// Returns a trace ID with pseudorandom low bits, like the IDs that SDKs generate.
 fn id(trace: u64) -> String {
     let mixed = |salt: u64| {
         let mut number = trace.wrapping_add(salt).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -36,7 +37,7 @@ fn fails(trace: u64) -> bool {
     trace.is_multiple_of(20)
 }
 
-/// Traces of three spans, two a second.
+/// Returns an OTLP request with `count` traces of three spans each, starting 500 ms apart.
 fn traces(from: u64, count: u64, start_ns: u64) -> String {
     let span = |trace: u64, at: u64| {
         let start = start_ns + trace * 500_000_000 + at;
@@ -54,7 +55,7 @@ fn traces(from: u64, count: u64, start_ns: u64) -> String {
     json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": spans }] }] }).to_string()
 }
 
-/// How many spans a filter counts in the hour from a time on, and what the answer says of that.
+/// Returns the number of spans that match `filter` in the hour from `start_ns`, and the response's message.
 async fn counted(client: &Client, filter: &str, start_ns: u64) -> Result<(f64, String)> {
     let start_s = start_ns / 1_000_000_000;
     let (start, end) = ((start_s - 60).to_string(), (start_s + 3600).to_string());
@@ -66,7 +67,8 @@ async fn counted(client: &Client, filter: &str, start_ns: u64) -> Result<(f64, S
     Ok((sum, answer["message"].as_str().unwrap_or_default().to_owned()))
 }
 
-/// How many traces are whole, how many are said to be left out, and whether all that failed are among the whole ones.
+/// Returns the numbers of kept and dropped traces, and whether every trace with an error was kept. Kept
+/// traces must be complete.
 async fn kept(client: &Client) -> Result<(u64, u64, bool)> {
     let (mut whole, mut left_out, mut has_errors) = (0, 0, true);
     for trace in 0..TRACES {
@@ -101,18 +103,18 @@ async fn old_traces_are_sampled_and_their_counts_stay() -> Result<()> {
     let flags = [
         format!("--trace-rules={}", file.display()),
         "--proxy-enable-admin-api=true".to_owned(),
-        // The log is kept until spans are counted.
+        // The WAL is retained until span metrics have counted its spans.
         "--querier-span-metrics-interval=1s".to_owned(),
     ];
     let mut tricord = Single::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client();
     let json = [("Content-Type", "application/json")];
-    // Three days ago, in the middle of a day, and now.
+    // Write old traces at noon three days ago, and a few recent traces.
     let day_ns = 86_400_000_000_000;
     let (old_ns, new_ns) = (now_ns() / day_ns * day_ns - 3 * day_ns + day_ns / 2, now_ns() - 600_000_000_000);
     client.post("/v1/traces", &json, traces(0, TRACES, old_ns)).await?.success()?;
     client.post("/v1/traces", &json, traces(TRACES, 20, new_ns - TRACES * 500_000_000)).await?.success()?;
-    // Ten seconds of them.
+    // Pin ten seconds of traces.
     let (start_s, end_s) =
         (old_ns / 1_000_000_000 + PINNED.start / 2, old_ns / 1_000_000_000 + PINNED.end / 2);
     let (start_s, end_s) = (start_s.to_string(), end_s.to_string());
@@ -121,7 +123,8 @@ async fn old_traces_are_sampled_and_their_counts_stay() -> Result<()> {
     };
     ensure!(pin("{} | rate()").await?.status == 400);
     pin("{name = \"step 1\"}").await?.success()?;
-    // Windows stay in memory for some minutes, and only what is on disk is old.
+    // Only flushed windows are sampled, and windows stay in memory for several minutes. A graceful restart
+    // flushes them.
     tricord.terminate().await?;
     tricord.restart().await?;
 
@@ -140,12 +143,12 @@ async fn old_traces_are_sampled_and_their_counts_stay() -> Result<()> {
     }
     let (whole, left_out, has_errors) = kept(&client).await?;
     ensure!(has_errors, "a trace that failed is gone");
-    // 40 that failed, 20 that were pinned, and a fifth of the others.
+    // Expect 40 traces with errors, 20 pinned traces, and about a fifth of the rest.
     ensure!((145..275).contains(&whole) && whole + left_out == TRACES, "{whole} traces are whole");
 
-    // On disk too, and after a restart.
+    // The same traces remain after the dropped ones are removed from disk, and after a restart.
     eventually(LIMIT, || async {
-        // Not before the log is no more needed for them.
+        // Cleaning fails until the WAL entries of these traces are no longer needed.
         client.post("/api/v1/admin/tsdb/clean_tombstones", &[], String::new()).await?.success()
     })
     .await?;
@@ -154,7 +157,8 @@ async fn old_traces_are_sampled_and_their_counts_stay() -> Result<()> {
     tricord.restart().await?;
     ensure!(kept(&client).await? == (whole, left_out, true), "a restart has changed what is kept");
 
-    // Counts are exact where they need no spans, and say so where they are estimated.
+    // Counts from roll-ups are exact. Counts that need the spans are estimates, and the response reports
+    // that.
     ensure!(counted(&client, "{}", old_ns).await? == ((TRACES * SPANS) as f64, String::new()));
     let roots = "{nestedSetParent < 0 && resource.service.name = \"shop\"}";
     ensure!(counted(&client, roots, old_ns).await? == (TRACES as f64, String::new()));
@@ -163,7 +167,8 @@ async fn old_traces_are_sampled_and_their_counts_stay() -> Result<()> {
     ensure!(wrong < 0.5 && message.contains("estimated"), "{estimate}: {message:?}");
     ensure!(counted(&client, "{span.size = 7}", new_ns).await? == ((20 * SPANS) as f64, String::new()));
 
-    // What SDKs are told follows the file. Whether a trace fails is not known when it begins.
+    // The head sampling rate for SDKs follows the rule file. It is 1 while a rule keeps all errors, because
+    // an SDK decides before it knows whether a trace will fail.
     ensure!(head_share(&client).await? == 1.0);
     fs::write(&file, "rules: [{ name: all, keep: 0.5 }]")?;
     eventually(LIMIT, || async {

@@ -1,4 +1,5 @@
-//! Metrics that Tricord makes of spans: they agree to the last one with what TraceQL counts, whatever ends and returns.
+//! Tests of span metrics and the service graph. The metrics must equal TraceQL's counts exactly, despite
+//! kills, restarts and resent requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::traces::apis::now_ns;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(60);
-/// So that nobody waits for a period of the usual length.
+/// Shortens the span metrics interval so that tests do not wait for the default.
 pub(crate) const FAST: &str = "--querier-span-metrics-interval=1s";
 
 fn text(key: &str, value: &str) -> Value {
@@ -23,11 +24,12 @@ fn resource(service: &str, spans: &[Value]) -> Value {
     json!({ "resource": { "attributes": [text("service.name", service)] }, "scopeSpans": [{ "spans": spans }] })
 }
 
-/// Spans of what happens when somebody buys.
+/// Number of spans that `purchase_traces` generates per purchase.
 pub(crate) const SPANS: u32 = 9;
 
-/// A request of OTLP with some traces of a shop: who buys waits for a service, a database, a queue and a bank that sends no
-/// spans. Every seventh fails. Whoever keeps the books takes the message too, in a trace of its own.
+/// Returns an OTLP request with the traces of `count` purchases. Each purchase calls a service, a database, a
+/// queue and an uninstrumented bank, and every seventh fails. A bookkeeping service also consumes the queued
+/// message, in a separate, linked trace.
 pub(crate) fn traces(from: u32, count: u32) -> String {
     let now = now_ns();
     let mut resources = Vec::new();
@@ -68,7 +70,7 @@ pub(crate) async fn send(client: &Client, body: &str) -> Result<()> {
     Ok(())
 }
 
-/// What TraceQL counts by service, name, kind and status.
+/// Returns TraceQL's span counts by service, name, kind and status.
 pub(crate) async fn counted_by_traceql(client: &Client) -> Result<BTreeMap<String, f64>> {
     let query = "{} | count_over_time() by (resource.service.name, span:name, span:kind, span:status)";
     let now_s = now_ns() / 1_000_000_000;
@@ -85,7 +87,7 @@ pub(crate) async fn counted_by_traceql(client: &Client) -> Result<BTreeMap<Strin
     Ok(counts)
 }
 
-/// What the metrics say, named as by TraceQL.
+/// Returns the counts of the span metrics, with the same keys as `traceql_span_counts`.
 pub(crate) async fn counted_by_metrics(client: &Client) -> Result<BTreeMap<String, f64>> {
     let data = client.api("/api/v1/query", &[("query", "traces_spanmetrics_calls_total")]).await?;
     let mut counts = BTreeMap::new();
@@ -100,7 +102,7 @@ pub(crate) async fn counted_by_metrics(client: &Client) -> Result<BTreeMap<Strin
     Ok(counts)
 }
 
-/// Whether both agree, on so many traces.
+/// Checks that TraceQL and the span metrics have the same counts, which cover `trace_count` purchases.
 async fn agree(client: &Client, traces: u32) -> Result<()> {
     let (by_traceql, by_metrics) = (counted_by_traceql(client).await?, counted_by_metrics(client).await?);
     let all: f64 = by_traceql.values().sum();
@@ -109,19 +111,19 @@ async fn agree(client: &Client, traces: u32) -> Result<()> {
     Ok(())
 }
 
-/// Whether the metrics have spans of more than so many traces.
+/// Checks that the span metrics have counted more spans than `trace_count` purchases have.
 async fn is_counting(client: &Client, traces: u32) -> Result<()> {
     let all = client.value("sum(traces_spanmetrics_calls_total)", None).await?;
     ensure!(all > f64::from(traces * SPANS), "{all} spans");
     Ok(())
 }
 
-/// Waits until both agree, and looks whether that lasts.
+/// Waits until the counts match, then checks that they still match several intervals later.
 async fn agree_for_good(client: &Client, traces: u32) -> Result<()> {
     eventually(LIMIT, || agree(client, traces)).await?;
     let samples = "sum(count_over_time(traces_spanmetrics_calls_total[1h]))";
     let before = client.value(samples, None).await?;
-    // Series go on while nothing comes, so some samples more are some periods more.
+    // Idle series keep getting one sample per interval, so more samples mean that more intervals have passed.
     let later = || async {
         let now = client.value(samples, None).await?;
         ensure!(now >= before + 40.0, "only {now} samples, {before} before");
@@ -165,7 +167,7 @@ async fn one_process_counts_every_span_once() -> Result<()> {
     send(&tricord.client(), &request).await?;
     agree_for_good(&tricord.client(), 70).await?;
 
-    // Killed before its spans are counted, while they are, and after that.
+    // Kill the process before, while and after its spans are counted.
     for round in 1..4 {
         let request = traces(70 * round, 70);
         send(&tricord.client(), &request).await?;
@@ -183,7 +185,7 @@ async fn one_process_counts_every_span_once() -> Result<()> {
     agree_for_good(&client, 280).await?;
     eventually(LIMIT, || check_edges(&client, 280)).await?;
 
-    // 3 ms and 4 ms lie in the bucket up to 4 ms, whose bound belongs to it.
+    // Spans of 3 ms and 4 ms are in the 4 ms bucket, because upper bounds are inclusive.
     let latency = "traces_spanmetrics_latency";
     for (query, expected) in [
         (format!("sum({latency}_bucket{{service=\"shop\",le=\"0.004\"}})"), 560.0),
@@ -203,21 +205,22 @@ async fn one_process_counts_every_span_once() -> Result<()> {
     Ok(())
 }
 
-/// A series goes on for a while when nothing comes, and then has no samples. What is counted next is an increase too.
+/// An idle series stops getting samples after a while. When calls resume, `increase()` must include the first
+/// of them.
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_after_a_rest_are_an_increase() -> Result<()> {
     let tricord = Single::builder(BINARY).flags([FAST]).start().await?;
     let client = tricord.client();
     let edge = "traces_service_graph_request_total{client=\"web\",server=\"shop\"}";
     let failed = "traces_service_graph_request_failed_total{client=\"web\",server=\"shop\"}";
-    // Twenty calls of which three fail, and then twice as many more of which six do.
+    // Send 20 calls with 3 failures, then 40 calls with 6 failures.
     for (from, count, failures) in [(0, 20, 3.0), (20, 40, 6.0)] {
         send(&client, &traces(from, count)).await?;
         let is_seen = || async {
             for (series, expected) in [(edge, f64::from(count)), (failed, failures)] {
                 let grown = client.value(&format!("{series} - min_over_time({series}[15s])"), None).await?;
                 ensure!(grown == expected, "{series} has grown by {grown}, not by {expected}");
-                // It is extrapolated to the whole range.
+                // `increase()` extrapolates to the full range, so it may be higher.
                 let increase = client.value(&format!("increase({series}[15s])"), None).await?;
                 ensure!(increase >= expected, "{series} has an increase of {increase}, not of {expected}");
             }
@@ -248,7 +251,7 @@ async fn a_cluster_counts_every_span_once_while_data_nodes_die() -> Result<()> {
         for is_down in [false, true] {
             let request = traces(sent, 35);
             sent += 35;
-            // Where a request fails it is sent again, as every sender does.
+            // Retry failed requests, as real clients do.
             eventually(LIMIT, || send(&ingester, &request)).await?;
             if !is_down {
                 cluster.kill(node).await?;
@@ -289,12 +292,13 @@ async fn further_sets_of_labels_are_counted_by_service() -> Result<()> {
     eventually(LIMIT, found).await
 }
 
-/// Where samplers let a part of all traces through, the numbers are those of all.
+/// If a probabilistic sampler dropped some traces, the counts are extrapolated to all traces.
 #[tokio::test(flavor = "multi_thread")]
 async fn sampled_spans_count_for_those_that_were_left_out() -> Result<()> {
     let tricord = Single::builder(BINARY).flags([FAST]).start().await?;
     let client = tricord.client();
-    // Of a thousand traces three tenths are kept: those with the highest numbers, which the ids end with.
+    // Keep the 300 of 1,000 traces with the highest randomness value, which is the last 56 bits of the trace
+    // ID.
     let (all, threshold) = (1000, 700);
     let number = |trace: u64| (1 << 56) / all * trace;
     let state = format!("ot=th:{:014x}", number(threshold));
@@ -337,10 +341,11 @@ async fn sampled_spans_count_for_those_that_were_left_out() -> Result<()> {
     Ok(())
 }
 
-/// Three instrumented services, as somebody would have them who only sends traces.
+/// Runs three services that are instrumented with the OpenTelemetry SDK and send only traces.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shop_with_opentelemetrys_sdk_has_its_rates_and_its_graph() -> Result<()> {
-    // The halves of a call come from two processes, which may export seconds apart on a busy machine.
+    // The client and server spans of a call come from two processes, which may export seconds apart on a busy
+    // machine.
     let interval = "--querier-span-metrics-interval=5s";
     let tricord = Single::builder(BINARY).flags([interval]).start().await?;
     let (client, endpoint) = (tricord.client(), format!("http://{}", tricord.otlp_http()));

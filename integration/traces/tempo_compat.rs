@@ -1,5 +1,6 @@
-//! What a real Tempo has answered to 1,100 questions is answered here too: by one process and by a cluster, before and after
-//! everything is written out, merged and read from disk. The questions lie beside the checkout, with a script that asks them.
+//! Replays about 1,100 requests with responses recorded from a real Tempo. They run against a single process
+//! (before and after compaction, and after a restart) and against a cluster. The cases and the script that
+//! runs them are in `../shared/traceql`, next to the checkout.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use tricord_testkit::{LocalCluster, Shape, Single};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
-/// Answers that differ on purpose, and why.
+/// The reason for each deliberate difference from Tempo, with the IDs of the affected cases.
 const ON_PURPOSE: [(&str, &[&str]); 21] = [
     ("attributes of the parent may be asked for", &["type-errors-042", "type-errors-043"]),
     ("times of events compare with all other times", &["intrinsics-event-018", "arithmetic-076"]),
@@ -91,7 +92,8 @@ fn folder() -> Result<PathBuf> {
     Ok(PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("../shared/traceql"))
 }
 
-/// Asks all questions, and sends the spans before where that is told; answers which ones are answered otherwise.
+/// Runs all cases and returns the IDs of those whose responses differ from Tempo's. If `otlp` is set, first
+/// sends the test spans to that address.
 fn ask(api: &str, otlp: Option<&str>) -> Result<BTreeSet<String>> {
     let tempo = format!("http://{api}/tempo");
     let otlp = otlp.map(|address| format!("http://{address}"));
@@ -100,9 +102,9 @@ fn ask(api: &str, otlp: Option<&str>) -> Result<BTreeSet<String>> {
     command.args(otlp.iter().flat_map(|address| ["--otlp", address.as_str()]));
     let output = tokio::task::block_in_place(|| command.output())?;
     let (shown, told) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    // It ends with 1 where answers differ, which is looked at here.
+    // The script exits with 1 if responses differ, which is expected here.
     ensure!(output.status.code().is_some_and(|code| code < 2) && told.is_empty(), "check.py: {told}");
-    // A difference begins with the name of its question and the path that was asked.
+    // Each difference starts with the case ID and the request path.
     let name = |line: &str| line.split_once("  /api/").map(|(name, _)| name.to_owned());
     Ok(shown.lines().filter_map(name).collect())
 }
@@ -117,6 +119,7 @@ fn check(found: &BTreeSet<String>) -> Result<()> {
     Ok(())
 }
 
+// scripts/test.sh selects this test by `recorded_answers` in its name.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the recorded answers in ../shared/traceql; make test runs it where they are"]
 async fn recorded_answers_of_tempo_are_given_from_memory_and_from_disk() -> Result<()> {

@@ -9,53 +9,58 @@ use tricord_wire::{Error, ErrorKind};
 
 use crate::state::Bootstrap;
 
-/// The most shards that a cluster may be created with; each costs every data node a little, for ever.
+/// Maximum number of shards in a new cluster. The count can never change, and each shard adds overhead on
+/// every data node.
 const MAX_SHARDS: u32 = 4096;
-/// The most copies; more only slow writes down.
+/// Maximum replication factor. More replicas would only slow down writes.
 const MAX_REPLICAS: u32 = 9;
 
 /// Settings of a metadata member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Where the Raft log and snapshots lie.
+    /// Directory of the Raft log and snapshots.
     #[serde(skip)]
     pub data_dir: PathBuf,
-    /// `host:port` at which other members and roles reach this member's gRPC listener. Kept in the group's membership.
+    /// `host:port` at which other members and roles reach this member's gRPC listener. Stored in the Raft
+    /// membership.
     #[serde(skip)]
     pub advertise: String,
-    /// Creates a cluster of this member alone when there is none: for a single process. Elsewhere `tricord cluster init`
-    /// does it, so that a lost disk never makes a second cluster.
+    /// Whether to create a single-member cluster if none exists. Only single-process mode sets this. Other
+    /// deployments use `tricord cluster init`, so that a lost disk never creates a second cluster.
     #[serde(skip)]
     pub auto_init: bool,
-    /// The members of a cluster that the first of them creates where there is none, as `tricord cluster init` would.
+    /// Addresses of the initial members. If no cluster exists, the first of them creates one, like
+    /// `tricord cluster init`.
     #[serde(skip)]
     pub create_among: Vec<String>,
-    /// Copies of each shard; read when this member creates the cluster by itself.
+    /// Replicas per shard. Used only when this member creates the cluster automatically.
     #[serde(skip)]
     pub replicas: u32,
-    /// In-sync copies that a write needs; read when this member creates the cluster by itself.
+    /// Minimum number of in-sync replicas for a write. Used only when this member creates the cluster
+    /// automatically.
     #[serde(skip)]
     pub min_insync: u32,
-    /// Number of shards; read when this member creates the cluster by itself.
+    /// Number of shards. Used only when this member creates the cluster automatically.
     #[serde(skip)]
     pub shards: u32,
-    /// A node without a heartbeat for this long counts as dead.
+    /// Time without a heartbeat after which a node is considered dead.
     pub node_lease: HumanDuration,
-    /// A node that has been dead for this long gets its copies made elsewhere.
+    /// Time after which the replicas of a dead node are rebuilt on other nodes.
     #[serde(skip)]
     pub node_gone_after: HumanDuration,
-    /// How long a process may evaluate rules without asking again. The same for all members: a new leader waits for the leases of
-    /// the former one.
+    /// Duration of a lease on rule evaluation. Must be the same on all members, because a new leader waits
+    /// this long for the leases of the previous leader to expire.
     #[serde(skip)]
     pub rule_lease: HumanDuration,
-    /// How long the first placement waits for further data nodes after the last new one.
+    /// Time that the initial shard placement waits for more data nodes after the last one registered.
     pub settle: HumanDuration,
-    /// How long nothing must have happened before primaries and copies are evened out.
+    /// Time without cluster changes after which primaries and replicas are rebalanced.
     pub calm_after: HumanDuration,
-    /// How often the Raft leader speaks.
+    /// Interval between heartbeats of the Raft leader.
     pub heartbeat_interval: HumanDuration,
-    /// How long members wait for a silent leader before they elect another; at most twice that.
+    /// Minimum time without a heartbeat from the Raft leader before members start an election. The actual
+    /// timeout is random, up to twice this value.
     pub election_timeout: HumanDuration,
 }
 
@@ -81,7 +86,8 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The settings of a single process: one copy, created at the first start, placed at once.
+    /// Returns the settings for single-process mode: the cluster is created at the first start, with one
+    /// replica per shard and no placement delay.
     #[must_use]
     pub fn single(data_dir: PathBuf) -> Self {
         Self {
@@ -94,10 +100,10 @@ impl Config {
         }
     }
 
-    /// Whether a member could start with these.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// `Invalid`, with the setting that makes no sense.
+    /// `Invalid`, naming the invalid setting.
     pub fn check(&self) -> Result<(), Error> {
         let wrong = |text: &str| Err(Error::new(ErrorKind::Invalid, text.to_owned()));
         if self
@@ -118,7 +124,7 @@ impl Config {
         check_bootstrap(&self.bootstrap(String::new()))
     }
 
-    /// Whether this member is one of those among which a cluster is created.
+    /// Checks that `create_among` is either empty or lists several members, including this one.
     pub(crate) fn check_members(&self) -> Result<(), Error> {
         if self.create_among.len() == 1 {
             let text = "one metadata member alone that has lost its disk would create a second cluster: create the first one with \
@@ -136,7 +142,7 @@ impl Config {
         Err(Error::new(ErrorKind::Invalid, text))
     }
 
-    /// A cluster of this member alone.
+    /// Returns the parameters for creating a cluster whose only member is this one.
     pub(crate) fn bootstrap(&self, cluster_id: String) -> Bootstrap {
         Bootstrap {
             cluster_id,
@@ -148,7 +154,7 @@ impl Config {
     }
 }
 
-/// Whether a cluster can be created like this.
+/// Validates the parameters of a new cluster.
 pub(crate) fn check_bootstrap(bootstrap: &Bootstrap) -> Result<(), Error> {
     let wrong = |text: String| Err(Error::new(ErrorKind::Invalid, text));
     if bootstrap.shards == 0 || bootstrap.shards > MAX_SHARDS {

@@ -1,5 +1,5 @@
-//! Emptying a data node on purpose: whether the others can carry its copies, and what a drain still waits for. Pure;
-//! moving the copies is [`crate::placement`]'s.
+//! Validation and progress reporting for draining a data node. The functions are pure; [`crate::placement`]
+//! moves the replicas.
 
 use std::collections::BTreeSet;
 
@@ -12,12 +12,15 @@ use tricord_wire::{Error, ErrorKind};
 use crate::placement::{self, Facts};
 use crate::state::State;
 
-/// Whether a node may be emptied: the others must be enough for writes, for as many copies as now unless the caller agrees
-/// to fewer, and have room for them.
+/// Checks that `node` can be drained. The remaining nodes must satisfy `min_insync`, have enough disk space,
+/// and keep the current replica count unless `allow_fewer_copies` is set.
 ///
 /// # Errors
-/// `NotFound` for a node that holds no data, `Invalid` where writes would stop, `Conflict` where copies would be given
-/// up without the caller's word, or do not fit on the other nodes' disks; `Unavailable` until these are known.
+/// - `NotFound` if `node` is not a data node.
+/// - `Invalid` if writes would stop.
+/// - `Conflict` if shards would lose a replica without `allow_fewer_copies`, or the replicas do not fit on
+///   the other nodes.
+/// - `Unavailable` until all live data nodes have reported their disk usage.
 pub(crate) fn check(
     state: &State,
     facts: &Facts,
@@ -61,7 +64,7 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// How much data these shards are, and what room there is on the nodes that could take it, for people.
+/// Formats the total size of the `stuck` shards and the free capacity of each node that could receive them.
 fn unfit(state: &State, facts: &Facts, node: NodeId, stuck: &[ShardId]) -> String {
     let lacks = |other: &NodeInfo, shard: &ShardId| {
         state.shards.get(shard.0 as usize).is_some_and(|config| !config.in_sync.contains(&other.id))
@@ -78,12 +81,13 @@ fn unfit(state: &State, facts: &Facts, node: NodeId, stuck: &[ShardId]) -> Strin
     format!("{} of data that fit on no other data node ({rooms})", bytes(size))
 }
 
-/// How many data nodes could carry copies if one were not there.
+/// Counts the live data nodes other than `node` that are not draining.
 fn left_without(state: &State, node: NodeId) -> usize {
     state.data_nodes().filter(|other| other.id != node && other.alive && !other.draining).count()
 }
 
-/// How far a drain is, of a node that had so many copies when it began, where that is known.
+/// Returns the status of a drain. `initial_replicas` is the node's replica count when the drain started, if
+/// known.
 pub(crate) fn progress(
     state: &State,
     facts: &Facts,
@@ -95,7 +99,7 @@ pub(crate) fn progress(
     pb::DrainStatus { node: node.0, remaining, began_with, waits_for: waits_for(state, facts, node) }
 }
 
-/// What keeps the last copies on a node, for people; empty once nothing is there.
+/// Returns a user-facing explanation of why replicas remain on `node`, or an empty string if none remain.
 pub(crate) fn waits_for(state: &State, facts: &Facts, node: NodeId) -> String {
     let can_leave = left_without(state, node) >= state.min_insync.max(1) as usize;
     let mut dead = BTreeSet::new();
@@ -114,7 +118,8 @@ pub(crate) fn waits_for(state: &State, facts: &Facts, node: NodeId) -> String {
             _ => dead.extend(away),
         }
     }
-    // Those that are about to get another home are no more than that.
+    // Shards that still target this node are blocked only if they fit nowhere else. The others are about to
+    // be reassigned.
     let stuck = if staying > 0 { placement::stuck(state, facts, node) } else { Vec::new() };
     soon += staying - staying.min(stuck.len());
     let mut reasons = Vec::new();
@@ -197,7 +202,7 @@ mod tests {
         }
         facts.space.rooms = (1..=4).map(|node| (NodeId(node), 40 << 30)).collect();
         assert!(check(&state, &facts, NodeId(1), false).is_ok());
-        // It was begun, and then the disks filled up.
+        // The disks fill up after the drain has started.
         state.apply(Command::Drain { node: NodeId(1), undo: false });
         facts.space.rooms = (1..=4).map(|node| (NodeId(node), 0)).collect();
         settle(&mut state, &facts);

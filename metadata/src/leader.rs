@@ -1,7 +1,8 @@
-//! What the leading member does on its own: decides who lives, and moves the shard map towards what it should be.
+//! The leader's control loop: detects dead nodes and moves the shard map toward the desired placement.
 //!
-//! [`Controller`] is the decision, a plain value that is told the time; the loop around it puts its commands through Raft.
-//! Ages are counted on this member's monotonic clock, and start again whenever it begins to lead or was itself asleep.
+//! [`Controller`] makes the decisions. It does no I/O and takes the time as an argument; the service loop
+//! proposes its commands through Raft. Ages are measured on this member's monotonic clock, and heartbeat ages
+//! restart when the member becomes leader or resumes after a stall.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,52 +15,53 @@ use crate::placement::{self, Facts, Space};
 use crate::state::{Change, Command, State};
 use crate::visitors::Visitors;
 
-/// At most one move per this time evens out load.
+/// Minimum interval between rebalancing moves.
 const MOVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// When a node was last heard, and what it said.
+/// The most recent heartbeat of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Heard {
     pub(crate) at: Instant,
     pub(crate) said: HeartbeatRequest,
-    /// Whether it has sent a heartbeat, and is not only known to live.
+    /// False if `request` is a placeholder because the node has not sent a heartbeat yet.
     reported: bool,
 }
 
 impl Heard {
-    /// A node that counts as alive from now on, and has not said what it holds.
+    /// Returns an empty heartbeat for a node that is considered alive but has not reported its replicas.
     fn silent(node: NodeId, at: Instant) -> Self {
         Self { at, said: HeartbeatRequest { node: node.0, ..Default::default() }, reported: false }
     }
 }
 
-/// What the leader remembers; nothing of it is agreed on.
+/// The leader's in-memory view of the nodes. None of it is replicated.
 pub(crate) struct Controller {
     lease: Duration,
     gone_after: Duration,
     settle: Duration,
     calm_after: Duration,
-    /// The term in which this member leads.
+    /// The term in which this member is the leader.
     term: Option<u64>,
     looked: Instant,
     heard: BTreeMap<NodeId, Heard>,
     dead_since: BTreeMap<NodeId, Instant>,
-    /// Dead nodes of which people say that they do not come back.
+    /// Dead nodes that an operator has declared permanently lost.
     given_up: BTreeSet<NodeId>,
     data_nodes: BTreeSet<NodeId>,
-    /// When the last new data node arrived.
+    /// When a new data node last registered.
     arrived: Instant,
-    /// The newest version of the map that was seen, and when it changed last.
+    /// The latest shard map version seen. `last_change` records when it changed.
     version: u64,
     changed: Instant,
     moved: Option<Instant>,
-    /// Shards of which a copy is on its way to even out load: what changes meanwhile is mostly that.
+    /// Shards with a rebalancing move in progress. While any exist, map changes are attributed to the move
+    /// and do not restart the `calm_after` timer.
     moving: BTreeSet<ShardId>,
-    /// How many copies each node had when this leader first saw it draining.
+    /// The replica count of each draining node when this leader first saw it draining.
     drains: BTreeMap<NodeId, u32>,
-    /// Whether people were told that too few data nodes are there.
+    /// Whether the shortage of data nodes has been logged.
     complained: bool,
-    /// Processes that are no data nodes.
+    /// Reports from all processes, including those that store no shards.
     pub(crate) visitors: Visitors,
 }
 
@@ -87,27 +89,26 @@ impl Controller {
         }
     }
 
-    /// Notes a heartbeat.
+    /// Records a heartbeat.
     pub(crate) fn hear(&mut self, node: NodeId, said: HeartbeatRequest, now: Instant) {
         self.heard.insert(node, Heard { at: now, said, reported: true });
     }
 
-    /// Notes a registration.
+    /// Records a registration, which counts as a sign of liveness.
     pub(crate) fn greet(&mut self, node: NodeId, now: Instant) {
         self.heard.insert(node, Heard::silent(node, now));
     }
 
-    /// What was last heard of each node.
     pub(crate) fn heard(&self) -> &BTreeMap<NodeId, Heard> {
         &self.heard
     }
 
-    /// A node does not come back, people say: its copies are made elsewhere at the next look, if it still is dead then.
+    /// Declares a node permanently lost. If it is still dead at the next tick, its replicas are reassigned.
     pub(crate) fn give_up(&mut self, node: NodeId) {
         self.given_up.insert(node);
     }
 
-    /// The nodes that do not answer, with how long it is until their copies are made elsewhere.
+    /// Returns the dead nodes, each with the time remaining until its replicas are reassigned.
     pub(crate) fn absent(&self, now: Instant) -> impl Iterator<Item = (NodeId, Duration)> {
         self.dead_since.iter().map(move |(id, since)| match self.given_up.contains(id) {
             true => (*id, Duration::ZERO),
@@ -115,18 +116,18 @@ impl Controller {
         })
     }
 
-    /// What decides where copies may go now: who does not come back, and where there is room by what nodes have told.
+    /// Returns the constraints on placement: the nodes that are gone, and the reported disk usage.
     pub(crate) fn facts(&self, state: &State, now: Instant) -> Facts {
         let latest = |node| self.heard.get(&node).filter(|heard| heard.reported).map(|heard| &heard.said);
         Facts { gone: self.gone(now), space: Space::of(state, latest), ..Facts::default() }
     }
 
-    /// How many copies a node had when it was first seen draining.
+    /// Returns the replica count of `node` when it was first seen draining.
     pub(crate) fn began_with(&self, node: NodeId) -> Option<u32> {
         self.drains.get(&node).copied()
     }
 
-    /// This member does not lead.
+    /// Clears the state of the current term. Called whenever this member is not the leader.
     pub(crate) fn rest(&mut self) {
         if self.term.take().is_some() {
             self.drains.clear();
@@ -137,19 +138,21 @@ impl Controller {
         }
     }
 
-    /// The newest formats that a data node knows, as far as it has told.
+    /// Returns the highest format level that a data node supports, or `None` if it has not reported one.
     pub(crate) fn format_level(&self, node: NodeId) -> Option<u32> {
         self.heard.get(&node).filter(|heard| heard.reported).map(|heard| heard.said.format_level)
     }
 
-    /// What all processes have told.
+    /// Returns the latest heartbeats of all nodes and processes.
     pub(crate) fn said(&self) -> impl Iterator<Item = &HeartbeatRequest> {
         self.heard.values().map(|heard| &heard.said).chain(self.visitors.said())
     }
 
-    /// The next commands, in order. To be asked again soon after they are applied, and every few milliseconds.
+    /// Returns the next commands to propose, in order. Call this periodically, and again as soon as the
+    /// commands are applied.
     pub(crate) fn look(&mut self, state: &State, term: u64, now: Instant) -> Vec<Command> {
-        // A leader that was stopped or starved has missed heartbeats that were sent: nobody is dead for that.
+        // A leader that was paused or starved of CPU has missed heartbeats, so it must not declare nodes
+        // dead.
         let asleep = now.duration_since(self.looked) > self.lease / 2;
         self.looked = now;
         if self.term != Some(term) || asleep {
@@ -167,7 +170,7 @@ impl Controller {
         let moving = self.moving.len();
         self.moving.retain(|shard| !has_arrived(state, *shard));
         if self.moving.len() < moving {
-            // Whoever has lost its place is to hear of that before the shard changes again.
+            // Give the removed replica time to learn of its removal before the shard changes again.
             self.moved = Some(now);
         }
         let liveness = self.liveness(state, now);
@@ -242,12 +245,13 @@ impl Controller {
         self.absent(now).filter(|(_, left)| left.is_zero()).map(|(id, _)| id).collect()
     }
 
-    /// Processes that are gone and hold nothing: they come back as new or by their identity, both are fine.
+    /// Returns the nodes that are gone and have no replicas. Removing them is safe: they can register again,
+    /// with their old identity or a new one.
     fn forgotten(&self, state: &State, now: Instant) -> Vec<NodeId> {
         self.gone(now).into_iter().filter(|id| state.copies_on(*id) == 0).collect()
     }
 
-    /// Says once what the first placement waits for.
+    /// Logs once that the initial placement is waiting for more data nodes.
     fn complain(&mut self, state: &State, facts: &Facts) {
         let unplaced = state.shards.iter().any(|shard| shard.primary.is_none());
         if unplaced && facts.settled && !self.complained {
@@ -258,8 +262,8 @@ impl Controller {
         }
     }
 
-    /// The load of the shards: series in use, as their primaries count them, which writes, memory and most queries go
-    /// with.
+    /// Returns the load of each shard: its active series, as reported by the primary. Write volume, memory
+    /// usage and the cost of most queries are proportional to it.
     fn weights(&self, state: &State) -> BTreeMap<ShardId, u64> {
         let mut weights = BTreeMap::new();
         for (node, heard) in &self.heard {
@@ -275,14 +279,14 @@ impl Controller {
 
     fn plan(&mut self, state: &State, now: Instant) -> Vec<Command> {
         let enough = state.data_nodes().count() >= state.replicas as usize;
-        // Fewer nodes than copies: the missing ones get more time to arrive.
+        // With fewer nodes than replicas, wait longer for the missing nodes.
         let settle = if enough { self.settle } else { self.settle * 5 };
         let rested = self.moved.is_none_or(|moved| now.duration_since(moved) >= MOVE_INTERVAL);
         let calm = rested && now.duration_since(self.changed) >= self.calm_after;
         let facts = Facts {
             settled: now.duration_since(self.arrived) >= settle,
             calm,
-            // Nothing else asks for them, and this is done every few milliseconds.
+            // Only rebalancing uses the weights, and this runs on every tick.
             weights: if calm { self.weights(state) } else { BTreeMap::new() },
             ..self.facts(state, now)
         };
@@ -293,7 +297,7 @@ impl Controller {
         }
         if facts.calm && is_move(state, &changes) {
             self.moved = Some(now);
-            // The move's own change of the map does not end the calm.
+            // The map change caused by this move must not restart the `calm_after` timer.
             self.version = state.version + changes.len() as u64;
         } else if facts.calm && is_rehoming(state, &changes) {
             self.moved = Some(now);
@@ -303,13 +307,13 @@ impl Controller {
     }
 }
 
-/// Whether a plan only says of shards that are where they belong that a copy belongs elsewhere.
+/// Returns true if the plan only changes the target nodes of fully placed shards.
 fn is_rehoming(state: &State, changes: &[Change]) -> bool {
     let is = |change: &Change| matches!(change, Change::Home { shard, .. } if has_arrived(state, *shard));
     changes.iter().all(is)
 }
 
-/// Whether a shard's copies are where they belong, and nowhere else.
+/// Returns true if the shard is in sync on all of its target nodes and has no other replicas.
 fn has_arrived(state: &State, shard: ShardId) -> bool {
     let at = shard.0 as usize;
     let Some((config, homes)) = state.shards.get(at).zip(state.homes.get(at)) else { return true };
@@ -317,7 +321,7 @@ fn has_arrived(state: &State, shard: ShardId) -> bool {
     config.joining.is_empty() && config.in_sync.len() == homes.len() && config.in_sync.iter().all(is_home)
 }
 
-/// Whether a plan only changes primaries among the same copies.
+/// Returns true if the plan only changes primaries and keeps the replica sets.
 fn is_move(state: &State, changes: &[Change]) -> bool {
     let moves = |change: &Change| {
         let Change::Configure { config, .. } = change else { return false };

@@ -1,9 +1,16 @@
-//! The metadata service: a small Raft group that agrees on nodes, the shard map and its epochs. Samples never pass
-//! through it, and healthy shards go on without it.
+//! The metadata service: a small Raft group that stores the registered nodes, the shard map and its epochs,
+//! per-tenant limits, tokens and rule groups. It is not on the data path, so healthy shards keep serving
+//! while it is unavailable.
 //!
-//! `state` is what is agreed on and which changes are legal, `placement` where copies belong, `raft` the only user of
-//! openraft, `leader` what the leading member does on its own, `rulers` who evaluates which rules, `service` the calls of
-//! the other roles.
+//! The replicated state is a deterministic state machine in [`state`], which validates and applies the
+//! commands in the Raft log. Heartbeats and leases are not replicated. The leader keeps them in memory and
+//! writes a command only when something must change, for example when a node dies. A new leader rebuilds this
+//! information from the next heartbeats.
+//!
+//! The decisions are made by synchronous code that takes the time as an argument: `leader` tracks node
+//! liveness, [`placement`] assigns replicas and primaries to nodes, and `ruler_leases` distributes rule
+//! evaluation. `service` runs them in a loop and implements the RPCs for the other roles. `raft` is the only
+//! module that uses openraft.
 
 mod config;
 mod drain;

@@ -1,4 +1,4 @@
-//! What a member tells about itself.
+//! Prometheus metrics of a metadata member.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -7,7 +7,6 @@ use tricord_runtime::Metrics;
 use crate::raft::Leadership;
 use crate::state::State;
 
-/// The member's metrics.
 pub(crate) struct MemberMetrics {
     term: Gauge,
     leader: Gauge,
@@ -69,7 +68,7 @@ impl MemberMetrics {
         }
     }
 
-    /// Shows where the member is.
+    /// Updates the gauges for the Raft status and the cluster state.
     pub(crate) fn show(&self, leadership: &Leadership, state: &State) {
         self.term.set(leadership.term as i64);
         self.leader.set(leadership.leader as i64);
@@ -92,7 +91,7 @@ impl MemberMetrics {
         self.rulers.set(state.rules.rulers.len() as i64);
     }
 
-    /// Shows how many members there are, and how many do not answer; only their leader knows.
+    /// Sets the number of members and of unresponsive members. Only the leader knows them.
     pub(crate) fn show_members(&self, members: usize, silent: usize) {
         self.members.set(members as i64);
         self.members_silent.set(silent as i64);

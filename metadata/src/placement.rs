@@ -1,10 +1,13 @@
-//! Where copies belong, who is primary, and the next step from what is to what should be. Pure: the leader calls
-//! [`plan`] with the agreed state and what its clock says, and puts the answer through Raft.
+//! Replica placement and primary selection. The functions are pure: the leader calls [`plan`] with the
+//! replicated state and a [`Facts`], and proposes the resulting changes through Raft.
 //!
-//! A shard's *homes* are where its copies belong. A copy that is missing at a home joins there; a copy elsewhere leaves
-//! once all homes are in sync. A home changes when its node is gone for good, drained, or has far more than others; a node
-//! whose disk has no room for a copy gets none.
-//! Promoting a joiner is never decided here: only the primary knows that it has caught up.
+//! A shard's *target nodes* are the nodes that should store its replicas. A target without a replica joins
+//! the shard, and a replica on any other node is removed after all targets are in sync. A target is replaced
+//! if its node is gone permanently, is draining, or has much more load than the others. A node becomes a
+//! target only if the replica fits on its disk.
+//!
+//! Placement never promotes a joiner to the in-sync set, because only the primary knows when the joiner has
+//! caught up.
 
 mod even;
 mod space;
@@ -19,25 +22,26 @@ use crate::state::{Change, Command, State};
 use space::Rooms;
 pub use space::Space;
 
-/// How many copies a node may be catching up with at once.
+/// Maximum number of replicas that may catch up on one node concurrently.
 const MAX_JOINING_PER_NODE: usize = 16;
 
-/// What the leader's clock says.
+/// Inputs to placement that are not in the replicated state. They come from the leader's clock and from
+/// heartbeats.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
-    /// Nodes that have been dead for so long that their copies are made elsewhere.
+    /// Nodes that are considered permanently lost. Their replicas are rebuilt on other nodes.
     pub gone: BTreeSet<NodeId>,
-    /// Whether the first data nodes have had time to arrive.
+    /// Whether the initial data nodes have had enough time to register.
     pub settled: bool,
-    /// Whether nothing has happened for a while, so that load may be evened out.
+    /// Whether the cluster has been stable for long enough to rebalance.
     pub calm: bool,
-    /// The load of each shard, as numbers that can be added up: of those that are not there none is known.
+    /// The load of each shard, in additive units. A shard without an entry has weight 0.
     pub weights: BTreeMap<ShardId, u64>,
-    /// What copies take, and where there is room for them.
+    /// Replica sizes and the free capacity of each node.
     pub space: Space,
 }
 
-/// How many copies and primaries each node has while a plan is made.
+/// Replica, primary and joiner counts per node, updated while a plan is built.
 struct Loads {
     copies: BTreeMap<NodeId, usize>,
     primaries: BTreeMap<NodeId, usize>,
@@ -74,7 +78,7 @@ impl Loads {
         self.primaries.get(&node).copied().unwrap_or(0)
     }
 
-    /// Who of these should be primary, counted as such.
+    /// Picks the least loaded of `nodes` as primary and increments its count.
     fn take_primary(&mut self, nodes: &[NodeId]) -> Option<NodeId> {
         let chosen =
             nodes.iter().copied().min_by_key(|node| (self.primaries(*node), self.copies(*node), *node))?;
@@ -82,7 +86,8 @@ impl Loads {
         Some(chosen)
     }
 
-    /// The best further home: another zone first, then the fewest copies; counted as such.
+    /// Picks an additional target and increments its count. Prefers a zone that `targets` does not use yet,
+    /// then the node with the fewest replicas.
     fn take_home(&mut self, state: &State, candidates: &[NodeId], homes: &[NodeId]) -> Option<NodeId> {
         let free = candidates.iter().copied().filter(|node| !homes.contains(node));
         let chosen = free.min_by_key(|node| (shares_zone(state, *node, homes), self.copies(*node), *node))?;
@@ -91,7 +96,7 @@ impl Loads {
     }
 }
 
-/// Whether a node's zone (where it has one) already has one of these nodes.
+/// Returns true if `node` has a zone and another node in `others` is in the same zone.
 fn shares_zone(state: &State, node: NodeId, others: &[NodeId]) -> bool {
     let zone = |node: &NodeId| {
         state.nodes.get(node).map(|node| node.info.zone.as_str()).filter(|zone| !zone.is_empty())
@@ -100,7 +105,7 @@ fn shares_zone(state: &State, node: NodeId, others: &[NodeId]) -> bool {
     own.is_some() && others.iter().filter(|other| **other != node).any(|other| zone(other) == own)
 }
 
-/// The next steps. Calling it again after they are applied gives the steps that follow, until there are none.
+/// Returns the next placement changes. Apply them and call this again until it returns no changes.
 #[must_use]
 pub fn plan(state: &State, facts: &Facts) -> Vec<Change> {
     if !state.is_bootstrapped() {
@@ -126,7 +131,7 @@ pub fn plan(state: &State, facts: &Facts) -> Vec<Change> {
     changes
 }
 
-/// The first placement: every shard empty and in sync everywhere.
+/// Plans the initial placement. All shards are empty, so their replicas start in sync.
 fn place(state: &State) -> Vec<Change> {
     let usable = |node: &&NodeInfo| node.alive && !node.draining;
     let candidates: Vec<NodeId> = state.data_nodes().filter(usable).map(|node| node.id).collect();
@@ -152,7 +157,7 @@ fn place(state: &State) -> Vec<Change> {
     changes
 }
 
-/// Where a shard's copies belong now.
+/// Returns the new target nodes of a shard.
 fn rehome(
     state: &State,
     facts: &Facts,
@@ -175,21 +180,21 @@ fn rehome(
         rooms.promise(home, config);
         kept.push(home);
     }
-    // Rather a node that is being emptied keeps its copy for now than that there is one fewer: nobody who answers has room
-    // for another one.
+    // No other live node has capacity. Keep the replica on a draining node for now rather than reduce the
+    // replica count.
     if kept.len() < wanted {
         let stay = |node: &&NodeId| state.is_alive(**node) && !kept.contains(node);
         let stay: Vec<NodeId> = config.in_sync.iter().filter(stay).copied().collect();
         kept.extend(stay.into_iter().take(wanted - kept.len()));
     }
-    // Rather a leaving home than fewer copies than writes need.
+    // Keep a draining or lost target rather than drop below `min_insync`.
     let missing = (state.min_insync as usize).saturating_sub(kept.len());
     let rest: Vec<NodeId> = left.into_iter().filter(|home| !kept.contains(home)).collect();
     kept.extend(rest.into_iter().take(missing));
     kept
 }
 
-/// The shards whose copies a node that is being emptied could give to no other one at the moment.
+/// Returns the shards whose replicas could not move to any other node if `node` were drained now.
 pub(crate) fn stuck(state: &State, facts: &Facts, node: NodeId) -> Vec<ShardId> {
     let mut state = state.clone();
     state.apply(Command::Drain { node, undo: false });
@@ -203,14 +208,16 @@ pub(crate) fn stuck(state: &State, facts: &Facts, node: NodeId) -> Vec<ShardId> 
     stuck
 }
 
-/// The next configuration of one shard, or none where it is as it should be.
+/// Returns the next configuration of a shard, or `None` if it needs no change.
 fn step(state: &State, config: &ShardConfig, homes: &[NodeId], loads: &mut Loads) -> Option<ShardConfig> {
     let mut next = config.clone();
     let live: Vec<NodeId> = config.in_sync.iter().copied().filter(|node| state.is_alive(*node)).collect();
     if !config.primary.is_some_and(|primary| state.is_alive(primary)) {
-        // Without a live in-sync member there is nothing to do but wait: any other copy may lack acknowledged writes.
+        // Without a live in-sync replica the shard must wait, because any other replica may be missing
+        // acknowledged writes.
         next.primary = Some(loads.take_primary(&live)?);
-        // With too few the dead stay members: writes wait for them, reads go on.
+        // If too few replicas are alive, the dead ones stay in the in-sync set: writes wait for them, and
+        // reads continue.
         if live.len() >= state.min_insync as usize {
             next.in_sync = live;
         }
@@ -227,7 +234,7 @@ fn step(state: &State, config: &ShardConfig, homes: &[NodeId], loads: &mut Loads
     (next != *config).then_some(next)
 }
 
-/// Drops copies that are not at home, once all homes live and are in sync.
+/// Removes the replicas on non-target nodes once all targets are alive and in sync.
 fn leave(state: &State, next: &mut ShardConfig, homes: &[NodeId], loads: &mut Loads) {
     let complete = homes.iter().all(|home| next.in_sync.contains(home) && state.is_alive(*home));
     if !complete || homes.len() < state.min_insync.max(1) as usize || next.in_sync.len() == homes.len() {

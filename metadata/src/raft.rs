@@ -1,6 +1,8 @@
-//! The Raft group: the one place that knows openraft. Everything else sees commands, replies and who leads.
+//! The Raft group. This is the only module that uses openraft; the rest of the crate sees commands, replies
+//! and the leader status.
 //!
-//! Log, vote and snapshots lie in `log_store` and `machine`; messages between members go out through `network`.
+//! `log_store` stores the log and the vote, `state_machine` applies commands and stores snapshots, and
+//! `network` sends messages to other members.
 
 mod disk;
 mod log_store;
@@ -28,7 +30,7 @@ pub(crate) use disk::{Disk, Identity, Key};
 use crate::state::{Command, Reply, State};
 
 openraft::declare_raft_types!(
-    /// What openraft is told about our types.
+    /// The types with which openraft is instantiated.
     pub(crate) TypeConfig:
         D = Command,
         R = Reply,
@@ -39,45 +41,46 @@ openraft::declare_raft_types!(
         AsyncRuntime = openraft::TokioRuntime,
 );
 
-/// How long a command may take before the caller is told that nobody knows.
+/// Timeout for a write or a linearizable read. After a write times out, its outcome is unknown.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Entries between two snapshots of the state, and entries kept behind one for members that lag.
+/// Number of log entries between snapshots.
 const SNAPSHOT_EVERY: u64 = 1000;
+/// Number of log entries retained before a snapshot, so that lagging members can catch up from the log.
 const LOG_KEPT: u64 = 200;
 
-/// Raft's clocks.
+/// Raft heartbeat and election timing.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
-    /// How often the leader speaks when it has nothing to say, in milliseconds.
+    /// Interval between the leader's heartbeats, in milliseconds.
     pub(crate) heartbeat_ms: u64,
-    /// How long members wait for the leader before they elect another, at least, in milliseconds; at most twice that.
+    /// Minimum election timeout, in milliseconds. The maximum is twice this value.
     pub(crate) election_ms: u64,
 }
 
-/// Looks at all that a metadata member has stored in a directory that nobody has open, and writes nothing.
+/// Verifies the data directory of a stopped metadata member without modifying it.
 ///
 /// # Errors
-/// `Corrupt` with what is damaged, `Internal` when it cannot be read.
+/// `Corrupt` if the data is corrupt, or `Internal` if it cannot be read.
 pub fn check(dir: &std::path::Path) -> Result<(), Error> {
     Disk::check(dir)
 }
 
-/// Who leads, as this member sees it.
+/// This member's view of the Raft leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Leadership {
     pub(crate) term: u64,
-    /// 0 when unknown.
+    /// The leader's member ID, or 0 if unknown.
     pub(crate) leader: u64,
-    /// The leader's `host:port`, where known.
+    /// The leader's `host:port`, if known.
     pub(crate) address: Option<String>,
-    /// Whether this member leads and a majority said so lately.
+    /// Whether this member is the leader and a majority has acknowledged it recently.
     pub(crate) mine: bool,
-    /// Whether this member hears a leader that a majority follows, as far as it can tell.
+    /// Whether this member is the leader or follows a known leader.
     pub(crate) current: bool,
     pub(crate) applied: u64,
 }
 
-/// This member's part in the Raft group.
+/// This member's handle to the Raft group.
 pub(crate) struct Group {
     raft: openraft::Raft<TypeConfig>,
     identity: Identity,
@@ -86,7 +89,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Starts Raft over what the disk holds. New states are published as they are applied.
+    /// Starts Raft from the data in `disk`. Each newly applied state is published to `states`.
     pub(crate) async fn open(
         disk: Arc<Disk>,
         identity: Identity,
@@ -116,12 +119,12 @@ impl Group {
         Ok(Self { raft, identity, election_ms: timing.election_ms, answered })
     }
 
-    /// This member's id and cluster.
+    /// Returns this member's ID and cluster.
     pub(crate) fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Makes the first membership known; harmless when there is one.
+    /// Writes the initial membership. Does nothing if the group is already initialized.
     pub(crate) async fn initialize(&self) -> Result<(), Error> {
         if self.raft.is_initialized().await.map_err(Error::internal)? {
             return Ok(());
@@ -133,7 +136,6 @@ impl Group {
         self.raft.initialize(members).await.map_err(Error::internal)
     }
 
-    /// Who leads.
     pub(crate) fn leadership(&self) -> Leadership {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
@@ -153,7 +155,7 @@ impl Group {
         }
     }
 
-    /// Fails unless this member leads; the error names who does.
+    /// Fails unless this member is the leader. The error contains the leader's address, if known.
     pub(crate) fn check_leads(&self) -> Result<(), Error> {
         let leadership = self.leadership();
         if leadership.mine {
@@ -162,7 +164,8 @@ impl Group {
         Err(not_leader(leadership.address.as_deref().filter(|_| leadership.leader != self.identity.member)))
     }
 
-    /// Waits until this member's state has everything that was agreed on before the call, and that it still leads.
+    /// Confirms with a majority that this member is still the leader, and waits until it has applied
+    /// everything that was committed before the call.
     pub(crate) async fn catch_up(&self) -> Result<(), Error> {
         match timeout(WRITE_TIMEOUT, self.raft.ensure_linearizable()).await {
             Ok(Ok(_)) => Ok(()),
@@ -174,7 +177,7 @@ impl Group {
         }
     }
 
-    /// Puts a command through the log.
+    /// Replicates a command through the Raft log and returns its reply. A rejected command becomes an error.
     pub(crate) async fn write(&self, command: Command) -> Result<Reply, Error> {
         let reply = match timeout(WRITE_TIMEOUT, self.raft.client_write(command)).await {
             Ok(Ok(response)) => response.data,
@@ -189,7 +192,7 @@ impl Group {
         }
     }
 
-    /// A message from another member; the answer is its result as JSON.
+    /// Handles a Raft message from another member and returns the result as JSON.
     pub(crate) async fn receive(&self, kind: Kind, body: &[u8]) -> Result<Vec<u8>, Error> {
         match kind {
             Kind::Append => encode(&self.raft.append_entries(decode(body)?).await),
@@ -199,7 +202,7 @@ impl Group {
         }
     }
 
-    /// Stops taking part.
+    /// Shuts down Raft on this member.
     pub(crate) async fn stop(&self) {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "raft did not stop cleanly");
@@ -223,7 +226,8 @@ fn forward(to: &ForwardToLeader<u64, BasicNode>) -> Error {
     not_leader(to.leader_node.as_ref().map(|node| node.addr.as_str()))
 }
 
-/// The leader's address comes last, where clients look for it.
+/// The leader's address must be the last word of the message, because clients of all versions parse it from
+/// there.
 fn not_leader(address: Option<&str>) -> Error {
     let text = match address {
         Some(address) => format!("this metadata member does not lead, ask {address}"),

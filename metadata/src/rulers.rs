@@ -1,16 +1,19 @@
-//! Which process evaluates which rules. The leader shares the buckets of rule groups between live processes and lends each its
-//! own, again and again: no bucket is lent to two at any time.
+//! Leases on rule evaluation. The leader distributes the buckets of rule groups among the live rulers and
+//! grants each ruler renewable leases on its buckets. A bucket is never leased to two rulers at the same
+//! time.
 //!
-//! To whom a bucket belongs is agreed on, and changes only when a ruler comes or goes. That its ruler may act on it is a lease,
-//! which the leader alone remembers, so renewing it writes nothing. It holds because of this:
+//! Bucket ownership is replicated and changes only when a ruler joins or leaves. Leases exist only in the
+//! leader's memory, so a renewal writes nothing. These rules keep leases exclusive:
 //!
-//! - A lease counts from when the request left. The leader has had a majority confirm after that that it still leads, so no lease
-//!   of a former leader is later than the begin of the next one.
-//! - A bucket is lent once all leases of it to others are over: as this leader remembers them, or a whole lease after it began.
-//!   Whoever was lent a bucket since it came to him shows by that that there are no others.
-//! - A ruler is taken off the list only when all its leases are over. So where the list was empty, there are none.
+//! - A lease starts when its request was sent. The leader confirms its leadership with a majority after that,
+//!   so every lease from a previous leader starts before the next leader's term.
+//! - A bucket is leased only after all other rulers' leases on it have expired: at the time that this leader
+//!   recorded, or otherwise one full lease after its term started. If the owner has held a lease since the
+//!   bucket was assigned to it, no other lease can exist.
+//! - A ruler is removed from the list only after all its leases have expired, so an empty list means that
+//!   there are no leases.
 //!
-//! [`Keeper`] is the decision, a plain value that is told the time.
+//! [`Keeper`] makes the decisions. It does no I/O and takes the time as an argument.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -21,23 +24,24 @@ use tricord_wire::proto::metadata as pb;
 use crate::config::Config;
 use crate::state::{Assignment, Command, Ruler, State};
 
-/// The most rulers; more than buckets would have nothing to do.
+/// Maximum number of rulers. Any additional ruler would get no bucket.
 const MAX_RULERS: usize = RULE_BUCKETS as usize;
-/// When a ruler asks again that has come or is about to go: the leader decides in a moment.
+/// Retry delay for a ruler that is joining or leaving, because the leader is about to change the assignment.
 const SOON: Duration = Duration::from_millis(200);
 
-/// What the leader remembers; nothing of it is agreed on.
+/// The leader's in-memory record of rulers and their leases. None of it is replicated.
 pub(crate) struct Keeper {
     lease: Duration,
-    /// The term in which this member leads, and since when, at the earliest.
+    /// The term in which this member is the leader. `term_start` is when it first observed that term.
     term: Option<u64>,
     began: Instant,
     looked: Instant,
-    /// When each ruler asked last, and its address.
+    /// The time of each ruler's last request, and its address.
     heard: BTreeMap<String, (Instant, String)>,
-    /// Rulers that are being taken off the list. They are lent nothing until then, and at least until this time.
+    /// Rulers that are being removed. They get no leases until they are removed and the given time has
+    /// passed.
     ending: BTreeMap<String, Instant>,
-    /// To whom each bucket was lent last, and when that is over.
+    /// The holder and expiry time of the last lease on each bucket.
     lent: BTreeMap<u32, (String, Instant)>,
 }
 
@@ -54,18 +58,18 @@ impl Keeper {
         }
     }
 
-    /// How long a lease may run by this member's clock: a little longer than by that of the ruler.
+    /// Returns the lease duration plus 10% for clock drift between this member and the ruler.
     fn grace(&self) -> Duration {
         self.lease + self.lease / 10
     }
 
-    /// This member does not lead.
+    /// Called whenever this member is not the leader.
     pub(crate) fn rest(&mut self) {
         self.term = None;
     }
 
     fn lead(&mut self, term: u64, now: Instant) {
-        // A call may still name the term before.
+        // A concurrent request may still pass the previous term.
         if self.term.is_none_or(|known| known < term) {
             self.term = Some(term);
             self.began = now;
@@ -75,8 +79,8 @@ impl Keeper {
         }
     }
 
-    /// Lends a ruler what is its own and free. To be called with the newest state, after a majority has confirmed since the
-    /// request came that this member leads in this term.
+    /// Grants a ruler leases on those of its buckets that no other ruler may still hold. The caller must pass
+    /// the latest state, and a majority must have confirmed leadership in `term` after the request arrived.
     pub(crate) fn answer(
         &mut self,
         state: &State,
@@ -93,7 +97,7 @@ impl Keeper {
         }
         if said.leaving {
             self.heard.remove(&said.ruler);
-            // An earlier request may still be on its way.
+            // An earlier request from this ruler may still be in flight.
             self.ending.insert(said.ruler.clone(), now + self.grace());
             for (_, until) in self.lent.values_mut().filter(|(ruler, _)| *ruler == said.ruler) {
                 *until = now;
@@ -124,12 +128,13 @@ impl Keeper {
     }
 
     fn response(&self, buckets: Vec<pb::RuleBucket>, next: Duration) -> pb::LeaseRulesResponse {
-        // Rounded up, so that a bucket is free by then.
+        // Round up, so that the old lease has expired when the ruler retries.
         let next_ms = next.as_millis() as u64 + 1;
         pb::LeaseRulesResponse { buckets, lease_ms: self.lease.as_millis() as u64, next_ms }
     }
 
-    /// The command that shares the buckets between those who live, where that has changed. To be asked often.
+    /// Returns a command that redistributes the buckets if the set of live rulers has changed. Call this
+    /// periodically.
     pub(crate) fn look(&mut self, state: &State, term: u64, now: Instant) -> Option<Command> {
         self.lead(term, now);
         let (rules, grace) = (&state.rules, self.grace());
@@ -138,7 +143,7 @@ impl Keeper {
                 self.heard.entry(id.clone()).or_insert_with(|| (now, ruler.address.clone()));
             }
         }
-        // A leader that was stopped or starved has missed requests that were sent.
+        // A leader that was paused or starved of CPU has missed requests, so it must not expire rulers.
         if now.duration_since(self.looked) > self.lease / 2 {
             self.heard.values_mut().for_each(|(at, _)| *at = now);
         }
@@ -165,7 +170,7 @@ impl Keeper {
     }
 }
 
-/// Gives each of these rulers as many buckets as the others, or one more, and moves as few as possible.
+/// Distributes the buckets so that the counts differ by at most one, moving as few buckets as possible.
 fn share<'a>(
     now: &BTreeMap<String, Ruler>,
     rulers: impl Iterator<Item = &'a String>,
@@ -173,7 +178,7 @@ fn share<'a>(
     let had =
         |id: &String| now.get(id).map(|ruler| ruler.buckets.keys().copied().collect()).unwrap_or_default();
     let mut shares: Vec<(String, BTreeSet<u32>)> = rulers.map(|id| (id.clone(), had(id))).collect();
-    // Who has most keeps the odd ones.
+    // The rulers with the most buckets keep the remainder.
     shares.sort_by_key(|(_, buckets)| std::cmp::Reverse(buckets.len()));
     let (count, all) = (shares.len().max(1), RULE_BUCKETS as usize);
     let wanted = |at: usize| all / count + usize::from(at < all % count);

@@ -1,4 +1,4 @@
-//! A metadata member: its bootstrap, its part in the Raft group, and the calls of the other roles.
+//! A running metadata member: startup, the leader loop, and the RPCs that the other roles call.
 
 mod bootstrap;
 mod calls;
@@ -28,61 +28,63 @@ use crate::raft::{Disk, Group, Key, Timing};
 use crate::rulers::Keeper;
 use crate::state::{Command, State};
 
-/// A member that has not answered for so long is silent: the leader asks several times a second.
+/// A member is considered unresponsive after this time without a response. The leader contacts it several
+/// times per second.
 const SILENT_MS: u64 = 3_000;
 
-/// What a member is given from outside.
+/// The dependencies of a metadata member.
 #[derive(Clone)]
 pub struct Deps {
-    /// How other members are reached.
+    /// Connects to other members.
     pub dial: Arc<dyn Dial>,
-    /// Where its metrics go.
+    /// The registry for the member's metrics.
     pub metrics: Metrics,
 }
 
 impl Deps {
-    /// gRPC over TCP, and this registry.
+    /// Returns dependencies that use gRPC over TCP and the given registry.
     #[must_use]
     pub fn new(metrics: Metrics) -> Self {
         Self { dial: Arc::new(Tcp), metrics }
     }
 }
 
-/// A running metadata member; the calls are those of [`tricord_wire::Metadata`].
+/// A running metadata member. It implements [`tricord_wire::Metadata`].
 pub struct Member {
-    /// Itself, for work that goes on when its caller goes away.
+    /// Used to spawn tasks that outlive the request that started them.
     own: Weak<Member>,
     config: Config,
     dial: Arc<dyn Dial>,
     disk: Arc<Disk>,
     states: Arc<channel::Sender<Arc<State>>>,
-    /// None until the member has an identity.
+    /// `None` until the member has an identity.
     group: RwLock<Option<Arc<Group>>>,
-    /// One bootstrap or membership change at a time.
+    /// Serializes bootstrap and membership changes.
     changing: tokio::sync::Mutex<()>,
-    /// One change of rules at a time.
+    /// Serializes rule group changes.
     changing_rules: tokio::sync::Mutex<()>,
     controller: Mutex<Controller>,
     rulers: Mutex<Keeper>,
-    /// The leader that people were last told of, 0 for none.
+    /// ID of the leader that was last logged, or 0 for none.
     told: AtomicU64,
-    /// Wakes the leader's loop.
+    /// Wakes the leader loop.
     wake: Notify,
     metrics: MemberMetrics,
-    /// Whoever took this process for a member while it had no identity.
+    /// The last call from an existing cluster that arrived while this process had no identity.
     call: Mutex<Option<who::Call>>,
     started: Instant,
-    /// Whether another group has taken the place of this member's.
+    /// Whether a recovered group has replaced this member's group.
     superseded: AtomicBool,
     shutdown: Shutdown,
 }
 
-/// Opens a member's store, joins its group where it has one, and starts its work. In a single process
-/// (`auto_init`) the cluster exists on return; elsewhere the member waits for `tricord cluster init`.
+/// Opens the member's store, rejoins its Raft group if it has one, and starts the leader loop. With
+/// `auto_init` (single-process mode), the cluster exists on return. Otherwise a new member waits until the
+/// cluster is created or it is added to one.
 ///
 /// # Errors
-/// `Invalid` for settings that make no sense or a store of a newer format, `Corrupt` for a damaged store, `Internal`
-/// when the directory cannot be opened.
+/// `Invalid` for invalid settings or a store in a newer format, `Corrupt` for a corrupt store, or `Internal`
+/// if the directory cannot be opened.
 pub async fn start(config: Config, deps: Deps, shutdown: Shutdown) -> Result<Arc<Member>, Error> {
     config.check()?;
     config.check_members()?;
@@ -127,10 +129,10 @@ pub async fn start(config: Config, deps: Deps, shutdown: Shutdown) -> Result<Arc
 }
 
 impl Member {
-    /// Whether the member takes part in a cluster with a leader; the error says what is missing.
+    /// Checks that the member belongs to a cluster that has a leader.
     ///
     /// # Errors
-    /// A text for people.
+    /// A user-facing reason why the member is not ready.
     pub fn readiness(&self) -> Result<(), String> {
         let group = self.joined().map_err(|error| error.message)?;
         if !self.state().is_bootstrapped() {
@@ -140,7 +142,7 @@ impl Member {
         if current { Ok(()) } else { Err("no leader is known".to_owned()) }
     }
 
-    /// The state that this member has applied, which may be behind.
+    /// Returns the state that this member has applied. It may lag the leader's state.
     #[must_use]
     pub fn state(&self) -> Arc<State> {
         self.states.borrow().clone()
@@ -150,7 +152,7 @@ impl Member {
         self.group.read().clone()
     }
 
-    /// The group, once there is a cluster.
+    /// Returns the Raft group. Fails if this member has no cluster or its group was superseded.
     fn joined(&self) -> Result<Arc<Group>, Error> {
         if self.superseded.load(Ordering::Relaxed) {
             return Err(self.gave_way());
@@ -158,7 +160,7 @@ impl Member {
         self.group().ok_or_else(|| self.no_cluster())
     }
 
-    /// The group, if this member leads it and the cluster is bootstrapped.
+    /// Returns the Raft group if this member is the leader and the cluster is bootstrapped.
     fn leading(&self) -> Result<Arc<Group>, Error> {
         let group = self.joined()?;
         group.check_leads()?;
@@ -168,8 +170,8 @@ impl Member {
         Ok(group)
     }
 
-    /// Runs something to its end even when the caller goes away: a bootstrap or a change of members that stops half-way
-    /// could leave an identity on a disk that nobody acts on.
+    /// Runs `work` in a separate task, so that it completes even if the caller disconnects. An interrupted
+    /// bootstrap or membership change could leave an unused identity on a member's disk.
     async fn finish<T, Work>(&self, work: impl FnOnce(Arc<Self>) -> Work) -> Result<T, Error>
     where
         T: Send + 'static,
@@ -187,7 +189,7 @@ impl Member {
         }
     }
 
-    /// The leader's duties, until shutdown.
+    /// Calls `tick` periodically and when woken, until shutdown.
     async fn work(self: Arc<Self>) {
         let tick = Duration::from_millis((self.config.node_lease.as_millis() / 15).clamp(10, 200));
         loop {
@@ -204,7 +206,7 @@ impl Member {
         }
     }
 
-    /// One round of the leader's duties.
+    /// Updates the metrics and, if this member is the leader, proposes the commands that are due.
     async fn look(&self) {
         let Ok(group) = self.joined() else { return };
         let leadership = group.leadership();
@@ -232,7 +234,8 @@ impl Member {
             let mut commands = self.controller.lock().look(&state, leadership.term, Instant::now());
             commands.extend(self.next_level(&group, &state));
             let mut rulers = self.rulers.lock();
-            // Not the state from above: calls may have shown the keeper a newer one.
+            // Read the state again, because concurrent lease requests may have passed a newer one to the
+            // lease manager.
             commands.extend(rulers.look(&self.state(), leadership.term, Instant::now()));
             commands
         } else {
@@ -247,13 +250,13 @@ impl Member {
                 tracing::warn!(%error, "a decision of the metadata leader was not taken");
                 return;
             }
-            // What follows from it need not wait for the next tick.
+            // Run any follow-up commands without waiting for the next tick.
             self.wake.notify_one();
         }
     }
 }
 
-/// Tells people about what matters.
+/// Logs the commands that are relevant to operators.
 fn announce(command: &Command, state: &State) {
     match command {
         Command::Bootstrap(bootstrap) => {

@@ -1,7 +1,8 @@
-//! What the metadata group agrees on: nodes, the shard map with its epochs, and how both may change. Pure: the same
-//! commands in the same order give the same state on every member; there is no clock, no randomness and no I/O.
+//! The replicated state of the metadata group, and the commands that change it. The state machine is
+//! deterministic: it uses no clock, randomness or I/O, so all members reach the same state.
 //!
-//! Where copies should be is decided in `placement`; this file only refuses what would break a promise.
+//! This module only rejects changes that would violate an invariant. `placement` decides where replicas
+//! belong.
 
 mod credentials;
 mod limits;
@@ -22,66 +23,68 @@ pub use credentials::CredentialChange;
 pub use recover::Recovery;
 pub use rules::{Assignment, RuleChange, Ruler, Rules};
 
-/// Raised when older builds could no longer read the state.
+/// Version of the state format. Increment it when older versions can no longer read the state.
 pub const SCHEMA: u32 = 1;
 
-/// How a cluster is created.
+/// Parameters for creating a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bootstrap {
-    /// Minted once.
+    /// Unique ID, generated when the cluster is created.
     pub cluster_id: String,
-    /// How many shards, for ever.
+    /// Number of shards. It can never change.
     pub shards: u32,
-    /// How many copies are wanted.
+    /// Desired number of replicas per shard.
     pub replicas: u32,
-    /// How many in-sync copies a write needs at least.
+    /// Minimum number of in-sync replicas for a write.
     pub min_insync: u32,
-    /// The first members of the Raft group, `host:port` each; their ids count from 1 in this order.
+    /// `host:port` of each initial member of the Raft group. Member IDs are assigned in this order, starting
+    /// at 1.
     pub members: Vec<String>,
 }
 
 /// A registered process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Minted with the identity on the node's disk.
+    /// Token that the node generated and stores with its identity.
     pub token: String,
-    /// What the map says about it.
+    /// The node's entry in the shard map.
     pub info: NodeInfo,
 }
 
-/// Everything the group agrees on.
+/// The state that the metadata group replicates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
-    /// [`SCHEMA`] of the build that wrote it.
+    /// The [`SCHEMA`] with which the state was written.
     pub schema: u32,
-    /// Raised by every change that the map shows.
+    /// Shard map version, incremented by every change that is visible in the map.
     pub version: u64,
     /// Empty until the cluster is bootstrapped.
     pub cluster_id: String,
-    /// How many copies are wanted.
+    /// Desired number of replicas per shard.
     pub replicas: u32,
-    /// How many in-sync copies a write needs at least.
+    /// Minimum number of in-sync replicas for a write.
     pub min_insync: u32,
-    /// All shards, by number; without a primary until placed.
+    /// Configuration of each shard, indexed by shard ID. A shard has no primary until it is placed.
     pub shards: Vec<ShardConfig>,
-    /// Where each shard's copies belong, whether they are in sync there or not.
+    /// The nodes that should store each shard's replicas, whether or not they are in sync yet. Indexed by
+    /// shard ID.
     pub homes: Vec<Vec<NodeId>>,
     /// All registered processes.
     pub nodes: BTreeMap<NodeId, Node>,
-    /// The next node id; ids are never used twice.
+    /// The next node ID. IDs are never reused.
     pub next_node: u64,
-    /// The next id of a Raft member.
+    /// The next Raft member ID.
     pub next_member: u64,
-    /// What tenants may send, where that differs from the settings.
+    /// Per-tenant limits that override the settings.
     #[serde(default)]
     pub limits: TenantOverrides,
-    /// The newest formats that all members and data nodes know; 0 for the first.
+    /// Highest format level that all members and data nodes support; 0 means level 1.
     #[serde(default)]
     pub format_level: u32,
-    /// Tokens, for all processes.
+    /// Authentication tokens that all processes accept.
     #[serde(default)]
     pub credentials: Credentials,
-    /// Groups of rules, and who evaluates them. Shared by all copies of the state until it changes.
+    /// Rule groups and their assignment to rulers. Clones of the state share them until they change.
     #[serde(default)]
     pub rules: Arc<Rules>,
     /// The current or last restore from a backup.
@@ -111,29 +114,29 @@ impl Default for State {
     }
 }
 
-/// A change of placement that the leader worked out. Each is taken or refused on its own.
+/// A placement change planned by the leader. Each change in a plan is applied or rejected independently.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// Where a shard's copies belong, if it still is `from`.
+    /// Sets a shard's target nodes if they still equal `from`.
     Home {
-        /// The shard.
+        /// The shard to change.
         shard: ShardId,
-        /// What it must be now.
+        /// The expected current targets.
         from: Vec<NodeId>,
-        /// What it shall be.
+        /// The new targets.
         to: Vec<NodeId>,
     },
-    /// A shard's configuration, if its epoch still is `expected`.
+    /// Sets a shard's configuration if its epoch still equals `expected`.
     Configure {
-        /// The epoch that it must have now.
+        /// The expected current epoch.
         expected: Epoch,
-        /// The proposal; its own epoch does not matter.
+        /// The new configuration. Its epoch is ignored.
         config: ShardConfig,
     },
 }
 
 impl Change {
-    /// The shard that it is about.
+    /// Returns the shard that the change applies to.
     #[must_use]
     pub fn shard(&self) -> ShardId {
         match self {
@@ -143,72 +146,73 @@ impl Change {
     }
 }
 
-/// An entry of the Raft log.
+/// A state change, stored as an entry in the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Creates the cluster; only the first one counts.
+    /// Creates the cluster. Rejected if the cluster already exists.
     #[serde(rename = "Born")]
     Bootstrap(Bootstrap),
-    /// Registers a process, or changes its address. Node 0 asks for an id.
+    /// Registers a process or updates its address.
     Register {
-        /// As on the process' disk.
+        /// The token stored on the process's disk.
         token: String,
-        /// Its id (0 for none yet) and addresses.
+        /// The node's ID and addresses. ID 0 requests a new ID.
         info: NodeInfo,
     },
-    /// Who lives and who does not.
+    /// Marks nodes as alive (`true`) or dead (`false`).
     Liveness(Vec<(NodeId, bool)>),
-    /// Marks a node as leaving, or takes the mark back.
+    /// Starts or cancels the drain of a node.
     Drain {
-        /// The node.
+        /// The node to drain.
         node: NodeId,
-        /// Takes the mark back.
+        /// Whether to cancel the drain.
         undo: bool,
     },
-    /// A primary's proposal.
+    /// A configuration change proposed by a shard's primary.
     Propose {
-        /// Who proposes it.
+        /// The proposing node.
         from: NodeId,
-        /// The epoch that the shard must have now.
+        /// The expected current epoch.
         expected: Epoch,
-        /// The proposal; its own epoch does not matter.
+        /// The new configuration. Its epoch is ignored.
         #[serde(rename = "wish")]
         proposed: ShardConfig,
     },
-    /// A primary's proposal to be alone in sync, however many must be: its shard has no client data, and it is about to be
-    /// filled from a backup. All others join.
+    /// Makes the primary the only in-sync replica, regardless of `min_insync`, and turns the other replicas
+    /// into joiners. A primary proposes this before it restores a shard without client data from a backup.
     Restore {
-        /// Who proposes it.
+        /// The proposing node.
         from: NodeId,
-        /// The epoch that the shard must have now.
+        /// The expected current epoch.
         expected: Epoch,
-        /// The shard.
+        /// The shard to restore.
         shard: ShardId,
     },
-    /// What the leader plans.
+    /// Placement changes planned by the leader.
     Plan(Vec<Change>),
-    /// Removes nodes that hold nothing.
+    /// Removes dead nodes that have no replicas.
     Forget(Vec<NodeId>),
-    /// Allocates the id of a new Raft member.
+    /// Allocates the ID of a new Raft member.
     AllocateMember,
-    /// Changes what one tenant may send.
+    /// Changes a tenant's limits.
     Limits {
-        /// The tenant.
+        /// The tenant's name.
         tenant: String,
-        /// What changes.
+        /// The limits to set. Limits that are absent keep their values.
         limits: LimitOverrides,
-        /// First takes back what was said before.
+        /// Whether to remove the tenant's existing overrides first.
         clear: bool,
     },
-    /// Begins a group that is formed anew; only the first command of a group counts.
+    /// Initializes a group created by `tricord cluster recover`. Rejected if the cluster already exists.
     Recover(Recovery),
-    /// All members and data nodes know these formats. From here on the commands below may come.
+    /// Raises the format level after all members and data nodes support it. The commands below require level
+    /// 2 or higher.
     FormatLevel(u32),
-    /// Makes, changes or withdraws a token.
+    /// Creates, changes or revokes a token.
     Credential(CredentialChange),
-    /// Puts a group of rules in place, or removes it.
+    /// Creates, replaces or deletes a rule group.
     Rules(RuleChange),
-    /// Who evaluates which rules.
+    /// Assigns the rule buckets to rulers.
     Rulers(Assignment),
     /// Enters or leaves the restoring state.
     SetRestoring {
@@ -219,33 +223,33 @@ pub enum Command {
     },
 }
 
-/// What a command came to.
+/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Nothing to tell.
+    /// The command succeeded and has no result.
     Done,
-    /// The id of a registered node.
+    /// The ID of the registered node.
     Node(NodeId),
-    /// The id of a new Raft member.
+    /// The ID of the new Raft member.
     Member(u64),
-    /// What a primary's proposal came to.
+    /// The outcome of a primary's proposal.
     Proposal {
-        /// Whether the proposal holds now.
+        /// Whether the proposal was accepted.
         accepted: bool,
-        /// What holds now.
+        /// The shard's current configuration.
         config: ShardConfig,
-        /// Why the proposal was refused.
+        /// The reason if the proposal was rejected.
         message: String,
     },
-    /// How many changes of a plan were taken.
+    /// The number of changes that were applied.
     Taken(usize),
-    /// The revision of a group of rules, 0 where there is none.
+    /// The revision of a rule group, or 0 if the group does not exist.
     Revision(u64),
-    /// The command made no sense.
+    /// The command was rejected.
     Refused {
-        /// [`ErrorKind`] by name.
+        /// The name of the [`ErrorKind`].
         kind: String,
-        /// For people.
+        /// User-facing error message.
         message: String,
     },
 }
@@ -255,7 +259,7 @@ fn refused(kind: ErrorKind, message: impl Into<String>) -> Reply {
 }
 
 impl State {
-    /// The map as the other roles see it.
+    /// Returns the shard map that is published to the other roles.
     #[must_use]
     pub fn map(&self) -> ShardMap {
         ShardMap {
@@ -272,25 +276,25 @@ impl State {
         }
     }
 
-    /// Whether the cluster exists.
+    /// Returns true if the cluster has been created.
     #[must_use]
     pub fn is_bootstrapped(&self) -> bool {
         !self.cluster_id.is_empty()
     }
 
-    /// The processes that hold shards.
+    /// Returns the nodes whose role stores shards.
     pub fn data_nodes(&self) -> impl Iterator<Item = &NodeInfo> {
         let holds = |node: &&Node| matches!(node.info.role, NodeRole::Querier | NodeRole::All);
         self.nodes.values().filter(holds).map(|node| &node.info)
     }
 
-    /// Whether a node is known and its heartbeats arrive.
+    /// Returns true if `node` is registered and marked alive.
     #[must_use]
     pub fn is_alive(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.info.alive)
     }
 
-    /// How many shards have a copy on a node, or shall have one.
+    /// Counts the shards that have a replica on `node` or have it as a target.
     #[must_use]
     pub fn copies_on(&self, node: NodeId) -> u32 {
         let held =
@@ -356,7 +360,7 @@ impl State {
         let Some(current) = self.shards.get(proposed.shard.0 as usize) else {
             return refused(ErrorKind::NotFound, format!("there is no shard {}", proposed.shard));
         };
-        // A repeated proposal whose first answer was lost.
+        // Accept a retry of a proposal that was applied but whose response was lost.
         let repeated = ShardConfig { epoch: current.epoch, ..proposed.clone() } == *current;
         if repeated && current.epoch == Epoch(expected.0 + 1) {
             return Reply::Proposal { accepted: true, config: current.clone(), message: String::new() };
@@ -401,7 +405,8 @@ impl State {
         config.clone()
     }
 
-    /// What holds for every configuration, whoever proposes it. Only a primary knows that a joiner has caught up.
+    /// Validates a proposed configuration. Only a primary may promote a joiner, because only it knows that
+    /// the joiner has caught up.
     fn check(&self, expected: Epoch, proposed: &ShardConfig, by_primary: bool) -> Result<(), String> {
         let Some(current) = self.shards.get(proposed.shard.0 as usize) else {
             return Err(format!("there is no shard {}", proposed.shard));
@@ -412,7 +417,8 @@ impl State {
                 proposed.shard, current.epoch
             ));
         }
-        // A shard that is being restored has fewer, and grows.
+        // A shard that is being restored has fewer than `min_insync` replicas. Its in-sync set must not
+        // shrink further.
         let fewest = match current.in_sync.len() {
             0 => self.min_insync as usize,
             now => now.min(self.min_insync as usize),

@@ -1,33 +1,33 @@
-//! Processes that store no shards, as they have told the leader lately, and what all processes tell of tenants and tokens.
-//! Nothing of it is agreed on: who is there tells it again in a few seconds.
+//! The leader's registry of running processes, including those that store no shards, with the tenant and
+//! token usage that they report. It is not replicated, because live processes report again within seconds.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tricord_wire::proto::metadata as pb;
 
-/// How long what a process has told counts.
+/// Time after which a process without a new heartbeat is removed.
 const COUNTS: Duration = Duration::from_secs(20);
-/// The most processes that are remembered.
+/// Maximum number of tracked processes.
 const MAX_VISITORS: usize = 4096;
-/// The longest text that one may send, in bytes.
+/// Maximum length of a string in a heartbeat.
 const MAX_TEXT: usize = 256;
-/// The most secrets of which the last use is remembered.
+/// Maximum number of secrets whose last use is tracked.
 const MAX_USED: usize = 100_000;
-/// The most tenants that the status tells of.
+/// Maximum number of tenants in the cluster status.
 const MAX_TENANTS: usize = 1000;
 
-/// What the leader has heard of them.
+/// The latest heartbeat of each process, and the last use of each token.
 #[derive(Debug, Default)]
 pub(crate) struct Visitors {
-    /// By what tells them apart: several may have the same address for others.
+    /// Keyed by session ID, because several processes may advertise the same address.
     here: BTreeMap<u64, (Instant, pb::HeartbeatRequest)>,
-    /// When each token was last used, by its name and secret, as anybody has told since this member leads.
+    /// The last use of each token name and secret that was reported to this leader, in Unix seconds.
     used: BTreeMap<(String, String), i64>,
 }
 
 impl Visitors {
-    /// Notes what a process tells; whose texts are too long is not remembered.
+    /// Records a heartbeat. A process whose address fields exceed the length limit is not tracked.
     pub(crate) fn hear(&mut self, mut said: pb::HeartbeatRequest, now: Instant) {
         let Some(pb::NodeAddress { role, rpc, http, zone, version }) = &said.address else { return };
         if said.leaving {
@@ -48,17 +48,17 @@ impl Visitors {
         }
     }
 
-    /// Forgets who has fallen silent.
+    /// Removes the processes whose last heartbeat has expired.
     pub(crate) fn forget(&mut self, now: Instant) {
         self.here.retain(|_, (at, _)| now.duration_since(*at) < COUNTS);
     }
 
-    /// This member does not lead.
+    /// Called when this member stops being the leader.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// When each token was last used anywhere.
+    /// Returns when each token secret was last used on any process.
     pub(crate) fn credentials(&self) -> Vec<pb::CredentialUse> {
         let whole = |((name, secret), last_used_s): (&(String, String), &i64)| pb::CredentialUse {
             name: name.clone(),
@@ -68,7 +68,7 @@ impl Visitors {
         self.used.iter().map(whole).collect()
     }
 
-    /// The processes that are neither data nodes nor members of the metadata group, by role and address.
+    /// Returns the processes that are neither data nodes nor metadata members, sorted by role and address.
     pub(crate) fn processes(&self, now: Instant) -> Vec<pb::ProcessReport> {
         let report = |(at, said): &(Instant, pb::HeartbeatRequest)| pb::ProcessReport {
             address: said.address.clone(),
@@ -85,13 +85,14 @@ impl Visitors {
         all
     }
 
-    /// What they have told.
+    /// Returns the latest heartbeat of each process.
     pub(crate) fn said(&self) -> impl Iterator<Item = &pb::HeartbeatRequest> {
         self.here.values().map(|(_, said)| said)
     }
 }
 
-/// What processes tell of tenants, added up; of very many those that send or have most.
+/// Sums the per-tenant usage over all heartbeats. If there are too many tenants, returns those with the most
+/// series and ingested items.
 pub(crate) fn tenants<'a>(said: impl Iterator<Item = &'a pb::HeartbeatRequest>) -> Vec<pb::TenantUse> {
     let mut all: BTreeMap<&str, (pb::TenantUse, BTreeMap<&str, u64>)> = BTreeMap::new();
     for one in said.flat_map(|said| &said.tenants) {

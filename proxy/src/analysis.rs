@@ -1,8 +1,10 @@
-//! What a trace tells: where its time went, what failed first, who called whom, and what has not come. All of it is computed
-//! from the spans alone; loading them is for the API.
+//! Trace analysis: where a trace spent its time, what failed first, which services called each other, and
+//! which spans never arrived. The analysis is computed only from the spans, which the API handler loads.
 //!
-//! A [`Reading`] has the spans as a tree, with places for those that are lost, and with clocks that agree. Answers are made
-//! of it: an [`Analysis`], or the [`ServiceCalls`].
+//! [`TraceAnalyzer`] arranges the spans in a tree, adds placeholders for lost spans (parents that are
+//! referenced but never arrived) and corrects clock skew. Two reports are built from it: [`TraceAnalysis`]
+//! and [`ServiceCalls`]. Throughout this module, a `u32` identifies a span by its index in the analyzer's
+//! span list.
 
 mod answer;
 mod calls;
@@ -34,42 +36,42 @@ pub use answer::Analysis;
 pub use calls::ServiceCalls;
 pub use shown::Limit;
 
-/// About how many bytes reading a trace takes for each of its spans, beside the spans themselves.
+/// Approximate memory that the analysis needs per span, in addition to the stored span.
 pub const BYTES_PER_SPAN: u64 = 512;
 
-/// A trace, ready to be asked.
+/// A trace prepared for analysis: the span tree with clock skew corrected.
 #[derive(Debug)]
 pub struct Reading<'a> {
     records: &'a [SpanRecord],
-    /// Those of the records, and behind them the lost ones.
+    /// One span per record, in the same order, followed by the placeholders for lost spans.
     spans: Vec<Span>,
     texts: Texts,
     links: Vec<Link>,
-    /// What the times of spans count from, in nanoseconds since the Unix epoch.
+    /// The zero point of all span times, in nanoseconds since the Unix epoch.
     epoch_ns: u64,
-    /// The earliest of these times.
+    /// The earliest span start after skew correction, relative to `epoch_ns`.
     start_ns: i64,
     tree: Tree,
     bonds: Vec<Bond>,
     own_ns: Vec<i64>,
 }
 
-/// Whose time a span's own time is.
+/// What a span's self time is attributed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Own {
-    /// The service's.
+    /// The span's service.
     Service,
-    /// Nobody's: the call was on its way, or in a queue.
+    /// No service: the call was in transit or queued.
     Gap,
-    /// That of somebody who has sent no spans.
+    /// An external system that sends no spans.
     Outside,
 }
 
 impl<'a> Reading<'a> {
-    /// Reads the spans of one trace.
+    /// Decodes the spans of one trace and prepares them for analysis.
     ///
     /// # Errors
-    /// [`Error::Internal`] where stored bytes are no OTLP.
+    /// [`Error::Internal`] if a stored span is not valid OTLP.
     pub fn new(records: &'a [SpanRecord]) -> Result<Self, Error> {
         let Spans { all: mut spans, heads, texts, links, epoch_ns } = Spans::read(records)?;
         let mut tree = Tree::new(&mut spans, &heads);
@@ -89,18 +91,17 @@ impl<'a> Reading<'a> {
         Ok(reading)
     }
 
-    /// A span's id, as answers have it.
     fn id(&self, span: u32) -> String {
         hex::encode(self.spans[span as usize].id)
     }
 
-    /// The children that a span waits for.
+    /// Returns the children that `span` waits for.
     fn waited_for(&self, span: u32) -> impl Iterator<Item = u32> + '_ {
         let children = self.tree.children(span).iter().copied();
         children.filter(|child| self.bonds[*child as usize].is_waited_for())
     }
 
-    /// The first span by which somebody else works for a call.
+    /// Returns the first child of `call` that runs on the called side.
     fn other_side(&self, call: u32) -> Option<&Span> {
         let caller = &self.spans[call as usize];
         let children = self.tree.children(call).iter().map(|child| &self.spans[*child as usize]);

@@ -1,5 +1,6 @@
-//! The HTTP and gRPC APIs. A handler gets a [`RequestContext`], starts a query through `session`, and returns a `Reply` (with the
-//! Prometheus envelope) or an `ApiResponse` (without it). Handlers import nothing from the root modules, which list routes.
+//! The HTTP and gRPC APIs. A handler gets a [`RequestContext`], starts a query through `session`, and returns
+//! a `Reply` (with the Prometheus envelope) or an `ApiResponse` (without it). Handlers import nothing from
+//! the root modules, which list routes.
 
 mod analysis;
 mod context;
@@ -31,7 +32,8 @@ pub use context::{Origin, RequestContext};
 pub use fallback::{missing, not_found};
 pub use rules::RuleRoutes;
 
-/// Reads the parameters of a request as each API does, and asks nothing: for random input.
+/// Fuzzing entry point. Parses the request's parameters as the Jaeger, Loki and Tempo APIs do, without
+/// running a query.
 #[doc(hidden)]
 pub fn read_parameters(context: &RequestContext) {
     jaeger::read_parameters(context);
@@ -40,13 +42,13 @@ pub fn read_parameters(context: &RequestContext) {
 }
 
 impl Proxy {
-    /// Returns all routes, with compression and panic handling. The caller's fallback gets unknown paths outside the proxy's
-    /// prefixes, and can respond with [`not_found`].
+    /// Returns all routes, with compression and panic handling. The caller's fallback gets unknown paths
+    /// outside the proxy's prefixes, and can respond with [`not_found`].
     pub fn router(&self) -> Router {
         router(self, None)
     }
 
-    /// As [`Proxy::router`], in a process that evaluates rules.
+    /// Like [`Proxy::router`], but with the rules API, for a process that evaluates rules.
     pub fn router_with(&self, rules: RuleRoutes) -> Router {
         router(self, Some(rules))
     }

@@ -13,48 +13,53 @@ use tricord_proxy_engine::{Error, Settings};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Queries that run at once; more wait.
+    /// Maximum number of queries that run concurrently. Further queries are queued.
     pub max_concurrent_queries: usize,
-    /// Queries that may wait for their turn; more are refused with 503.
+    /// Maximum number of queued queries. Further queries are rejected with status 503.
     pub max_queued_queries: usize,
-    /// The longest time for a query; a request's `timeout` can only shorten it.
+    /// Maximum duration of a query. A request's `timeout` parameter can only shorten it.
     pub query_timeout: HumanDuration,
-    /// Raw samples that one query may read and hold.
+    /// Maximum number of raw samples that one query may load into memory.
     pub max_samples: u64,
-    /// Series that a selector may match on one data node, and results of one metadata request.
+    /// Maximum number of series that a selector may match on one data node, and of results of one metadata
+    /// request.
     pub max_series: u64,
-    /// What one data node may answer to one fragment.
+    /// Maximum size of the partial result that one data node may return for one query fragment.
     pub max_partial_bytes: ByteSize,
-    /// Requests to data nodes in flight, over all queries.
+    /// Maximum number of concurrent requests to data nodes, across all queries.
     pub max_fragments_in_flight: usize,
-    /// How long to look for a live replica before a shard counts as missing; five times as long while all its replicas
-    /// answer that they do not serve yet, as when its primary changes.
+    /// How long a query waits for a live replica before it reports a shard as missing. The wait is five times
+    /// as long while all replicas report that they are not serving yet, for example during a change of
+    /// primary.
     pub missing_shard_wait: HumanDuration,
-    /// How long a data node may take for a fragment at most before another replica is asked too: that is sooner where 19
-    /// of 20 fragments are answered sooner. 0 never asks twice.
+    /// Maximum delay before a slow request to a data node is also sent to another replica. The delay is
+    /// shorter if the recent p95 latency is lower. 0 disables hedging.
     pub hedge_after: HumanDuration,
     /// How far an instant selector looks back for a sample.
     pub lookback_delta: HumanDuration,
-    /// The step of subqueries that name none.
+    /// Step of subqueries that do not specify one.
     pub default_subquery_step: HumanDuration,
-    /// How long data is kept; 0 keeps everything. Must be what the data nodes have.
+    /// Default retention period. 0 keeps data forever. Must match the data nodes' setting.
     #[serde(skip)]
     pub retention: HumanDuration,
-    /// The other classes, and which tenant is in which. Must be what the data nodes have.
+    /// Additional retention classes and their tenants. Must match the data nodes' settings.
     #[serde(skip)]
     pub retention_classes: RetentionSettings,
-    /// Queries slower than this are logged with the dashboard and panel that asked; 0 logs none.
+    /// Queries slower than this are logged, with the Grafana dashboard and panel that sent them. 0 disables
+    /// the slow query log.
     pub slow_query: HumanDuration,
-    /// Whether functions that Prometheus calls experimental are allowed, and those that Tricord alone has.
+    /// Allows Prometheus' experimental PromQL functions and Tricord's own additional functions.
     pub experimental_functions: bool,
-    /// Whether metric names are dropped at the end of a query only.
+    /// Delays the removal of metric names until the last step of PromQL evaluation.
     pub delayed_name_removal: bool,
-    /// Whether start timestamps of samples are used to find counter resets.
+    /// Uses the start timestamps of samples to detect counter resets.
     pub start_timestamps: bool,
-    /// Whether series can be deleted: POST /api/v1/admin/tsdb/delete_series and …/clean_tombstones.
+    /// Enables the endpoints that delete series: POST /api/v1/admin/tsdb/delete_series and
+    /// /api/v1/admin/tsdb/clean_tombstones.
     pub enable_admin_api: bool,
-    /// Origins whose pages may read answers, as `https://app.example`; `*` stands for any part. All by default, as in
-    /// Prometheus; they send no cookies.
+    /// Origins that browsers allow to read query responses (CORS), such as `https://app.example`. `*` is a
+    /// wildcard. As in Prometheus, all origins are allowed by default. Cross-origin requests cannot send
+    /// cookies.
     pub cors_origins: Vec<String>,
 }
 
@@ -85,10 +90,10 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Whether a proxy could start with these.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// With the setting that makes no sense.
+    /// [`Error::BadData`] with a message that names the invalid setting.
     pub fn check(&self) -> Result<(), Error> {
         self.cors().check().map_err(Error::BadData)?;
         self.engine_settings().map(|_| ())

@@ -1,7 +1,13 @@
-//! The proxy's front ends: the HTTP and gRPC APIs of Prometheus, Loki, Tempo and Jaeger.
+//! The query proxy: the HTTP and gRPC query APIs of Prometheus, Loki, Tempo and Jaeger.
 //!
-//! A handler in [`api`] parses a request, calls an entry point of `tricord_proxy_engine` and renders the result. Large results
-//! are rendered while they are sent. Admission, planning, scatter and merge belong to the engine.
+//! A handler in [`api`] parses a request, calls an entry point of `tricord_proxy_engine` and renders the
+//! result. Admission control, planning, sending fragments to data nodes and merging belong to the engine. All
+//! handlers share one [`Proxy`].
+//!
+//! Large results are rendered while they are sent, so the complete response text is never in memory.
+//! [`render`] writes Prometheus' JSON format and `explain` output, and [`analysis`] computes the critical
+//! path and other properties of a trace. The crate also serves Prometheus remote read and the cluster status
+//! page.
 
 pub mod analysis;
 pub mod api;

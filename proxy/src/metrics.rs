@@ -1,4 +1,4 @@
-//! The front ends' own metrics.
+//! Metrics of the query APIs.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;

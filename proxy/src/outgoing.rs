@@ -1,8 +1,9 @@
-//! Answers on their way out: written piece by piece as their reader takes them, so that a large one is never in memory
-//! as a whole text, and what they hold is held until they have gone out.
+//! Streaming response bodies. A body is rendered in chunks as the client reads it, so a large response is
+//! never held in memory in full. The query's resources are held until the last chunk has been sent.
 //!
-//! A reader that takes its time is waited for, but soon without a permit: it costs nothing but memory. One that takes
-//! nothing for [`PATIENCE`] is given up, and all that is held for it with it.
+//! A slow client may keep reading, but its query loses its permit after [`TURN_ENDS_AFTER`] and then holds
+//! only memory. If the client reads nothing for [`PATIENCE`], the response is aborted and the memory is
+//! released too.
 
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -17,17 +18,19 @@ use tokio::task::AbortHandle;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::{QueryResources, drop_aside};
 
-/// Text that is written part by part: appends the next part, and says whether there was one.
+/// Renders a body incrementally. Each call appends the next part to the buffer, or returns `false` if none is
+/// left.
 pub(crate) type Parts = Box<dyn FnMut(&mut Vec<u8>) -> Result<bool, Error> + Send>;
 
-/// A piece has at least so many bytes, but for the last one. What fits one piece is sent as a whole.
+/// Minimum size of every chunk except the last. A smaller body is sent without streaming.
 const PIECE_BYTES: usize = 64 << 10;
-/// How long an answer may take to go out before its query no longer keeps others waiting for their permit.
+/// Time after which a response that is still being sent releases its permit, so that queued queries can run.
 pub(crate) const TURN_ENDS_AFTER: Duration = Duration::from_secs(2);
-/// A reader that takes nothing for so long is given up. Whoever takes a few bytes a second never meets it.
+/// A response is aborted if the client reads nothing for this long. A client that keeps reading, even slowly,
+/// is not affected.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The parts of a text that is there already.
+/// Returns a writer for bytes that are already rendered.
 pub(crate) fn whole(text: Vec<u8>) -> Parts {
     let mut at = 0;
     Box::new(move |out| {
@@ -38,7 +41,7 @@ pub(crate) fn whole(text: Vec<u8>) -> Parts {
     })
 }
 
-/// One text behind the other.
+/// Returns a writer that writes `first` and then `second`.
 pub(crate) fn chain(mut first: Parts, mut second: Parts) -> Parts {
     let (mut is_first, mut written) = (true, 0);
     Box::new(move |out| {
@@ -49,7 +52,7 @@ pub(crate) fn chain(mut first: Parts, mut second: Parts) -> Parts {
         }
         if is_first {
             is_first = false;
-            // Large lists go as soon as they are written.
+            // Free a large result as soon as it has been written.
             let done = std::mem::replace(&mut first, Box::new(|_| Ok(false)));
             if written > 4 * PIECE_BYTES {
                 drop_aside(done);
@@ -59,7 +62,7 @@ pub(crate) fn chain(mut first: Parts, mut second: Parts) -> Parts {
     })
 }
 
-/// The parts of a list between brackets.
+/// Returns a writer for a JSON array. `write` renders one item.
 pub(crate) fn list<T: Send + 'static>(
     items: Vec<T>,
     mut write: impl FnMut(&mut Vec<u8>, T) + Send + 'static,
@@ -84,7 +87,7 @@ pub(crate) fn list<T: Send + 'static>(
     })
 }
 
-/// The parts of a list whose items have parts themselves.
+/// Returns a writer for a JSON array whose items are themselves rendered incrementally.
 pub(crate) fn lists(items: Vec<Parts>) -> Parts {
     let mut items = items.into_iter();
     let (mut item, mut separator) = (None::<Parts>, b'[');
@@ -111,7 +114,7 @@ pub(crate) fn lists(items: Vec<Parts>) -> Parts {
     })
 }
 
-/// Writes parts until a piece is full; whether there may be more.
+/// Runs `writer` until `out` holds a full chunk. Returns `false` if the writer has finished.
 fn fill(parts: &mut Parts, out: &mut Vec<u8>) -> Result<bool, Error> {
     out.reserve(PIECE_BYTES / 4);
     while out.len() < PIECE_BYTES {
@@ -119,17 +122,17 @@ fn fill(parts: &mut Parts, out: &mut Vec<u8>) -> Result<bool, Error> {
             return Ok(false);
         }
         if out.len() >= PIECE_BYTES / 8 && out.capacity() <= PIECE_BYTES {
-            // It is a long one: growing step by step would copy it over and over.
+            // The chunk is likely to fill up. Reserve its full size to avoid repeated reallocation.
             out.reserve_exact(PIECE_BYTES + PIECE_BYTES / 4 - out.len());
         }
     }
     Ok(true)
 }
 
-/// A body of text that is written as its reader takes it.
+/// Creates a body that is rendered as the client reads it.
 ///
 /// # Errors
-/// What the first piece fails with; what fails later breaks the body off.
+/// Returns the writer's error if the first chunk fails. A later error aborts the body.
 pub(crate) fn body(parts: Parts, held: QueryResources) -> Result<Body, Error> {
     body_within(parts, held, PATIENCE)
 }
@@ -142,12 +145,13 @@ fn body_within(mut parts: Parts, held: QueryResources, patience: Duration) -> Re
     let state = State { first, source: Source::Parts(parts), held, taken: Instant::now() };
     let shared = Arc::new(Shared { state: Mutex::new(state), watch: Mutex::default() });
     *shared.watch.lock() = Some(tokio::spawn(watch(Arc::downgrade(&shared), patience)).abort_handle());
-    // A quick reader would keep this thread from all other connections until the last piece is written.
+    // Yield after each chunk. Otherwise a fast client would starve this thread's other connections until the
+    // body ends.
     let by_turns = |piece| tokio::task::yield_now().map(|()| piece);
     Ok(Body::from_stream(Outgoing(shared).then(by_turns)))
 }
 
-/// What is still to be written.
+/// The source of the remaining chunks.
 enum Source {
     Parts(Parts),
     Nothing,
@@ -155,15 +159,16 @@ enum Source {
 }
 
 struct State {
-    /// What was written before the body began.
+    /// The chunk that was rendered before streaming began.
     first: Vec<u8>,
     source: Source,
     held: QueryResources,
-    /// When the reader last took something.
+    /// When the client last read a chunk.
     taken: Instant,
 }
 
-/// Lives as long as the body and all of its pieces: the last of them may wait for the reader when the body is gone.
+/// State shared by a body and its chunks. The last chunks may still be waiting to be sent after the body is
+/// dropped.
 struct Shared {
     state: Mutex<State>,
     watch: Mutex<Option<AbortHandle>>,
@@ -177,7 +182,7 @@ impl Drop for Shared {
     }
 }
 
-/// Looks after a reader until the answer has gone out.
+/// Releases the permit of a slow response, and aborts the response if the client stops reading.
 async fn watch(shared: Weak<Shared>, patience: Duration) {
     let mut next = TURN_ENDS_AFTER.min(patience);
     loop {
@@ -196,7 +201,7 @@ async fn watch(shared: Weak<Shared>, patience: Duration) {
     }
 }
 
-/// A piece that was handed over, and may not have left yet.
+/// A chunk that was passed to the HTTP server, which drops it after sending it.
 struct Piece {
     bytes: Vec<u8>,
     answer: Arc<Shared>,

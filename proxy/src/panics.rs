@@ -27,8 +27,8 @@ pub(crate) async fn guard_task(task: impl Future<Output = ()>, panics: Counter) 
     }
 }
 
-/// Makes a streamed body record a panic and end with an error, so that the client sees an incomplete response. A body
-/// of known size is already in memory and is returned unchanged.
+/// Makes a streamed body record a panic and end with an error, so that the client sees an incomplete
+/// response. A body of known size is already in memory and is returned unchanged.
 pub(crate) fn guard_body(body: Body, panics: Counter) -> Body {
     if body.size_hint().exact().is_some() { body } else { Body::new(GuardedBody { body, panics }) }
 }

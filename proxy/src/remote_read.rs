@@ -1,7 +1,7 @@
-//! Remote read: another Prometheus asks for raw samples and evaluates by itself.
+//! Prometheus remote read: the client fetches raw samples and evaluates PromQL itself.
 //!
-//! A request's queries run one after the other, so that the samples of one query at a time are held. Remote read has no
-//! place for warnings: a shard that nobody answers for fails the request. What the routes look like is for `api`.
+//! The queries of a request run sequentially, so only one query's series are in memory at a time. The
+//! protocol cannot carry warnings, so a missing shard fails the request. The HTTP handler is in `api`.
 
 mod chunks;
 mod frames;
@@ -27,14 +27,14 @@ use crate::state::Proxy;
 use frames::Frames;
 use wire::{Selection, pb};
 
-/// A request may inflate to this many bytes.
+/// Maximum size of a request after decompression.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
-/// Queries that one request may have.
+/// Maximum number of queries per request.
 const MAX_QUERIES: usize = 256;
-/// Batches of frames that wait for a slow reader.
+/// Maximum number of frame batches that are buffered for a slow client.
 const BATCHES_AHEAD: usize = 1;
 
-/// Which kind of answer a reader gets.
+/// The response type that was negotiated with the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     /// One message with all samples.
@@ -43,20 +43,20 @@ pub(crate) enum Form {
     Chunks,
 }
 
-/// A request, read and checked.
+/// A decoded and validated request.
 #[derive(Debug)]
 pub(crate) struct ReadRequest {
     tenants: Tenants,
     selections: Vec<Selection>,
-    /// What the reader wants.
+    /// The first supported response type that the client accepts.
     pub(crate) form: Form,
 }
 
 impl ReadRequest {
-    /// Reads a body: protobuf in a snappy block.
+    /// Decodes a request body, which is protobuf in the Snappy block format.
     ///
     /// # Errors
-    /// [`Error::BadData`] where the body is not that, or asks for what there is not.
+    /// [`Error::BadData`] if the body is malformed, exceeds a limit, or accepts no supported response type.
     pub(crate) fn decode(tenants: Tenants, body: &[u8]) -> Result<Self, Error> {
         let bad = |what: &str, why: &dyn std::fmt::Display| {
             Error::BadData(format!("cannot read the remote read request: {what}: {why}"))
@@ -85,14 +85,14 @@ impl ReadRequest {
     }
 }
 
-/// Whether a body is a request of remote read: for random input.
+/// Returns whether `body` is a valid remote read request. For fuzzing.
 #[doc(hidden)]
 #[must_use]
 pub fn is_read_request(body: &[u8]) -> bool {
     ReadRequest::decode(Tenants::default(), body).is_ok()
 }
 
-/// The first kind of answer that there is.
+/// Selects the first supported type in `accepted`. An empty list means `SAMPLES`.
 fn form(accepted: &[i32]) -> Result<Form, Error> {
     use pb::read_request::ResponseType;
     let known = accepted.iter().find_map(|kind| ResponseType::try_from(*kind).ok());
@@ -107,13 +107,13 @@ fn form(accepted: &[i32]) -> Result<Form, Error> {
     }
 }
 
-/// A request that is being answered. Dropping it cancels it everywhere.
+/// A request in progress. Dropping it cancels its fragments on the data nodes.
 struct Reading {
     proxy: Proxy,
     reader: SeriesReader,
     selections: std::iter::Enumerate<std::vec::IntoIter<Selection>>,
     started: Instant,
-    /// The memory of the series at hand.
+    /// The memory reserved for the current query's series.
     series: QueryResources,
 }
 
@@ -130,7 +130,8 @@ impl Reading {
         })
     }
 
-    /// The next query's place and its series, sorted by labels; `None` behind the last.
+    /// Runs the next query. Returns its index in the request and its series sorted by labels, or `None` after
+    /// the last query.
     async fn next(&mut self) -> Result<Option<(usize, Vec<(Labels, Points)>)>, Error> {
         self.series = QueryResources::default();
         let Some((at, selection)) = self.selections.next() else { return Ok(None) };
@@ -149,10 +150,10 @@ impl Reading {
     }
 }
 
-/// The whole answer with `SAMPLES`, as a snappy block.
+/// Runs a request with the response type `SAMPLES` and returns the body as one Snappy block.
 ///
 /// # Errors
-/// As a query; with [`Error::Unavailable`] for shards without a live replica.
+/// Fails like any other query, and with [`Error::Unavailable`] if a shard has no live replica.
 pub(crate) async fn samples(proxy: &Proxy, request: ReadRequest) -> Result<Body, Error> {
     let mut reading = Reading::start(proxy, request).await?;
     let result = all_samples(&mut reading).await;
@@ -184,10 +185,10 @@ async fn all_samples(reading: &mut Reading) -> Result<Vec<u8>, Error> {
     Ok(compressed)
 }
 
-/// The body with `STREAMED_XOR_CHUNKS`. What fails later than the first query breaks the body off.
+/// Runs a request with the response type `STREAMED_XOR_CHUNKS` and returns the body as a stream.
 ///
 /// # Errors
-/// As [`samples`], for the first query.
+/// Fails like [`samples`] if the first query fails. A later error aborts the stream.
 pub(crate) async fn chunks(
     proxy: &Proxy,
     request: ReadRequest,
@@ -204,17 +205,17 @@ pub(crate) async fn chunks(
     let sending = async move {
         let result = tokio::select! {
             result = send_all(&mut reading, first, &sender) => result,
-            // The reader has gone: what runs for it is dropped, and so cancelled.
+            // The client disconnected. Dropping the other future cancels the running query.
             () = sender.closed() => Err(gone()),
         };
         reading.count(result.as_ref().copied());
         if let Err(error) = result {
             tracing::debug!(%error, "a remote read broke off");
-            // Nobody may be there to hear it.
+            // The client may have disconnected.
             let _ = sender.try_send(Err(error));
             return;
         }
-        // A reader that takes its time over the last piece holds no permit.
+        // Release the permit before waiting for a slow client to read the last batch.
         let patience = reading.proxy.settings().query_timeout;
         drop(reading);
         let _ = tokio::time::timeout(patience, sender.send(Ok(Bytes::new()))).await;
@@ -223,7 +224,6 @@ pub(crate) async fn chunks(
     Ok(body(receiver))
 }
 
-/// A reader that takes no more.
 fn gone() -> Error {
     Error::Canceled("the reader has gone".to_owned())
 }
@@ -263,8 +263,8 @@ async fn send_all(
     Ok(())
 }
 
-/// What is sent, up to the empty piece that marks the end. Without that mark the body ends with an error, so that an
-/// answer that was cut is never taken for a whole one.
+/// Yields batches until the empty batch that marks the end. Without that marker, the stream ends with an
+/// error, so that the client cannot mistake a truncated response for a complete one.
 fn body(receiver: mpsc::Receiver<Result<Bytes, Error>>) -> impl Stream<Item = Result<Bytes, Error>> {
     futures::stream::unfold(Some(receiver), |receiver| async {
         let mut receiver = receiver?;
@@ -298,7 +298,7 @@ mod tests {
             error.to_string()
         };
         assert!(refused(b"").contains("snappy"));
-        // A claim of 4 GiB less one byte.
+        // The header claims a decompressed size of 4 GiB minus one byte.
         assert!(refused(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0]).contains("inflates to 4294967295 bytes"));
         let snappy = |bytes: &[u8]| snap::raw::Encoder::new().compress_vec(bytes).unwrap();
         assert!(refused(&snappy(b"\x0a\xff")).contains("protobuf"));

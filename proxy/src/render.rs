@@ -1,4 +1,5 @@
-//! Answers as Prometheus writes them: JSON put together by hand, since an answer may hold millions of numbers.
+//! Renders results in Prometheus' JSON format, and query plans as text. The JSON is written directly to a
+//! buffer, without serde, because a response may contain millions of numbers.
 
 mod explain;
 mod histogram;

@@ -12,7 +12,8 @@ use crate::config::Config;
 use crate::metrics::{Metrics, QueryLabels};
 use crate::status::ClusterStatus;
 
-/// Maximum number of clients that tail logs. Each polls the data nodes once per second, through the admission queue.
+/// Maximum number of clients that tail logs. Each polls the data nodes once per second, through the admission
+/// queue.
 const MAX_TAILS: usize = 1000;
 
 /// The process-wide services on which the proxy depends.
@@ -40,7 +41,8 @@ struct Inner {
     started_ms: i64,
     /// One permit per client that tails logs.
     tails: Arc<Semaphore>,
-    /// Reports whether the data node in this process has replayed its WAL. Unset if the process has no data node.
+    /// Reports whether the data node in this process has replayed its WAL. Unset if the process has no data
+    /// node.
     replay_check: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     scheduler: tricord_runtime::FairScheduler,
 }
@@ -78,7 +80,8 @@ impl Proxy {
         }
     }
 
-    /// Makes `status/walreplay` report the WAL replay of the data node in this process. Only the first call has an effect.
+    /// Makes `status/walreplay` report the WAL replay of the data node in this process. Only the first call
+    /// has an effect.
     pub fn set_replay_check(&self, is_replayed: impl Fn() -> bool + Send + Sync + 'static) {
         let _ = self.0.replay_check.set(Box::new(is_replayed));
     }

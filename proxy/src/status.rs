@@ -1,5 +1,5 @@
-//! What metadata says of the cluster, for all who look at once: metadata is asked by one call at a time and at most
-//! once in a second, however many pages are open.
+//! Caches the cluster status. However many status pages are open, the metadata service receives one call at a
+//! time and at most one per second.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,20 +11,20 @@ use tricord_metadata_client::Cluster;
 use tricord_proxy_engine::Error;
 use tricord_view::ClusterView;
 
-/// How long an answer is given to others too.
+/// How long a result is reused, counted from the start of its call.
 const FRESH: Duration = Duration::from_secs(1);
-/// How long metadata may take.
+/// Timeout of a call to the metadata service.
 const LIMIT: Duration = Duration::from_secs(3);
 
 type Answer = Result<Bytes, Error>;
 
-/// The newest call, and its answer once it is there.
+/// A call to the metadata service. The channel holds `None` until the call completes.
 struct Call {
     began: Instant,
     answer: watch::Receiver<Option<Answer>>,
 }
 
-/// The cluster as metadata sees it; clones share their calls.
+/// Cache of the status that the metadata service reports. Clones share the cache.
 #[derive(Clone)]
 pub(crate) struct ClusterStatus {
     cluster: Cluster,
@@ -36,10 +36,10 @@ impl ClusterStatus {
         Self { cluster, latest: Arc::default() }
     }
 
-    /// A [`ClusterView`] as JSON, at most a second old.
+    /// Returns a [`ClusterView`] as JSON, cached for up to one second.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] when metadata does not answer within three seconds.
+    /// [`Error::Unavailable`] if the metadata service does not respond within three seconds.
     pub(crate) async fn view(&self) -> Answer {
         let mut answer = self.call(Instant::now());
         let stopping = |_| Error::Unavailable("tricord stops".to_owned());
@@ -47,8 +47,8 @@ impl ClusterStatus {
         known.clone().unwrap_or_else(|| Err(Error::Internal("no answer and no error".to_owned())))
     }
 
-    /// The call that is under way or was begun just now, or else a new one. It goes on when its asker goes away: who
-    /// hangs up again and again must not cost metadata more.
+    /// Joins the latest call if it is in flight or still fresh, and starts a new one otherwise. The call runs
+    /// in its own task, so a client that disconnects repeatedly cannot cause additional calls.
     fn call(&self, now: Instant) -> watch::Receiver<Option<Answer>> {
         let mut latest = self.latest.lock();
         if let Some(call) = latest.as_ref() {
@@ -60,7 +60,7 @@ impl ClusterStatus {
         let (sender, answer) = watch::channel(None);
         let cluster = self.cluster.clone();
         tokio::spawn(async move {
-            // Nobody may be left to hear it.
+            // All receivers may have been dropped.
             let _ = sender.send(Some(ask(&cluster).await));
         });
         *latest = Some(Call { began: now, answer: answer.clone() });

@@ -30,7 +30,8 @@ pub(crate) struct ScopeGroup {
     pub(crate) spans: Vec<Bytes>,
 }
 
-/// Groups spans by resource and then by scope, in the order of each group's first span. Does not copy or decode messages.
+/// Groups spans by resource and then by scope, in the order of each group's first span. Does not copy or
+/// decode messages.
 #[must_use]
 pub(crate) fn grouped(records: &[SpanRecord]) -> Vec<ResourceGroup> {
     let mut out: Vec<ResourceGroup> = Vec::new();
@@ -118,7 +119,7 @@ mod tests {
     fn spans_are_united_and_grouped() {
         let partials = vec![
             Partial::of(PartialBody::Spans(vec![record(2, 20, "a"), record(1, 10, "b")])),
-            // A span of the same id and other bytes is another span; an exact copy is not.
+            // Exact duplicates are dropped. A span with the same ID but different content is kept.
             Partial::of(PartialBody::Spans(vec![record(1, 10, "b"), record(1, 30, "b")])),
         ];
         let all = spans(partials).unwrap();

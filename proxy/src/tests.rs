@@ -1,4 +1,4 @@
-//! The proxy over a cluster of fake data nodes in this process: whole requests in, whole answers out.
+//! Tests that send HTTP and gRPC requests to a proxy backed by in-process fake data nodes.
 
 mod answers;
 mod api;

@@ -1,4 +1,4 @@
-//! Looking at a data node's directory that no process has open.
+//! Offline integrity check of a data node's directory.
 
 use std::path::Path;
 
@@ -8,11 +8,12 @@ use tricord_storage::{self as storage, CheckProgress, CheckReport, Finding};
 
 use crate::error::Error;
 
-/// Looks at everything that a data node has stored in a data directory, and writes nothing. Nobody else may have it open.
-/// `progress` is called again and again.
+/// Checks everything that a data node has stored in `data_dir`, without modifying it. No other process may
+/// have the directory open. Calls `progress` repeatedly during the check.
 ///
 /// # Errors
-/// [`Error`] when it cannot be looked at: there is no store, it is of a newer build, or it cannot be read.
+/// [`Error`] if the check cannot run because the store is missing, unreadable, or was written by a newer
+/// version.
 pub fn check(data_dir: &Path, progress: &dyn Fn(CheckProgress)) -> Result<CheckReport, Error> {
     let dir = data_dir.join("querier");
     let identity = Identity::load(&dir);

@@ -1,4 +1,4 @@
-//! The data node's settings. Reading them from files, flags and the environment is the root package's business.
+//! The data node's settings. The root package loads them from files, flags and the environment.
 
 use std::path::PathBuf;
 
@@ -12,74 +12,78 @@ use crate::span_metrics::SpanMetricsConfig;
 use tricord_storage::logs::read_rule;
 use tricord_storage::{FsyncMode, StoreConfig};
 
-/// A shorter lease would end between two answers of a busy follower.
+/// A shorter lease would expire between two responses from a busy follower.
 const MIN_LEASE: HumanDuration = HumanDuration::from_millis(100);
 
-/// How a data node works.
+/// Settings of a data node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Where shards and the node's identity lie; made where missing.
+    /// The directory for the shards and the node's identity. Created if it does not exist.
     #[serde(skip)]
     pub data_dir: PathBuf,
-    /// How long samples and spans are kept; 0 keeps everything.
+    /// The default retention period of samples and spans. 0 keeps data indefinitely.
     #[serde(skip)]
     pub retention: HumanDuration,
-    /// The other classes, and which tenant is in which.
+    /// Additional retention classes, and the assignment of tenants to them.
     #[serde(skip)]
     pub retention_classes: RetentionSettings,
-    /// When log entries reach the disk: `always` (before they are acknowledged) or `interval` (every
-    /// `fsync_interval`; a crash of the machine may lose that much).
+    /// When the WAL is synced to disk: `always` (before a write is acknowledged) or `interval` (every
+    /// `fsync_interval`; a machine crash can lose the writes of one interval).
     pub fsync: Fsync,
-    /// The interval of `fsync: interval`.
+    /// Interval between WAL syncs if `fsync` is `interval`.
     pub fsync_interval: HumanDuration,
-    /// The bound for data not yet written out. 0 takes a quarter of the machine's memory.
+    /// Memory limit for data that has not been flushed yet. 0 uses a quarter of the machine's memory.
     #[serde(skip)]
     pub memory_limit_bytes: ByteSize,
-    /// RocksDB's block cache. 0 takes a sixteenth of the machine's memory.
+    /// Size of the RocksDB block cache. 0 uses 1/16 of the machine's memory, between 16 MiB and 4 GiB.
     pub block_cache_bytes: ByteSize,
-    /// What queries keep of the disk beside it, inflated and looked up. 0 takes a 64th of the machine's memory,
-    /// 256 MiB at most.
+    /// Size of the cache of decompressed data and index lookups for queries, in addition to the block cache.
+    /// 0 uses 1/64 of the machine's memory, between 8 MiB and 256 MiB.
     pub read_cache_bytes: ByteSize,
-    /// The size from which a new log segment is begun.
+    /// Size at which a WAL segment is closed and a new segment is started.
     pub log_segment_bytes: ByteSize,
-    /// The most log segments that are kept for replicas that lag, once everything in them is written out here. A replica
-    /// that lacks more catches up by a snapshot; while none lags, none are kept.
+    /// Maximum number of fully flushed WAL segments to retain for lagging replicas. A replica that lags
+    /// further catches up from a snapshot. If no replica lags, no flushed segments are retained.
     pub log_keep_segments: usize,
-    /// Bytes that merging windows which are over into longer ones may write per second. 0 is without bound.
+    /// Rate limit for the compaction of past time windows into longer windows, in bytes written per second. 0
+    /// is unlimited.
     pub merge_bytes_per_s: ByteSize,
-    /// This node's failure domain: copies of a shard are spread over zones. May be empty.
+    /// This node's failure domain. The replicas of a shard are spread across zones. May be empty.
     #[serde(skip)]
     pub zone: String,
-    /// How long a primary may serve after its followers last answered.
+    /// Duration of a primary's lease: how long it may keep serving after its followers last responded.
     pub lease: HumanDuration,
-    /// How long a new primary waits for older leases to end; longer than `lease` by what clocks may drift apart
-    /// meanwhile.
+    /// How long a new primary waits for the leases of earlier primaries to expire. Must exceed `lease` by the
+    /// maximum clock drift during that time.
     pub grace: HumanDuration,
-    /// After how long without an answer a follower is taken out of the in-sync set.
+    /// Timeout after which an unresponsive follower is removed from the in-sync set.
     pub follower_timeout: HumanDuration,
-    /// Bytes of snapshots that are sent per second to replicas that join, for all of them together. 0 is without bound.
+    /// Rate limit for sending snapshots to joining replicas, in bytes per second across all transfers. 0 is
+    /// unlimited.
     pub snapshot_bytes_per_s: ByteSize,
-    /// How long a write may take when its caller names no limit.
+    /// Timeout of a write whose caller does not specify one.
     pub write_timeout: HumanDuration,
-    /// Writes being worked on at once; more are told to come back.
+    /// Maximum number of concurrent writes on a data node. Further writes are rejected with a retryable
+    /// error.
     pub max_concurrent_writes: usize,
-    /// Query fragments run at once.
+    /// Maximum number of query fragments that a data node executes concurrently.
     #[schemars(extend("x-default" = "twice the number of CPUs"))]
     pub max_concurrent_queries: usize,
-    /// Query fragments that may wait; more are told to come back.
+    /// Maximum number of query fragments queued on a data node. Further fragments are rejected with a
+    /// retryable error.
     pub max_queued_queries: usize,
-    /// Metrics that are made of spans.
+    /// Metrics derived from spans.
     pub span_metrics: SpanMetricsConfig,
 }
 
-/// When log entries reach the disk.
+/// When the WAL is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Fsync {
-    /// Before they are acknowledged.
+    /// Before a write is acknowledged.
     Always,
-    /// Every so often.
+    /// Every `fsync_interval`.
     Interval,
 }
 
@@ -113,10 +117,10 @@ impl Default for Config {
 }
 
 impl Config {
-    /// How long the data of every tenant is kept.
+    /// Returns the retention policy for all tenants.
     ///
     /// # Errors
-    /// [`Error::Config`] with the setting that makes no sense.
+    /// [`Error::Config`] if a retention setting is invalid.
     pub fn retention(&self) -> Result<Retention, Error> {
         let retention = Retention::read(self.retention, &self.retention_classes).map_err(Error::Config)?;
         for LogRetention { selector, .. } in retention.log_rules() {
@@ -125,7 +129,7 @@ impl Config {
         Ok(retention)
     }
 
-    /// The bound for data not yet written out, in bytes.
+    /// Returns the memory limit for unflushed data, in bytes.
     #[must_use]
     pub fn memory_limit(&self) -> u64 {
         match self.memory_limit_bytes.as_u64() {
@@ -134,10 +138,10 @@ impl Config {
         }
     }
 
-    /// Whether a data node could start with these.
+    /// Checks that a data node can start with these settings.
     ///
     /// # Errors
-    /// [`Error::Config`] with the setting that makes no sense.
+    /// [`Error::Config`] for the first invalid setting.
     pub fn check(&self) -> Result<(), Error> {
         self.retention()?;
         self.timing()?;

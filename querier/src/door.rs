@@ -1,5 +1,8 @@
-//! A data node's service from the moment its port is open. Until metadata has taken the node, it only tells what it has on its
-//! disk: a cluster that lost its metadata group must get a new one, also where its data nodes were restarted since.
+//! The data node's RPC service during startup.
+//!
+//! Until the node has registered with the metadata service, it serves only status requests, which report what
+//! it has on disk. This lets a cluster that has lost its metadata group rebuild it, even if the data nodes
+//! have restarted since.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -14,7 +17,8 @@ use crate::replica::{Claim, read_map};
 use crate::service::store_status;
 use tricord_storage::Store;
 
-/// The service, before and after the node is there. Clones are the same one.
+/// A data node service that can accept connections before the node has started. Once opened, it forwards all
+/// calls to the node. Clones share their state.
 #[derive(Clone, Default)]
 pub struct Door(Arc<Inner>);
 
@@ -24,28 +28,30 @@ struct Inner {
     node: OnceLock<Arc<dyn DataNode>>,
 }
 
-/// A node that metadata has not taken yet.
+/// A node that has opened its store but has not registered with the metadata service yet.
 pub(crate) struct Waiting {
     store: Arc<Store>,
-    /// Where the node keeps its identity.
+    /// The directory that contains the node's identity.
     dir: PathBuf,
     since: Instant,
     claim: Claim,
 }
 
 impl Door {
-    /// What other roles talk to.
+    /// Returns the service that other roles call.
     #[must_use]
     pub fn service(&self) -> Arc<dyn DataNode> {
         self.0.clone()
     }
 
+    /// Starts serving status requests from `store`. All other calls fail until the gate is opened.
     pub(crate) fn wait(&self, store: Arc<Store>, dir: PathBuf) {
         let waiting = Waiting { store, dir, since: Instant::now(), claim: Claim::default() };
-        // A door is given to one node.
+        // A gate belongs to one node, so this is set only once.
         let _ = self.0.waiting.set(waiting);
     }
 
+    /// Forwards all further calls to `node`.
     pub(crate) fn open(&self, node: Arc<dyn DataNode>) {
         let _ = self.0.node.set(node);
     }

@@ -1,28 +1,29 @@
-//! Why a data node cannot start or go on. What single calls answer is `tricord_wire::Error`.
+//! Errors that prevent a data node from starting or running. Individual RPCs return `tricord_wire::Error`
+//! instead.
 
 use tricord_wire::ErrorKind;
 
 use tricord_storage as storage;
 
-/// A data node's failure as a whole.
+/// A fatal error of a data node.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A setting makes no sense.
+    /// A setting is invalid.
     #[error("{0}")]
     Config(String),
     /// The store cannot be opened or has failed.
     #[error("{0}")]
     Storage(tricord_wire::Error),
-    /// Metadata refused the node, or does not answer.
+    /// The metadata service rejected the node or is unreachable.
     #[error("cannot join the cluster: {0}")]
     Cluster(tricord_wire::Error),
-    /// The operating system failed.
+    /// An I/O error or another operating system error.
     #[error("{0}")]
     Io(String),
 }
 
 impl Error {
-    /// What kind of failure it is.
+    /// Returns the error's kind.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
@@ -32,7 +33,7 @@ impl Error {
         }
     }
 
-    /// Whether starting again later may succeed.
+    /// Returns whether a later attempt to start may succeed.
     #[must_use]
     pub fn retryable(&self) -> bool {
         match self {

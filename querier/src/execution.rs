@@ -2,13 +2,14 @@
 //!
 //! Dependencies point from the async shell to the synchronous core.
 //!
-//! The shell handles requests and schedules work. `handler` validates a request and applies its timeout. A fragment that
-//! `fast_path` knows to be cheap runs on the receiving thread, and any other fragment runs on the thread pools in
-//! `workers`. In both cases a `task` splits the shards into batches and merges their partials. `response_stream` encodes
-//! the result.
+//! The shell handles requests and schedules work. `handler` validates a request and applies its timeout. A
+//! fragment that `fast_path` knows to be cheap runs on the receiving thread, and any other fragment runs on
+//! the thread pools in `workers`. In both cases a `task` splits the shards into batches and merges their
+//! partials. `response_stream` encodes the result.
 //!
-//! The core evaluates a fragment over one storage reader, with no async code and no clock. `dispatch` selects the module
-//! for the fragment's signal: `metric`, `log` or `trace`. `limit` applies result limits across batches.
+//! The core evaluates a fragment over one storage reader, with no async code and no clock. `dispatch` selects
+//! the module for the fragment's signal: `metric`, `log` or `trace`. `limit` applies result limits across
+//! batches.
 
 mod dispatch;
 mod fast_path;

@@ -1,7 +1,17 @@
-//! The data node: replicated shard logs, the head, RocksDB, and the execution of query fragments.
+//! The data node: stores replicated shards and runs query fragments on them.
 //!
-//! [`start`] opens the store, registers the node and gives back a running [`Querier`], whose [`Querier::service`] is
-//! what other roles talk to. Settings are [`Config`]'s; serving gRPC in a process of its own is [`run`]'s.
+//! Each shard is a replicated log. `write` validates a batch on the shard's primary, appends it to the WAL
+//! and waits until all in-sync replicas have it. `replica` follows the shard map and drives the state
+//! machines of `tricord_replication` over the store and the network. `execution` runs query fragments on
+//! replicas that hold a read lease. `service` exposes all of this as the `DataNode` trait.
+//!
+//! Background tasks replay the WAL and compact the store (`maintenance`), derive metrics from spans
+//! (`span_metrics`) and apply trace sampling rules (`sampling`). The WAL, memtables and RocksDB are in
+//! `tricord_storage`.
+//!
+//! [`start`] opens the store, registers the node and returns a running [`Querier`]. Other roles call it
+//! through [`Querier::service`]. [`run`] also serves gRPC, for a data node in its own process. [`Config`] has
+//! the settings.
 
 mod check;
 mod config;

@@ -1,6 +1,10 @@
-//! The threads that keep the store in order: one finishes the replay of the log, then seals old windows, applies retention
-//! and trims the log; one merges windows that are over, and removes what was deleted or is past by a rule, no faster than the
-//! settings allow; one reads the newest indexes after a start.
+//! Background threads that maintain the store:
+//!
+//! - `store-maintenance` finishes the WAL replay. It then periodically seals old windows, applies retention
+//!   and trims the WAL.
+//! - `store-merge` compacts completed windows and removes deleted or expired data from disk, at a limited
+//!   rate.
+//! - `store-warm` loads the newest indexes once after startup.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -15,17 +19,19 @@ use crate::metrics::Metrics;
 use tricord_storage::{self as storage, Progress, Store};
 
 const EVERY: Duration = Duration::from_secs(2);
-/// How often merges are looked for: windows end every half an hour.
+/// Interval between checks for due compactions. A window ends every 30 minutes.
 const MERGE_EVERY: Duration = Duration::from_secs(60);
-/// How often the disk is cleaned: as often as most windows are rewritten at all.
+/// Interval between cleanups of deleted and expired data. Most windows are not rewritten more often than this
+/// anyway.
 const CLEAN_EVERY_MS: i64 = 86_400_000;
-/// So long after midnight (UTC) windows of the day before are merged, and need not be cleaned one by one.
+/// Delay of the daily cleanup after midnight UTC. By then the previous day's windows are compacted and need
+/// not be cleaned individually.
 const CLEAN_AFTER_MS: i64 = 2 * 3_600_000;
 
-/// A replay that takes longer tells how far it is every so often.
+/// Interval between progress messages during a WAL replay.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
-/// Says now and then how far the replay of the log is.
+/// Returns a callback that logs the WAL replay progress at most once per [`PROGRESS_LOG_INTERVAL`].
 pub(crate) fn tell_progress() -> impl Fn(Progress) {
     let last = Cell::new(Instant::now());
     move |Progress { done_bytes, total_bytes }| {
@@ -37,12 +43,12 @@ pub(crate) fn tell_progress() -> impl Fn(Progress) {
     }
 }
 
-/// Reads the shards back that nobody has needed yet, until it is stopped.
+/// Replays the shards that no request has needed yet. Returns early if the thread is stopped.
 fn finish_replay(store: &Store, memory: &MemoryBudget, stopped: &Receiver<()>) -> Result<(), storage::Error> {
     let tell = tell_progress();
     store.replay(&|progress| {
         tell(progress);
-        // Requests come in meanwhile.
+        // Requests are served during the replay, so keep the memory budget up to date.
         memory.set_held(store.memory());
         matches!(stopped.try_recv(), Err(TryRecvError::Empty))
     })?;
@@ -52,7 +58,7 @@ fn finish_replay(store: &Store, memory: &MemoryBudget, stopped: &Receiver<()>) -
     Ok(())
 }
 
-/// The running threads.
+/// Handle to the running maintenance threads.
 pub(crate) struct Maintenance {
     stop: Vec<Sender<()>>,
     threads: Vec<JoinHandle<()>>,
@@ -106,7 +112,7 @@ impl Maintenance {
                     Err(error) => failed(error, "windows could not be merged"),
                 }
                 let day = now_ms().saturating_sub(CLEAN_AFTER_MS).div_euclid(CLEAN_EVERY_MS);
-                // Most of a day's traces may be left out: that is worth it at once.
+                // Sampling may drop most of a day's traces, which is worth an immediate cleanup.
                 if cleaned == Some(day) && !store.has_left_out() {
                     continue;
                 }
@@ -129,7 +135,7 @@ impl Maintenance {
         Ok(started)
     }
 
-    /// Reads the newest indexes in the background, once.
+    /// Spawns a thread that loads the newest indexes once.
     fn warm(&mut self, store: Arc<Store>) -> Result<(), Error> {
         self.spawn("store-warm", move |stopped| {
             let started = Instant::now();
@@ -149,7 +155,8 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Ends the threads: maintenance after its current round, a merge where it stands.
+    /// Stops the threads and waits for them. A maintenance pass runs to completion, but a compaction is
+    /// aborted.
     pub(crate) fn stop(self) {
         drop(self.stop);
         for thread in self.threads {

@@ -1,4 +1,4 @@
-//! What a data node counts.
+//! Prometheus metrics of the data node.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use tricord_storage::{ClassStats, Store};
 
 type Labels = Vec<(String, String)>;
 
-/// The data node's metrics, shared by clones.
+/// The data node's metrics. Clones share the same values.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     pub(crate) writes: Family<Labels, Counter>,
@@ -53,12 +53,12 @@ pub(crate) struct Metrics {
     pub(crate) restored: Counter,
     pub(crate) disk_free: Gauge,
     pub(crate) disk_total: Gauge,
-    /// Of the tenants with most series.
+    /// Reported only for the tenants with the most series.
     pub(crate) tenant_series: Family<Labels, Gauge>,
 }
 
 impl Metrics {
-    /// Registers them.
+    /// Creates and registers the metrics.
     pub(crate) fn new(metrics: &tricord_runtime::Metrics) -> Self {
         Self {
             disk_free: metrics
@@ -167,19 +167,19 @@ impl Metrics {
         self.queries.get_or_create(&vec![("outcome".to_owned(), outcome.to_owned())]).inc();
     }
 
-    /// Counts items refused for good.
+    /// Counts permanently rejected items.
     pub(crate) fn reject(&self, kind: &str, count: u64) {
         if count > 0 {
             self.rejected.get_or_create(&vec![("kind".to_owned(), kind.to_owned())]).inc_by(count);
         }
     }
 
-    /// Counts one proposal.
+    /// Counts one configuration proposal.
     pub(crate) fn proposals(&self, outcome: &str) {
         self.proposals.get_or_create(&vec![("outcome".to_owned(), outcome.to_owned())]).inc();
     }
 
-    /// Counts one message to another replica.
+    /// Counts one replication message and records its latency.
     pub(crate) fn replicated<T>(&self, took_ms: u64, answer: &Result<Result<T, Error>, Elapsed>) {
         let outcome = match answer {
             Ok(Ok(_)) => "answered",
@@ -191,7 +191,7 @@ impl Metrics {
     }
 }
 
-/// Reads the store's own counts at each scrape.
+/// Collects the store's statistics on each scrape.
 #[derive(Clone)]
 pub(crate) struct StoreCollector(pub(crate) Arc<Store>);
 
@@ -274,10 +274,10 @@ impl Collector for StoreCollector {
     }
 }
 
-/// What a class has of something.
+/// Selects one statistic of a retention class.
 type OfClass = fn(&ClassStats) -> u64;
 
-/// The metrics of each retention class.
+/// Encodes the metrics of each retention class.
 fn encode_classes(classes: &[ClassStats], encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
     let gauges: [(&str, &str, OfClass); 4] = [
         ("tricord_querier_class_windows", "Windows on disk, of each shard apart, by retention class", |of| {

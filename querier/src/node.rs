@@ -1,4 +1,4 @@
-//! The life of a data node: open, register, serve, drain.
+//! Lifecycle of a data node: opening the store, registering, serving and draining.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,28 +28,28 @@ use crate::span_metrics;
 use crate::write::Writer;
 use tricord_storage::{FlushReport, Store};
 
-/// How long a start waits for metadata before it gives up.
+/// Timeout for registering with the metadata service at startup.
 const REGISTER_LIMIT: Duration = Duration::from_secs(120);
 
-/// How long a stop writes out what is in memory: the rest is read from the log at the next start, and orchestrators wait two
-/// minutes.
+/// Time limit for flushing memtables at shutdown. Orchestrators wait two minutes before they kill the
+/// process. Unflushed data is replayed from the WAL at the next start.
 const FLUSH_AT_STOP: Duration = Duration::from_secs(60);
-/// How often the report for metadata is made.
+/// Interval at which the status report for the metadata service is rebuilt.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
-/// What a data node needs from its process.
+/// The dependencies that a data node gets from its process.
 pub struct Deps {
-    /// The metadata service.
+    /// Client for the metadata service.
     pub cluster: Cluster,
-    /// The process' metrics.
+    /// The process-wide metrics registry.
     pub metrics: Registry,
-    /// The process' memory bound.
+    /// The process-wide memory budget.
     pub memory: MemoryBudget,
-    /// The process' CPU scheduler, which all roles share.
+    /// The CPU scheduler that all roles in the process share.
     pub scheduler: FairScheduler,
-    /// The process' readiness: `shards` is added to it.
+    /// The readiness checks of the process. The data node adds the `shards` check.
     pub health: Health,
-    /// Where others reach this node. The role is the process' (`querier`, or `all`).
+    /// The address at which other nodes reach this node. Its role is that of the process: `querier` or `all`.
     pub address: NodeAddress,
     /// Whether all roles run in this process. If so, the node accepts requests while it replays the WAL.
     pub is_single_process: bool,
@@ -66,20 +66,24 @@ pub struct Querier {
     shutdown: Shutdown,
 }
 
-/// Opens the store in the data directory, registers with metadata, and begins to serve the shards that the map gives.
-/// The node is added to `deps.cluster` as a local one. It runs until [`Querier::stop`], also after `shutdown` is
-/// triggered: that only tells the replicas to stop following the map.
+/// Opens the store, registers with the metadata service, and starts serving the shards that the shard map
+/// assigns to this node. The node is added to `deps.cluster` as a local node.
+///
+/// The node runs until [`Querier::stop`] is called, even if `shutdown` is triggered. If `shutdown` was
+/// already triggered at startup, the node starts in the draining state.
 ///
 /// # Errors
-/// [`Error`] when the directory is in use, newer or damaged, or metadata does not take the node.
+/// Returns an [`Error`] if the data directory is locked, has a newer format or is corrupt, or if registration
+/// fails.
 pub async fn start(config: Config, deps: Deps, shutdown: Shutdown) -> Result<Querier, Error> {
     start_behind(&Door::default(), config, deps, shutdown).await
 }
 
-/// As [`start`], with a service that others can reach already: it opens when the node is there.
+/// Like [`start`], for a process whose port is already open. `gate` forwards requests to the node after it
+/// has registered.
 ///
 /// # Errors
-/// As [`start`].
+/// See [`start`].
 pub async fn start_behind(
     door: &Door,
     config: Config,
@@ -88,7 +92,8 @@ pub async fn start_behind(
 ) -> Result<Querier, Error> {
     let metrics = Metrics::new(&deps.metrics);
     let timing = config.timing()?;
-    // In a cluster other copies answer meanwhile, and their writes would wait for this one if it took part before it can.
+    // In a cluster, replay the WAL before joining. Other replicas serve in the meantime, and their writes
+    // would have to wait for this node if it joined earlier.
     let store = open(&config, deps.is_single_process).await?;
     deps.metrics.registry().register_collector(Box::new(StoreCollector(store.clone())));
     let dir = config.data_dir.join("querier");
@@ -99,7 +104,8 @@ pub async fn start_behind(
     let identity =
         deps.cluster.register(Some(&dir), &address, REGISTER_LIMIT).await.map_err(Error::Cluster)?;
     tracing::info!(node = identity.node_id.0, cluster = %identity.cluster_id, "data node registered");
-    // Replicas go on until the node is drained, which comes after the servers have stopped taking requests.
+    // Replication continues until the node is drained, which happens after the servers stop accepting
+    // requests.
     let running = Shutdown::new();
     let replicas = Replicas::start(Parts {
         node: identity.node_id,
@@ -157,13 +163,13 @@ pub async fn start_behind(
 }
 
 impl Querier {
-    /// What other roles talk to.
+    /// Returns the service that other roles call.
     #[must_use]
     pub fn service(&self) -> Arc<dyn DataNode> {
         self.service.clone()
     }
 
-    /// What a proxy in this process may ask without a request.
+    /// Returns the interface through which a proxy in this process runs fragments without encoding a request.
     #[must_use]
     pub fn local(&self) -> Arc<dyn LocalNode> {
         self.service.executor.clone()
@@ -175,33 +181,33 @@ impl Querier {
         move || store.upgrade().is_none_or(|store| store.is_replayed())
     }
 
-    /// Who this node is.
+    /// Returns the node's identity.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Whether every shard that the map gives this node is in sync; else what is waited for.
+    /// Checks that every shard that the shard map assigns to this node is in sync.
     ///
     /// # Errors
-    /// The text says what is not ready.
+    /// Returns a description of why the node is not ready.
     pub fn ready(&self) -> Result<(), String> {
         self.replicas.ready()
     }
 
-    /// Samples traces that are older than some time by rules, which may change.
+    /// Starts sampling traces that are older than `sample_after`. `rules` may change while the node runs.
     pub fn sample_traces(&self, rules: watch::Receiver<Arc<TraceRules>>, full_for: HumanDuration) {
         let full_ms = i64::try_from(full_for.as_millis()).unwrap_or(i64::MAX);
         tokio::spawn(sampling::run(self.service.clone(), rules, full_ms, self.shutdown.clone()));
     }
 
-    /// Drains: lets others lead its shards, says goodbye to metadata, stops replication, writes out what is in memory,
-    /// closes the log.
+    /// Drains the node: hands over its shards, stops the heartbeats to the metadata service, stops
+    /// replication, flushes the memtables and closes the WAL.
     ///
     /// # Errors
-    /// [`Error::Storage`] when memory could not be written out; what was acknowledged is in the log all the same.
+    /// Returns [`Error::Storage`] if the flush fails. Acknowledged writes are still in the WAL.
     pub async fn stop(self) -> Result<(), Error> {
-        // Writes are taken until then, so that none waits for longer than the change takes.
+        // Accept writes during the handover, so that no write is delayed by more than the change of primary.
         self.replicas.hand_over().await;
         self.draining.store(true, Ordering::Relaxed);
         self.heartbeat.stop().await;
@@ -211,7 +217,7 @@ impl Querier {
             maintenance.stop();
             let flushed = match store.is_replayed() {
                 true => store.flush_within(FLUSH_AT_STOP),
-                // A stop must not wait for the end of a long replay.
+                // Shutdown must not wait for a long replay to finish.
                 false => Ok(FlushReport::default()),
             };
             store.close();
@@ -222,7 +228,7 @@ impl Querier {
         Ok(())
     }
 
-    /// Ends everything without draining, as a crash would, but lets go of the directory.
+    /// Simulates a crash: stops without draining, but releases the data directory.
     #[cfg(test)]
     pub(crate) async fn kill(self) {
         self.shutdown.trigger();
@@ -236,10 +242,10 @@ impl Querier {
     }
 }
 
-/// Runs a data node in a process of its own: serves gRPC on the listener until shutdown, then drains.
+/// Runs a data node in its own process. Serves gRPC on `listener` until shutdown, then drains.
 ///
 /// # Errors
-/// As [`start`], and [`Error::Io`] when serving fails.
+/// Returns the errors of [`start`], or [`Error::Io`] if the gRPC server fails.
 pub async fn run(config: Config, listener: TcpListener, deps: Deps, shutdown: Shutdown) -> Result<(), Error> {
     let querier = start(config, deps, shutdown.clone()).await?;
     let routes = tonic::service::Routes::new(DataNodeServer::service(querier.service()));
@@ -250,7 +256,8 @@ pub async fn run(config: Config, listener: TcpListener, deps: Deps, shutdown: Sh
     served.map_err(|error| Error::Io(error.to_string()))
 }
 
-/// Opens the store; `early` leaves it to maintenance to read the shards back, and requests wait for those that they need.
+/// Opens the store. With `defer_replay`, the maintenance thread replays the WAL, and requests wait only for
+/// the shards that they need.
 async fn open(config: &Config, early: bool) -> Result<Arc<Store>, Error> {
     let store = config.store()?;
     std::fs::create_dir_all(&store.dir)
@@ -259,9 +266,12 @@ async fn open(config: &Config, early: bool) -> Result<Arc<Store>, Error> {
     Ok(blocking(open).await?)
 }
 
-/// What heartbeats tell, made again and again on another thread than theirs: the store may keep whoever asks it
-/// waiting for longer than a node counts as alive. The first report is there when this ends: metadata sends no copy to
-/// a disk that it does not know.
+/// Spawns a task that periodically rebuilds the status report that heartbeats send, and returns the latest
+/// report.
+///
+/// The heartbeat thread cannot build the report itself, because the store may block a caller for longer than
+/// the liveness timeout. The first report is built before this function returns, because the metadata service
+/// assigns no replicas to a node whose disk size is unknown.
 async fn keep_reporting(replicas: Arc<Replicas>, dir: PathBuf, shutdown: Shutdown) -> Arc<Mutex<Report>> {
     let make = move || {
         let (replicas, dir) = (replicas.clone(), dir.clone());
@@ -314,8 +324,8 @@ fn report(replicas: &Arc<Replicas>, dir: &Path) -> Report {
     }
 }
 
-/// Bytes that this process may still write to the file system of a directory, and that file system's size; 0 where that
-/// is unknown.
+/// Returns the available and total bytes of the file system that contains `dir`, or zeros if they are
+/// unknown.
 fn space(dir: &Path) -> (u64, u64) {
     let bytes = |blocks: u64, size: u64| blocks.saturating_mul(size);
     rustix::fs::statvfs(dir)

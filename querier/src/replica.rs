@@ -1,5 +1,9 @@
-//! All shards of this node: it applies the shard map, and drives the machines of `tricord_replication` over the store
-//! and the network. What a write or a query means is left to the service.
+//! Manages all shard replicas on this node.
+//!
+//! `tricord_replication` implements the protocol as pure state machines, one per shard. [`ReplicaManager`]
+//! feeds them the shard map, messages and clock ticks, and runs the actions that they return against the
+//! store and the network. This module treats WAL entries as opaque; the service interprets writes and
+//! queries.
 
 mod backup;
 mod chunks;
@@ -43,7 +47,7 @@ use handle::State;
 use send::Peer;
 use tricord_storage::{self as storage, Store};
 
-/// The shards of this node.
+/// The shard replicas on this node and their connections to other data nodes.
 pub(crate) struct Replicas {
     pub(crate) node: NodeId,
     pub(crate) cluster_id: String,
@@ -51,41 +55,41 @@ pub(crate) struct Replicas {
     cluster: Cluster,
     floor: Floor,
     claim: Claim,
-    /// Series of tenants, for heartbeats.
+    /// Cached series counts per tenant, reported in heartbeats.
     pub(crate) tenants: TenantSeries,
     timing: Timing,
     pub(crate) metrics: Metrics,
     origin: Instant,
-    /// Random number of this process; see `tricord_replication::Pulse`.
+    /// Random ID of this process. See `tricord_replication::Pulse`.
     session: u64,
-    /// Copied when it changes, so that a query looks at all its shards without the lock.
+    /// Copy-on-write, so that a query can check all its shards without holding the lock.
     shards: RwLock<Arc<BTreeMap<ShardId, Arc<ReplicaHandle>>>>,
     peers: Mutex<HashMap<NodeId, Arc<Peer>>>,
     answers: Mutex<HashMap<NodeId, Answers>>,
     links: Mutex<Links>,
     snapshots: tokio::sync::Semaphore,
     backups: Arc<tokio::sync::Semaphore>,
-    /// Taken before a shard's turn by whoever puts a snapshot in place.
+    /// Limits concurrent snapshot installations. Acquire a permit before the shard's `message_lock`.
     fills: tokio::sync::Semaphore,
     throttle: Throttle,
     told_unanswered: LogLimiter,
     told_unsent: LogLimiter,
-    /// Whether the machines know that the log has failed.
+    /// Whether the state machines were notified that the WAL has failed.
     log_failed: AtomicBool,
-    /// Releases that are on their way.
+    /// Number of lease release notifications in flight.
     releasing: AtomicUsize,
-    /// Whether the node stops, and leaves all its shards.
+    /// Whether the node is shutting down and handing over all its shards.
     stopping: AtomicBool,
     shutdown: Shutdown,
 }
 
-/// What a set of replicas is made of.
+/// The dependencies and settings of a [`ReplicaManager`].
 pub(crate) struct Parts {
     pub(crate) node: NodeId,
     pub(crate) cluster_id: String,
     pub(crate) store: Arc<Store>,
     pub(crate) cluster: Cluster,
-    /// Where the node keeps its identity.
+    /// The directory that holds the node's identity.
     pub(crate) dir: PathBuf,
     pub(crate) timing: Timing,
     pub(crate) snapshot_bytes_per_s: u64,
@@ -93,17 +97,19 @@ pub(crate) struct Parts {
     pub(crate) shutdown: Shutdown,
 }
 
-/// Snapshots sent at once to joiners, and as many for backups: each reads a shard's whole state.
+/// Maximum number of concurrent snapshots to joining replicas. The same limit applies separately to backups.
+/// Each snapshot reads an entire shard.
 const MAX_SNAPSHOTS: usize = 2;
-/// Snapshots put in place at once: each keeps windows from being written out for as long as its sender takes, so that more
-/// would only wait for one another, each with a thread.
+/// Maximum number of concurrent snapshot installations. An installation blocks flushes until its sender
+/// finishes, so additional ones would only occupy threads while they wait for each other.
 const MAX_FILLS: usize = 1;
-/// How long a node that stops waits for others to lead its shards; metadata may be away.
+/// Timeout for handing over shards at shutdown. The metadata service may be unavailable.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(2);
 const HAND_OVER_POLL: Duration = Duration::from_millis(10);
 
 impl Replicas {
-    /// Takes over the shards that the store has, and begins to follow the shard map. Within a tokio runtime.
+    /// Creates replicas for the shards in the store and starts following the shard map. Must be called within
+    /// a Tokio runtime.
     pub(crate) fn start(parts: Parts) -> Arc<Self> {
         let replicas = Arc::new(Self {
             node: parts.node,
@@ -142,7 +148,8 @@ impl Replicas {
         replicas
     }
 
-    /// Milliseconds of this process' monotonic clock. It starts late enough that an age can be taken off it.
+    /// Returns the process' monotonic time in milliseconds. The clock starts at one hour, so that subtracting
+    /// an age cannot underflow.
     pub(crate) fn now_ms(&self) -> u64 {
         3_600_000 + u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX / 2)
     }
@@ -151,7 +158,7 @@ impl Replicas {
         self.shards.read().get(&shard).cloned()
     }
 
-    /// Whether this is the shard's machine still, and not one whose data was let go.
+    /// Returns whether `handle` is still the shard's current handle, and not one whose data was dropped.
     fn is_handle(&self, handle: &Arc<ReplicaHandle>) -> bool {
         self.shard(handle.id).is_some_and(|current| Arc::ptr_eq(&current, handle))
     }
@@ -160,7 +167,7 @@ impl Replicas {
         self.shards.read().values().cloned().collect()
     }
 
-    /// Runs `work` on a shard's machine and does what it asks for.
+    /// Runs `work` on a replica's state, then runs the actions that its state machine requested.
     pub(crate) fn with<R>(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
@@ -174,7 +181,7 @@ impl Replicas {
         result
     }
 
-    /// As [`Replicas::with`], for work on the machine alone.
+    /// Like [`ReplicaManager::with_state`], but passes only the state machine.
     pub(crate) fn machine<R>(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
@@ -196,7 +203,7 @@ impl Replicas {
                 self.releasing.fetch_add(1, Ordering::AcqRel);
                 tokio::spawn(self.clone().send_release(self.peer(peer), handle.id, epoch));
             }
-            // The map is watched: the newer one is on its way.
+            // The shard map is watched, so the newer map will arrive without a request.
             Action::Refresh => {
                 self.metrics.stale_epochs.inc();
             }
@@ -204,8 +211,8 @@ impl Replicas {
         }
     }
 
-    /// Refuses requests that were meant for another cluster or another node: a second cluster is never mixed in by
-    /// accident, nor an old address believed.
+    /// Rejects a request that is addressed to another cluster or node. This prevents accidentally mixing two
+    /// clusters, and detects outdated addresses.
     pub(crate) fn check_meant(&self, cluster_id: &str, to_node: u64) -> Result<(), Error> {
         if cluster_id != self.cluster_id {
             let text = format!("this node belongs to cluster {}, not {cluster_id}", self.cluster_id);
@@ -218,8 +225,10 @@ impl Replicas {
         Ok(())
     }
 
-    /// Whether the shard may answer a query that was planned under `epoch` now. With `may_be_behind` an in-sync replica
-    /// may also where it cannot know whether others go on without it: it has all that was acknowledged until they did.
+    /// Checks that the shard can serve a query that was planned in `epoch`.
+    ///
+    /// With `allow_stale`, an in-sync replica may also serve without a read lease. The other replicas may
+    /// have removed it, but it has every write that was acknowledged before that.
     pub(crate) fn readable(&self, shard: ShardId, epoch: Epoch, may_be_behind: bool) -> Result<(), Error> {
         self.all_readable(&[(shard, epoch)], may_be_behind)
     }
@@ -252,13 +261,13 @@ impl Replicas {
         Ok(())
     }
 
-    /// The same for all shards of a fragment.
+    /// Like [`ReplicaManager::check_readable`], for all shards of a fragment.
     pub(crate) fn all_readable(&self, all: &[(ShardId, Epoch)], may_be_behind: bool) -> Result<(), Error> {
         self.check_not_restoring()?;
-        // One time for all: each lease has to reach beyond the beginning of this call.
+        // Read the clock once. Each lease only has to be valid at the start of this call.
         let now_ms = self.now_ms();
         let shards = Arc::clone(&self.shards.read());
-        // Mostly all are asked for, in their order.
+        // Fast path: most fragments request all shards in order.
         let mut in_order = shards.iter();
         all.iter().try_for_each(|(shard, epoch)| {
             let next = in_order.next().filter(|(id, _)| *id == shard).map(|(_, handle)| handle);
@@ -267,8 +276,8 @@ impl Replicas {
         })
     }
 
-    /// Lets the other replicas go on without this node, as far as that is possible in time: they lead the shards that it
-    /// leads, and do not wait for it to store entries.
+    /// Hands over this node's shards, waiting for at most [`HANDOVER_TIMEOUT`]. Other replicas then take over
+    /// as primaries and no longer wait for this node to store entries.
     pub(crate) async fn hand_over(self: &Arc<Self>) {
         self.stopping.store(true, Ordering::Release);
         let all = self.all();
@@ -293,19 +302,19 @@ impl Replicas {
         }
     }
 
-    /// Before the store forgets a shard, with the epoch that was stored for it: only newer maps may make it again.
-    /// Blocks for the disk.
+    /// Durably records that older shard maps may not create shards. Must be called before the store drops a
+    /// shard and its stored epoch. Blocks on disk I/O.
     fn forget_after(&self, version: u64) -> Result<(), storage::Error> {
         self.floor.raise(version.max(self.cluster.map().version))
     }
 
-    /// A version of the shard map that was followed on this disk, for a metadata group that others have taken the place
-    /// of.
+    /// Returns a shard map version that this node has followed. A metadata group that was replaced by a newer
+    /// one detects this from the version.
     pub(crate) fn followed_version(&self) -> u64 {
         self.floor.version()
     }
 
-    /// Tells the store what of its log the replicas lack that follow this node.
+    /// Makes the store retain the WAL entries that this node's followers are still missing.
     pub(crate) fn hold_log(&self) {
         let now_ms = self.now_ms();
         for handle in self.all() {
@@ -314,13 +323,14 @@ impl Replicas {
                 let lags = view.in_sync.iter().chain(&view.joining).filter_map(|peer| machine.lag(*peer));
                 lags.filter(|lag| *lag > 0).max().map(|lag| Seq(last.saturating_sub(lag)))
             });
-            // What lies before the log's begin takes a snapshot anyway.
+            // A follower that lags beyond the start of the WAL needs a snapshot anyway.
             let in_log = |after: &Seq| self.store.epoch_at(handle.id, *after).is_some();
             self.store.hold(handle.id, lacking.filter(in_log));
         }
     }
 
-    /// Whether the node answers for what the map gives it; else what it waits for.
+    /// Checks that the node serves all shards that the shard map assigns to it. The error describes why it
+    /// does not.
     pub(crate) fn ready(&self) -> Result<(), String> {
         if let Some(failure) = self.store.log_failure() {
             return Err(format!("the log failed, restart this data node once its disk is well: {failure}"));

@@ -1,7 +1,8 @@
-//! Sampling at rest: traces stay whole for some time, and then rules say which of them are kept.
+//! Sampling of stored traces. All traces are kept for a configured time, after which rules decide which ones
+//! to keep.
 //!
-//! The primary of a shard judges the traces of a time together, and appends to the log what becomes of them. Whoever applies
-//! that entry needs no rules, so replicas agree whatever files they have.
+//! A shard's primary evaluates the traces of one time range together, and appends the decision to the WAL.
+//! Applying that entry requires no rules, so the replicas agree even if their rule files differ.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -21,25 +22,26 @@ use crate::execution::sample::{RuleStats, SamplingResult, judge};
 use crate::replica::ReplicaHandle;
 use crate::service::Service;
 
-/// How often the shards are looked at.
+/// Interval between checks for traces that are due for sampling.
 const EVERY: Duration = Duration::from_secs(10);
 
-/// The rules for traces, and whether they are only tried.
+/// The trace sampling rules and their options.
 #[derive(Clone, Debug, Default)]
 pub struct TraceRules {
-    /// In their order.
+    /// The rules, in evaluation order.
     pub rules: Vec<Rule>,
-    /// Nothing is left out, but metrics tell what would be.
+    /// If set, no traces are dropped, but the metrics report what would be dropped.
     pub dry_run: bool,
-    /// Whether senders ask [`TraceRules::at_head`] and say nothing of that in what they send.
+    /// Whether clients sample at the ratio from [`TraceRules::head_sampling_ratio`] without recording it in
+    /// the trace state.
     pub sampled_by_senders: bool,
 }
 
 impl TraceRules {
-    /// Reads rules.
+    /// Compiles the rules.
     ///
     /// # Errors
-    /// Which one is none, and why.
+    /// Returns the name of the first invalid rule and the reason.
     pub fn new(rules: Vec<TraceRule>) -> Result<Self, String> {
         let rule = |text: TraceRule| {
             let name = text.name.clone();
@@ -52,22 +54,23 @@ impl TraceRules {
         Rules::of(&self.rules, tenant).sampled_by_senders(self.sampled_by_senders)
     }
 
-    /// The share of traces beginning at a service that must be sent, so that nothing is missing that is to be kept.
+    /// Returns the fraction of traces starting at `service` that clients must send, so that the rules receive
+    /// every trace that they would keep.
     #[must_use]
     pub fn at_head(&self, tenant: &Tenant, service: &str) -> f64 {
         if self.dry_run { 1.0 } else { self.of(tenant).at_head(service) }
     }
 }
 
-/// What is known of earlier looks, under the same rules.
+/// State from earlier sampling passes. It is reset when the rules change.
 #[derive(Default)]
 struct Past {
     looked: NothingDue,
-    /// What has been tried: without an entry in the log nothing else tells.
+    /// The time ranges that a dry run has evaluated. A dry run writes no WAL entry that would record this.
     tried: HashSet<(ShardId, Tenant, SampledTime)>,
 }
 
-/// Samples the shards that this node leads, until shutdown.
+/// Samples the shards for which this node is primary, until shutdown.
 pub(crate) async fn run(
     service: Arc<Service>,
     mut rules: watch::Receiver<Arc<TraceRules>>,
@@ -96,7 +99,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Samples what is old enough in a shard, the earliest time of each tenant; later ones come with the next look.
+/// Samples each tenant's earliest due time range in a shard. Later ranges are left for the next pass.
 async fn sample(
     service: &Arc<Service>,
     handle: &Arc<ReplicaHandle>,
@@ -142,7 +145,7 @@ async fn sample(
             if !rules.dry_run {
                 let appended = service.writer.sample(Arc::clone(handle), tenant.clone(), time, sampled).await;
                 if let Err(error) = appended {
-                    // The next look finds them again.
+                    // The next pass retries this range.
                     tracing::debug!(shard = shard.0, %tenant, %error, "traces are not sampled yet");
                     break;
                 }
@@ -154,11 +157,11 @@ async fn sample(
     }
 }
 
-/// What becomes of the traces of a part of a time, and what rules have found there. Behind the time is what
-/// [`storage::Store::written_through`] said before.
+/// A time range with its sampling decision and statistics by rule. The `Seq` is the result of
+/// [`storage::Store::written_through`] before the evaluation.
 type Outcome = ((SampledTime, Seq), Sampled, BTreeMap<String, RuleStats>);
 
-/// Judges the traces of a time, in parts where there are too many to name.
+/// Evaluates the rules for a time range. Splits the range if a decision would list too many trace IDs.
 fn judge_all(
     store: &Arc<storage::Store>,
     shard: ShardId,

@@ -1,4 +1,5 @@
-//! The data node's interface to the other roles: each call checked, then handed to writing, replication or execution.
+//! The data node's implementation of [`DataNode`]. It delegates each call to the writer, the replica manager
+//! or the fragment executor.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,18 +15,18 @@ use crate::replica::Replicas;
 use crate::write::Writer;
 use tricord_storage::{self as storage, CleanReport, MergeReport, Store};
 
-/// How long cleaning tries again while deletes are left, and after which wait.
+/// How long a flush request retries the cleanup while deletes are still pending.
 const MAX_CLEAN_WAIT: Duration = Duration::from_secs(20);
 const CLEAN_AGAIN: Duration = Duration::from_millis(500);
 
-/// A data node.
+/// The service through which other roles call this data node.
 pub(crate) struct Service {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) writer: Writer,
     pub(crate) executor: Arc<FragmentExecutor>,
     pub(crate) metrics: Metrics,
     pub(crate) draining: Arc<AtomicBool>,
-    /// What tenants may send, of those whose rate is counted here, and the clock for it.
+    /// The token buckets of the tenants whose rate limit this node tracks, and the origin of their clock.
     pub(crate) rates: (TokenBuckets, Instant),
     pub(crate) scheduler: FairScheduler,
 }
@@ -95,7 +96,7 @@ impl DataNode for Service {
         loop {
             let (store, draining) = (self.replicas.store.clone(), self.draining.clone());
             let answer = blocking(move || flush(&store, request, &draining)).await?;
-            // A follower learns a little later that an entry is committed, and writes out nothing before.
+            // A follower learns the commit position with a delay, and flushes only committed entries.
             if answer.deletes_left == 0 || started.elapsed() > MAX_CLEAN_WAIT {
                 return Ok(answer);
             }
@@ -119,7 +120,7 @@ impl DataNode for Service {
     }
 }
 
-/// Writes out what is in memory, and merges and cleans where that is asked for.
+/// Flushes the memtables, then compacts and cleans up if the request specifies it.
 fn flush(
     store: &Store,
     request: pb::FlushRequest,
@@ -173,7 +174,7 @@ fn status(replicas: &Replicas) -> pb::NodeStatusResponse {
     }
 }
 
-/// What a node's status says of its store, whoever the node is.
+/// Returns the status fields that depend only on the store, not on the node's identity.
 pub(crate) fn store_status(store: &Store) -> pb::NodeStatusResponse {
     let stats = store.stats();
     let (format, window_ms) = store.layout();

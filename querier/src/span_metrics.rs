@@ -1,9 +1,10 @@
-//! Metrics that are made of spans: how many, how long, how many failed, and who calls whom.
+//! Derives metrics from spans: call counts, durations, errors and the service graph.
 //!
-//! The primary of a shard counts the spans of its log, period by period, and sends what it has counted to the primaries of
-//! the series. A period is a stretch of the log, and what it comes to is a function of the log: after a failover the next
-//! primary counts again what may not have arrived, and where it had arrived it is known by its hash. The store says which
-//! entries are still to be counted, and keeps them.
+//! A shard's primary counts the spans in its WAL one period at a time, and sends the counts as deltas to the
+//! primaries of the resulting series. A period is a range of WAL entries that ends with a marker entry, so
+//! its counts depend only on the WAL. After a failover, the new primary recounts the periods that may not
+//! have been delivered, and the receivers discard duplicates by the period's hash. The store tracks and
+//! retains the entries that still have to be counted.
 
 mod counter;
 mod durations;
@@ -37,28 +38,29 @@ use crate::service::Service;
 use counter::{Counter, Rules};
 use outbox::{Message, Outbox, Unsent};
 
-/// Spans are counted soon after they come, a little at a time.
+/// Interval between reads of new spans. Frequent reads keep each batch small.
 const READ_EVERY: Duration = Duration::from_secs(1);
-/// Bytes of entries that are read at once.
+/// Maximum size of the WAL entries read in one batch.
 const READ_BYTES: u64 = 16 << 20;
-/// How long shards may take to answer, before they are asked again in the next round.
+/// Timeout for writing the counts. Failed writes are retried in the next iteration.
 const SEND_LIMIT: Duration = Duration::from_secs(5);
-/// Periods of a shard that may wait to be sent; while there are as many the last one goes on.
+/// Maximum number of undelivered periods per shard. At this limit, the current period is extended.
 const MAX_UNSENT: usize = 4;
 
-/// A shard that this node leads.
+/// A shard for which this node is primary and counts spans.
 struct Source {
     handle: Arc<ReplicaHandle>,
     tenure: u64,
     counter: Counter,
     /// The last entry that was counted.
     read: Seq,
-    /// What was counted up to this end of a period has arrived.
+    /// The counts of all periods that end at or before this entry were delivered.
     sent: Seq,
-    /// Later ends, each with how many tenants' counts are still to arrive.
+    /// The end entries of later periods, each with the number of tenants whose counts are undelivered.
     ends: BTreeMap<Seq, usize>,
 }
 
+/// Counts the spans of all source shards and delivers the results.
 struct State {
     rules: Arc<Rules>,
     sources: BTreeMap<ShardId, Source>,
@@ -66,7 +68,7 @@ struct State {
     told: LogLimiter,
 }
 
-/// Counts the spans of the shards that this node leads, until shutdown.
+/// Generates span metrics for the shards for which this node is primary, until shutdown.
 pub(crate) async fn run(
     service: Arc<Service>,
     cluster: Cluster,
@@ -75,7 +77,7 @@ pub(crate) async fn run(
 ) {
     tokio::select! {
         () = shutdown.cancelled() => {}
-        // What it was sending is sent again by whoever leads the shards next.
+        // The next primary of each shard resends any counts that were in flight.
         () = count(service, cluster, config) => {}
     }
 }
@@ -116,7 +118,7 @@ async fn count(service: Arc<Service>, cluster: Cluster, config: SpanMetricsConfi
 }
 
 impl State {
-    /// Shards of which a period is to end, each with the end up to which everything has arrived.
+    /// Returns the shards whose current period should end, each with its `delivered_seq`.
     fn to_end(&self, replicas: &Replicas) -> Vec<(Arc<ReplicaHandle>, Seq)> {
         let has_some = |source: &&Source| {
             source.ends.len() < MAX_UNSENT && replicas.store.has_spans_to_count(source.handle.id)
@@ -125,7 +127,7 @@ impl State {
         sources.map(|source| (Arc::clone(&source.handle), source.sent)).collect()
     }
 
-    /// Counts what is new.
+    /// Updates the set of source shards and counts their new spans.
     fn read(&mut self, replicas: &Replicas) {
         let now_ms = replicas.now_ms();
         let all = replicas.all();
@@ -139,7 +141,8 @@ impl State {
             led.get(&source.handle.id).is_some_and(|now| Arc::ptr_eq(now, &source.handle))
                 && tenure == source.tenure
         };
-        // Whoever leads a shard now sends what it had; this node too begins anew if it leads it again.
+        // Drop the state of shards whose primary changed. The new primary recounts from the WAL, even if it
+        // is this node again.
         self.sources.retain(|_, source| is_same(source));
         self.outbox.unsent.retain(|one| self.sources.contains_key(&one.source));
         for (shard, handle) in led {
@@ -167,7 +170,7 @@ impl State {
         self.outbox.messages(shards, over_ms, is_over.then(rand::random))
     }
 
-    /// How much was counted by service alone since the last call.
+    /// Returns the number of spans and calls that exceeded the label set limit since the last call.
     fn take_over_limit(&mut self) -> u64 {
         let count = std::mem::take(&mut self.outbox.over_limit);
         if count > 0 && self.told.should_log().is_some() {
@@ -180,7 +183,7 @@ impl State {
         count
     }
 
-    /// Sends everything that is to be sent; what does not arrive is sent again with the next call.
+    /// Sends the messages. Undelivered periods stay in the outbox for the next call.
     async fn send(&mut self, cluster: &Cluster, messages: Vec<Message>) {
         let mut sent = Vec::with_capacity(messages.len());
         for mut message in messages {
@@ -222,7 +225,8 @@ impl Source {
         }
     }
 
-    /// Ends a period. What is known to have arrived is only counted for what comes behind it.
+    /// Ends a period. A period that was already delivered is not sent again; it is counted only to rebuild
+    /// the state for later periods.
     fn end(&mut self, end: Seq, epoch: Epoch, unsent: &mut Vec<Unsent>) {
         let counted = self.counter.end();
         if end <= self.sent {
@@ -255,8 +259,8 @@ impl Source {
     }
 }
 
-/// What tells the period of a shard from all others. An entry that was cut off the log had another epoch than the one that
-/// came in its place.
+/// Returns the unique ID of a shard's period. It includes the epoch, because a truncated entry and its
+/// replacement have the same sequence number but different epochs.
 fn hash_of(shard: ShardId, epoch: Epoch, end: Seq) -> u64 {
     let mut hash = Xxh3::new();
     hash.update(b"spans");
@@ -266,7 +270,7 @@ fn hash_of(shard: ShardId, epoch: Epoch, end: Seq) -> u64 {
     hash.digest()
 }
 
-/// Increments of a tenant's series, on their way to the primaries of these.
+/// A request that writes a tenant's delta samples to the primaries of their series.
 struct Write<'a>(&'a Tenant);
 
 impl PrimaryRequest for Write<'_> {

@@ -1,4 +1,5 @@
-//! Writes: validated and appended in the shard's order, acknowledged when every in-sync replica has them.
+//! The write path on a shard's primary. A write is validated and appended to the WAL under the shard's
+//! `append_lock`, and is acknowledged when every in-sync replica has stored it.
 
 mod forget;
 mod sampling;
@@ -23,17 +24,18 @@ use crate::metrics::Metrics;
 use crate::replica::{Acknowledged, ReplicaHandle, Replicas};
 use tricord_storage::{self as storage, Counts, Entry, SeriesRoom, Store, Validated};
 
-/// What is written on the way takes about so many times the room of a batch.
+/// Estimated memory use of an in-flight write, as a multiple of its encoded size.
 const DECODED_FACTOR: u64 = 3;
-/// Up to so many bytes are validated on the thread that received them: that takes about as long as to hand them over.
+/// Requests up to this size are validated on the receiving thread, because a handoff to the pool would take
+/// about as long.
 const SMALL_BYTES: u64 = 256 << 10;
-/// When a caller should come back that met a bound.
+/// Retry delay suggested to a client whose write was rejected temporarily.
 const COME_BACK: Duration = Duration::from_millis(500);
 
-/// Takes writes for the shards of this node.
+/// Accepts writes and deletes for the shards on this node.
 pub(crate) struct Writer {
     replicas: Arc<Replicas>,
-    /// Validating is computing, so as many at once as there are processors and a few.
+    /// Threads for validation. It is CPU-bound, so the pool is only slightly larger than the CPU count.
     pool: Pool,
     in_flight: Arc<Semaphore>,
     memory: MemoryBudget,
@@ -42,7 +44,7 @@ pub(crate) struct Writer {
     scheduler: FairScheduler,
 }
 
-/// An entry on its way to the disks.
+/// An appended entry that is not acknowledged yet.
 struct Appended {
     handle: Arc<ReplicaHandle>,
     seq: Seq,
@@ -50,16 +52,17 @@ struct Appended {
     counts: Counts,
 }
 
-/// What the parts of a request share on a blocking thread.
+/// An admitted request: the state that its per-shard appends share on a blocking thread.
 struct Request {
     replicas: Arc<Replicas>,
     tenant: Tenant,
-    /// Counts against the bounds until everything of the request is durable.
+    /// The concurrency permit and memory reservation. They are held until all entries of the request are
+    /// durable.
     held: Arc<(OwnedSemaphorePermit, Reservation)>,
     runtime: Handle,
 }
 
-/// What became of one shard's part before it is acknowledged.
+/// The result of validating and appending one shard's part of a request.
 enum Started {
     Appended(Appended),
     /// There was nothing to append.
@@ -68,8 +71,9 @@ enum Started {
 }
 
 impl Started {
-    /// There was nothing to append, since an earlier request did so: that may still be on its way to other replicas, and
-    /// this one is acknowledged no sooner.
+    /// Returns an outcome that waits for the shard's last entry. Used when an earlier request already
+    /// appended the same change. That entry may still be replicating, and the retry must not be acknowledged
+    /// before it.
     fn behind_others(handle: &Arc<ReplicaHandle>, counts: Counts) -> Self {
         let tenure = handle.acknowledged.borrow().tenure;
         let seq = handle.peek(|machine| machine.last().seq);
@@ -99,7 +103,7 @@ impl Writer {
         }
     }
 
-    /// Writes a request's parts; each has its own outcome.
+    /// Writes a batch to each shard in the request. Each shard succeeds or fails independently.
     pub(crate) async fn write(&self, request: pb::WriteRequest) -> Result<pb::WriteResponse, Error> {
         let started = Instant::now();
         self.replicas.check_meant(&request.cluster_id, 0)?;
@@ -121,7 +125,7 @@ impl Writer {
         Ok(answer)
     }
 
-    /// Deletes from shards; each has its own outcome.
+    /// Applies a deletion to each shard in the request. Each shard succeeds or fails independently.
     pub(crate) async fn delete(&self, request: pb::DeleteRequest) -> Result<pb::WriteResponse, Error> {
         let started = Instant::now();
         self.replicas.check_meant(&request.cluster_id, 0)?;
@@ -138,7 +142,8 @@ impl Writer {
         Ok(self.answer(shards, false, validate, started, request.timeout_ms).await)
     }
 
-    /// Validates a request's parts, and waits until each is acknowledged.
+    /// Runs `validate`, which appends each shard's part, and waits until every part is acknowledged, fails or
+    /// times out.
     async fn answer(
         &self,
         shards: Vec<u32>,
@@ -150,7 +155,8 @@ impl Writer {
         let asked = Duration::from_millis(timeout_ms);
         let deadline = started + if asked.is_zero() { self.limit } else { asked.min(self.limit) };
         let replicas = self.replicas.clone();
-        // Once begun it goes on when the caller goes away: what the log has taken is noted all the same.
+        // Once started, validation continues even if the caller disconnects, so that every appended entry is
+        // recorded.
         let validate = move || {
             let _wake = WakeLog(&replicas.store);
             validate()
@@ -178,7 +184,7 @@ impl Writer {
         Ok(Request { replicas: self.replicas.clone(), tenant, held, runtime: Handle::current() })
     }
 
-    /// Waits until a part is acknowledged.
+    /// Waits until one shard's part is acknowledged.
     async fn finish(&self, part: Started, deadline: Instant) -> Result<Counts, Error> {
         let appended = match part {
             Started::Appended(appended) => appended,
@@ -223,7 +229,7 @@ impl Writer {
     }
 }
 
-/// Lets the log begin with what a request has appended, however its validation ends.
+/// Wakes the WAL writer on drop, so that queued entries are written even if validation fails or panics.
 struct WakeLog<'a>(&'a Store);
 
 impl Drop for WakeLog<'_> {
@@ -249,12 +255,12 @@ impl Request {
         }
         let store = &self.replicas.store;
         let series = part.series.map(|room| SeriesRoom { allowed: room.allowed, left: room.left });
-        // Late and future samples are validated by the wall clock.
+        // Samples that are too old or too far in the future are detected with the wall clock.
         let validate = || store.validate_within(shard, &self.tenant, batch, series, is_internal, now_ms());
         self.append(&handle, epoch, validate)
     }
 
-    /// Validates a delete for one shard and appends it, unless the shard has no such series.
+    /// Validates and appends a delete for one shard. Appends nothing if the shard has no matching data.
     fn start_delete(&self, of: pb::ShardEpoch, deletion: &Deletion) -> Started {
         let (shard, epoch) = (ShardId(of.shard), Epoch(of.epoch));
         let start = || {
@@ -268,18 +274,18 @@ impl Request {
                 return self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion));
             }
             let has_any = store.reader(&[shard], &self.tenant, i64::MIN).has_any(deletion)?;
-            // Another primary may have taken writes while this one looked.
+            // Check again, because another primary may have accepted writes during the lookup.
             self.writable(shard, epoch)?;
             match has_any {
                 true => self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion)),
-                // Perhaps since it was deleted just now.
+                // The data may have been removed by a delete that is still replicating.
                 false => Ok(Started::behind_others(&handle, Counts::default())),
             }
         };
         start().unwrap_or_else(Started::Failed)
     }
 
-    /// The shard, if it takes writes here.
+    /// Returns the shard's replica if it accepts writes in `epoch`.
     fn writable(&self, shard: ShardId, epoch: Epoch) -> Result<Arc<ReplicaHandle>, Error> {
         let gone = || Error::new(ErrorKind::NotServing, format!("shard {shard} is not on this node"));
         let handle = self.replicas.shard(shard).ok_or_else(gone)?;
@@ -293,7 +299,7 @@ impl Request {
         handle.peek(|machine: &Shard| machine.writable(now_ms, epoch).map_err(|why| refused(handle.id, why)))
     }
 
-    /// Validates an entry in the shard's order and appends it.
+    /// Validates an entry and appends it, both under the shard's `append_lock`.
     fn append(
         &self,
         handle: &Arc<ReplicaHandle>,
@@ -302,7 +308,8 @@ impl Request {
     ) -> Result<Started, Error> {
         let replicas = &self.replicas;
         let order = handle.order.lock();
-        // Again, since the role may have changed while this thread waited; it cannot while the order is held.
+        // Check again, because the role may have changed while this thread waited. It cannot change while the
+        // lock is held.
         self.check_writable(handle, epoch)?;
         let validated = validate()?;
         if validated.is_empty {
@@ -324,7 +331,8 @@ impl Request {
         Ok(Started::Appended(Appended { handle: Arc::clone(handle), seq, tenure, counts: validated.counts }))
     }
 
-    /// Tells a shard's machine that an entry is durable, whether or not the caller still waits.
+    /// Returns a callback that notifies the state machine when an entry is durable, even if the caller has
+    /// disconnected.
     fn note_durable(
         &self,
         handle: &Arc<ReplicaHandle>,
@@ -336,12 +344,12 @@ impl Request {
             let _held = held;
             match durable {
                 Ok(()) => {
-                    // What the machine asks for may be a task.
+                    // The state machine's actions may spawn tasks.
                     let _runtime = runtime.enter();
                     replicas.machine(&handle, |machine, now_ms| machine.durable(now_ms, seq));
                     handle.progressed.notify_waiters();
                 }
-                // The machine may be in use by the one who appends: nothing is asked of it here.
+                // Do not touch the state machine here, because the appending thread may still hold its lock.
                 Err(error) => tracing::error!(shard = handle.id.0, %error, "cannot append to the log"),
             }
         })
@@ -354,6 +362,7 @@ fn refused(shard: ShardId, why: Refusal) -> Error {
         Refusal::NotPrimary | Refusal::NotReady => ErrorKind::NotServing,
         Refusal::TooFewReplicas(..) | Refusal::LeaseLapsed | Refusal::LogFailed => ErrorKind::Unavailable,
     };
+    // The query engine strips the `shard N: ` prefix, also from errors of other versions. Do not change it.
     Error { kind, message: format!("shard {shard}: {why}"), retry_after: Some(COME_BACK) }
 }
 

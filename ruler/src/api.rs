@@ -1,5 +1,5 @@
-//! The HTTP APIs about rules: what they do at the moment as Prometheus tells it, and their groups as the rulers of Mimir
-//! and Loki have them listed and changed.
+//! The ruler's HTTP APIs: the Prometheus API for rule and alert state, and the Mimir and Loki APIs that list
+//! and change rule groups.
 
 mod configuration;
 mod elsewhere;
@@ -22,7 +22,7 @@ use crate::context::RulerContext;
 pub use configuration::ConfigurationOf;
 pub(crate) use configuration::configuration_routes;
 
-/// The routes of Prometheus' API.
+/// Returns the routes of the Prometheus rules, alerts and Alertmanagers API.
 pub(crate) fn state_routes(context: Arc<RulerContext>) -> Router {
     Router::new()
         .route("/rules", get(rules))
@@ -41,7 +41,7 @@ pub(crate) fn add_root_routes(router: Router, context: &Arc<RulerContext>) -> Ro
         .nest("/api/prom/rules", configuration(ConfigurationOf::Loki))
 }
 
-/// A refused request, in the envelope of Prometheus.
+/// An error response in the Prometheus JSON envelope.
 struct Refused(StatusCode, String);
 
 impl Refused {
@@ -57,7 +57,7 @@ impl IntoResponse for Refused {
     }
 }
 
-/// A successful answer.
+/// Wraps `data` in the Prometheus JSON envelope.
 fn success(data: &Value, warnings: &[String]) -> Response {
     let mut body = json!({ "status": "success", "data": data });
     if !warnings.is_empty() {
@@ -66,7 +66,7 @@ fn success(data: &Value, warnings: &[String]) -> Response {
     ([(header::CACHE_CONTROL, "no-store")], Json(body)).into_response()
 }
 
-/// The tenants that a request names: one, or several with `|` between them.
+/// Parses the tenant header, which contains one tenant or several separated by `|`.
 fn tenants(headers: &HeaderMap) -> Result<BTreeSet<Tenant>, Refused> {
     let Some(names) = headers.get(Tenant::HEADER) else { return Ok(BTreeSet::from([Tenant::default()])) };
     let names = names.to_str().unwrap_or("\u{fffd}").split('|');

@@ -6,45 +6,50 @@ use tricord_model::HumanDuration;
 
 const MAX_LOG_LINES: u32 = 20;
 
-/// Settings of the evaluation of rules.
+/// Rule evaluation and alerting settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Time between two evaluations of a group that names none.
+    /// Evaluation interval of rule groups that do not set their own.
     pub evaluation_interval: HumanDuration,
-    /// How far in the past groups are evaluated that do not say so; more than senders are late.
+    /// How far in the past rules are evaluated, for rule groups that do not set their own query offset. If
+    /// samples arrive late, set this higher than the delay.
     pub query_offset: HumanDuration,
-    /// How long an alert that goes on firing is not sent again.
+    /// Minimum time before a firing alert is resent to Alertmanager.
     pub resend_delay: HumanDuration,
-    /// Rules that are evaluated at once.
+    /// Maximum number of rules that are evaluated concurrently.
     pub max_concurrent_evaluations: usize,
-    /// How old an evaluation may be that is made up for after a stop or a failure.
+    /// Maximum age of missed rule evaluations that are caught up after a shutdown or failure. Older
+    /// evaluations are skipped.
     pub catch_up: HumanDuration,
-    /// Whether alerts are sent with the labels `incident` and `incident_role`, by which an Alertmanager makes one notice of all
-    /// that one fault sets off.
+    /// Add the labels `incident` and `incident_role` to alerts, so that Alertmanager can group all alerts
+    /// caused by one fault into one notification.
     pub incidents: bool,
-    /// Whether alerts are sent with what is known of their service: the likely cause, a trace, errors in the logs, new versions.
+    /// Add troubleshooting annotations to alerts: the likely cause, links to a trace and to error logs, and
+    /// recently deployed versions.
     pub hints: bool,
-    /// How many lines with errors are sent with an alert. Whoever gets its notices reads them.
+    /// Number of error log lines to include in an alert, at most 20. Every recipient of the notification can
+    /// read them.
     pub log_lines: u32,
-    /// What notices say of services, as [{service: shop, owner: Shop team, runbook_url: https://…, urgency: high}].
+    /// Annotations for the alerts of each service, such as [{service: shop, owner: Shop team, runbook_url:
+    /// https://…, urgency: high}].
     #[schemars(extend("x-value" = "[{service: NAME, owner: TEXT, runbook_url: URL, urgency: TEXT},…]"))]
     pub services: Vec<ServiceNotes>,
 }
 
-/// What notices say of a service. What is empty comes from its resource's attributes.
+/// Annotations for the alerts of one service. Empty fields fall back to the service's resource attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServiceNotes {
     /// The name of the service.
     pub service: String,
-    /// Whom it belongs to.
+    /// The team or person that owns the service.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub owner: String,
-    /// What to do when it is in trouble.
+    /// The URL of the service's runbook.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub runbook_url: String,
-    /// How urgent that is.
+    /// The urgency of the service's alerts.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub urgency: String,
 }
@@ -66,10 +71,10 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Whether a ruler could start with these.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// With the setting that makes no sense.
+    /// Returns a message that names the invalid setting.
     pub fn check(&self) -> Result<(), String> {
         if self.evaluation_interval.is_zero() {
             return Err(

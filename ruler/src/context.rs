@@ -16,8 +16,8 @@ use crate::metrics::Metrics;
 use crate::outside::{Queries, Store};
 use crate::seen::{Known, Seen};
 
-/// How long rule queries fail immediately after one found data unavailable. Each attempt takes seconds, which would
-/// delay resending alerts.
+/// How long rule queries fail immediately after one found data unavailable. Each attempt takes seconds, which
+/// would delay resending alerts.
 const UNAVAILABLE_BACKOFF: Duration = Duration::from_secs(2);
 
 /// The services that the binary provides to a ruler.

@@ -1,7 +1,8 @@
 //! Adds incident labels and hint annotations to outgoing alerts.
 //!
-//! Lookups start when an alert begins to fire and run once per service, not per alert. An alert waits at most one
-//! second for them; later results go out with the next notification. A failed lookup never blocks an alert.
+//! Lookups start when an alert begins to fire and run once per service, not per alert. An alert waits at most
+//! one second for them; later results go out with the next notification. A failed lookup never blocks an
+//! alert.
 
 mod enriched_alert;
 mod enricher;
@@ -29,13 +30,14 @@ use hints::{Hints, Question};
 pub(crate) use incident_labels::IncidentAssignments;
 use pods::{Pods, pod};
 
-/// How long alerts wait for the service graph.
+/// How long alerts wait for the service graph and pod lookups.
 const GRAPH_TIMEOUT: Duration = Duration::from_millis(800);
-/// How long they wait for all that is looked up.
+/// How long alerts wait for all lookups together.
 const ENRICHMENT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long they wait until their labels can be read by others.
+/// How long alerts wait for their incident labels to be stored.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(500);
-/// So many services of a notice are looked at: a storm has a few causes.
+/// Maximum number of services to look up hints for in one batch of notifications. An alert storm has only a
+/// few causes.
 const MAX_SERVICES: usize = 20;
 
 impl AlertEnricher {
@@ -123,7 +125,8 @@ impl AlertEnricher {
         until: Instant,
         now_ms: i64,
     ) {
-        // They show how it was when an alert began to fire, and so are looked for once. A cause may show later.
+        // Hints describe the time when an alert started firing, so each service is looked up once per alert.
+        // The cause may be identified later, and is then looked up at the current time.
         let mut at_ms: BTreeMap<&Place, i64> = BTreeMap::new();
         for enriched in enriched.iter().filter(|enriched| enriched.is_firing) {
             let known = marks.hints(&enriched.alert);
@@ -167,7 +170,8 @@ fn with_tenant_prefix(mut incident: Incident, tenant: &Tenant) -> Incident {
     incident
 }
 
-/// Stores the incident labels for the next ruler of the group. A failed write is retried with the next notification.
+/// Stores the incident labels for the next ruler of the group. A failed write is retried with the next
+/// notification.
 async fn write_marks(evaluation: &Evaluation, marks: &mut IncidentAssignments, now_ms: i64) {
     let samples = marks.unwritten(now_ms);
     if samples.is_empty() {

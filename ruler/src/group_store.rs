@@ -1,5 +1,5 @@
-//! The rule groups of a cluster: those stored in metadata, which the HTTP API can change, and those from rule files,
-//! which are read-only. Metadata leases each group to one process at a time.
+//! The rule groups of a cluster: those stored in metadata, which the HTTP API can change, and those from rule
+//! files, which are read-only. Metadata leases each group to one process at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! Which groups of rules there are, and who evaluates them. Where both come from is for others to say: files, or the
-//! metadata of a cluster.
+//! The interface through which the ruler gets its rule groups and their leases.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,19 +8,19 @@ use std::time::Instant;
 use tricord_model::Tenant;
 use tricord_rules::RuleGroup;
 
-/// What a group is known by.
+/// The identity of a rule group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupKey {
-    /// Whose group it is: its results are written there.
+    /// The tenant that owns the group and receives its results.
     pub tenant: Tenant,
-    /// The namespace; of groups in a file its path.
+    /// The namespace. For a group from a rule file, this is the file path.
     pub namespace: String,
-    /// The name, which is unique in the namespace.
+    /// The group name, which is unique within the namespace.
     pub name: String,
 }
 
 impl fmt::Display for GroupKey {
-    /// As the label `rule_group` of Prometheus' metrics.
+    /// Formats the key like the `rule_group` label of Prometheus' metrics.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{};{}", self.namespace, self.name)
     }
@@ -30,54 +29,56 @@ impl fmt::Display for GroupKey {
 /// Rule groups by key.
 pub type GroupMap = BTreeMap<GroupKey, Arc<RuleGroup>>;
 
-/// All groups at one time.
+/// A snapshot of all rule groups.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GroupSet {
-    /// Changes whenever any of them does.
+    /// Changes whenever a group is added, changed or removed.
     pub revision: u64,
-    /// The groups.
+    /// The groups of all tenants.
     pub groups: GroupMap,
 }
 
-/// Why groups cannot be read or changed.
+/// An error from reading or changing rule groups.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// They cannot be changed here.
+    /// The group cannot be changed through the API.
     #[error("{0}")]
     ReadOnly(String),
-    /// The change is refused, and stays so.
+    /// The change is invalid, and retrying will not help.
     #[error("{0}")]
     Refused(String),
-    /// It may work later.
+    /// The store is temporarily unavailable.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// The groups, and which of them this process evaluates.
+/// Provides the rule groups and determines which of them this process evaluates.
 #[async_trait::async_trait]
 pub trait Groups: Send + Sync + 'static {
-    /// All groups, by tenant and namespace, with a revision that changes whenever any of them does. It is asked each
-    /// second, and so must be cheap.
+    /// Returns a snapshot of all groups. The ruler calls this every second, so it must be cheap.
     ///
     /// # Errors
-    /// [`Error::Unavailable`]; those known before go on.
+    /// [`GroupStoreError::Unavailable`]. The ruler then keeps evaluating its current groups.
     async fn all(&self) -> Result<Arc<GroupSet>, Error>;
 
-    /// Whether this process may evaluate a group and write for it now, and until when that is sure.
+    /// Returns the expiry time of this process's lease on a group, or `None` if it has no lease. Only the
+    /// lease holder may evaluate the group and write its results.
     fn lease(&self, key: &GroupKey) -> Option<Instant>;
 
-    /// The base URL of the process that evaluates a group, where that is another one and known.
+    /// Returns the base URL of the process that evaluates a group, if it is known and is not this process.
     fn owner(&self, _key: &GroupKey) -> Option<String> {
         None
     }
 
-    /// Creates a group or puts it in the place of the one with that key; `None` removes it. When it is done, `all` has it.
+    /// Creates or replaces a group, or deletes it if `group` is `None`. On success, `all` reflects the
+    /// change.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`GroupStoreError`].
     async fn put(&self, key: GroupKey, group: Option<RuleGroup>) -> Result<(), Error>;
 
-    /// Whether `put` can change anything, which clients ask before they offer it.
+    /// Returns whether `put` is supported. The API exposes this, so that clients know whether to offer
+    /// editing.
     fn is_writable(&self) -> bool {
         false
     }

@@ -1,8 +1,10 @@
-//! Which alerts belong to one incident, and what has likely caused it: a function of an alert's labels and of the calls
-//! between services, so that whoever evaluates a group comes to the same answer. No clock, no I/O.
+//! Groups alerts into incidents and finds each incident's likely cause. The result depends only on an alert's
+//! labels and the service graph, so every ruler reaches the same conclusion. This module has no clock and
+//! does no I/O.
 //!
-//! From an alert's service the way leads down along calls that fail, each time to the callee that fails most, until the
-//! callees of a service are well. Healthy calls join nothing, so that a service that everybody calls does not either.
+//! The search starts at the alert's service and repeatedly moves to the callee with the most failed calls,
+//! until it reaches a service whose own dependencies are healthy. Healthy calls are never followed, so a
+//! healthy shared dependency does not merge unrelated incidents.
 
 mod place;
 #[cfg(test)]
@@ -16,73 +18,75 @@ use tricord_model::Labels;
 use place::within;
 pub(crate) use place::{Place, environment};
 
-/// The label with the name of an alert.
 const ALERT_NAME: &str = "alertname";
-/// From this part of calls on they count as failing. Some fail at any time.
+/// The error ratio at which calls count as failing. Lower ratios are background noise.
 const FAILING: f64 = 0.01;
-/// Calls that a service makes explain its own failures when they make up this part of them.
+/// A service's failed outgoing calls explain its failures if they amount to at least this fraction of its
+/// failed incoming calls.
 const EXPLAINS: f64 = 0.2;
-/// Where callers see no failures, this part of the calls below must fail: a service copes with some.
+/// If a service's callers see no failures, it is assumed to handle its dependencies' errors up to this error
+/// ratio.
 const HANDLED: f64 = 0.1;
-/// Longer ways are cut.
+/// The search stops after this number of calls.
 const MAX_STEPS: usize = 100;
 
-/// The calls from one service to another in the last minutes.
+/// The calls from one service to another in the last 5 minutes.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Edge {
     pub(crate) client: String,
     pub(crate) server: String,
-    /// `None` where nobody says.
+    /// `None` if the metrics have no environment label.
     pub(crate) environment: Option<String>,
     pub(crate) calls: f64,
     pub(crate) failed: f64,
 }
 
-/// Who calls whom.
+/// The calls between services, indexed by caller and by callee.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Graph {
     by_client: BTreeMap<String, Vec<Arc<Edge>>>,
     by_server: BTreeMap<String, Vec<Arc<Edge>>>,
 }
 
-/// What an alert has to do with the cause of its incident.
+/// The relation of an alert to the cause of its incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// It tells of the cause.
+    /// The alert is about the service that caused the incident.
     Cause,
-    /// It tells of a service that calls the cause, maybe through others.
+    /// The alert is about a direct or indirect caller of that service.
     Symptom,
 }
 
-/// The incident of an alert.
+/// The incident that an alert belongs to.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Incident {
-    /// The same for all alerts of the incident.
+    /// The value of the `incident` label, which all alerts of the incident share.
     pub(crate) id: String,
-    /// `None` where there is no evidence for a cause.
+    /// `None` if there is no evidence for a cause.
     pub(crate) role: Option<Role>,
     pub(crate) cause: Option<Cause>,
 }
 
-/// What has likely caused an incident.
+/// The service that likely caused an incident.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Cause {
     pub(crate) place: Place,
-    /// Why, for people.
+    /// A human-readable description of the failed calls.
     pub(crate) evidence: String,
 }
 
-/// Where the failing calls of a service lead.
+/// The result of following failing calls from a service.
 #[derive(Debug, PartialEq)]
 enum End<'a> {
-    /// To a service whose own callees are well, over these calls.
+    /// These calls lead to a service whose own dependencies are healthy. Empty if that is the starting
+    /// service.
     Service(Vec<&'a Edge>),
-    /// To services that fail for each other; the first of them by name.
+    /// The calls lead to a cycle of failing services, identified by its alphabetically first service.
     Circle(&'a str),
 }
 
 impl Role {
-    /// The word for it, as in the label `incident_role`.
+    /// Returns the value of the `incident_role` label.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Cause => "cause",
@@ -113,8 +117,11 @@ impl Graph {
         graph
     }
 
-    /// The incident of an alert that belongs to a place. Without a cause the alerts of a service are one, if others call it or
-    /// it calls others; elsewhere a label such as `job` may stand for half a data centre, and the alerts of one name are one.
+    /// Returns the incident of an alert on `service_id`.
+    ///
+    /// If no cause is found, all alerts of a service in the graph form one incident. For a service outside
+    /// the graph, the incident ID also includes the alert name, because a label such as `job` can cover half
+    /// a data center.
     pub(crate) fn incident(&self, alert: &Labels, place: Option<&Place>) -> Incident {
         let name = alert.get(ALERT_NAME).unwrap_or_default();
         let Some(mut place) = place.cloned() else {
@@ -150,7 +157,7 @@ impl Graph {
         }
     }
 
-    /// The environment of a service that is in one alone.
+    /// Returns the environment of a service that appears in exactly one environment.
     fn only_environment(&self, service: &str) -> Option<String> {
         let edges = self.by_client.get(service).into_iter().chain(self.by_server.get(service)).flatten();
         let mut named = edges.filter_map(|edge| edge.environment.as_ref());
@@ -158,7 +165,7 @@ impl Graph {
         named.all(|other| other == first).then(|| first.clone())
     }
 
-    /// Follows failing calls from a service down.
+    /// Follows failing calls downstream from a service.
     fn follow(&self, from: &Place) -> End<'_> {
         let environment = from.environment.as_deref();
         let mut trail: Vec<&Edge> = Vec::new();
@@ -167,7 +174,7 @@ impl Graph {
             let Some(edge) = self.worst_callee(here, environment) else { break };
             trail.push(edge);
             here = &edge.server;
-            // Whoever is on the way twice is in a circle, which starts at the first time.
+            // Reaching a service for the second time closes a cycle, which starts at the first visit.
             if let Some(at) = trail.iter().position(|before| before.client == *here) {
                 let circle = trail.get(at..).unwrap_or_default().iter();
                 return End::Circle(circle.map(|edge| edge.client.as_str()).min().unwrap_or_default());
@@ -176,7 +183,8 @@ impl Graph {
         End::Service(trail)
     }
 
-    /// The calls that explain best why a service fails, if any do.
+    /// Returns the outgoing edge with the most failed calls, if the service's dependencies explain its
+    /// failures.
     fn worst_callee(&self, service: &str, environment: Option<&str>) -> Option<&Edge> {
         let below = self.by_client.get(service)?.iter().map(Arc::as_ref);
         let failing: Vec<&Edge> = below.filter(|edge| edge.is_in(environment) && edge.is_failing()).collect();
@@ -194,7 +202,7 @@ impl Graph {
         explains.then_some(worst)
     }
 
-    /// How often a service was called, and how often in vain.
+    /// Returns the number of calls to a service and the number of them that failed.
     fn calls_to(&self, service: &str, environment: Option<&str>) -> (f64, f64) {
         let edges = self.by_server.get(service).into_iter().flatten();
         edges
@@ -207,7 +215,7 @@ fn is_failing((calls, failed): (f64, f64)) -> bool {
     failed >= 1.0 && failed >= FAILING * calls
 }
 
-/// How many services of a way are named.
+/// Maximum number of callers that the evidence lists. Longer paths are elided after the first service.
 const NAMED: usize = 6;
 
 fn evidence(trail: &[&Edge], cause: &str, (calls, failed): (f64, f64)) -> String {

@@ -1,14 +1,17 @@
-//! The ruler: evaluates recording and alerting rule groups, writes their results and sends alerts to Alertmanagers.
+//! The ruler: evaluates recording and alerting rule groups, writes their results and sends alerts to
+//! Alertmanagers.
 //!
-//! `tricord_rules` computes the results of an evaluation. This crate schedules evaluations, runs their queries and handles
-//! failures. After all results of an evaluation are acknowledged, the ruler writes a sample of
-//! `tricord_rule_group_completed`. The next holder of the group's lease ([`Groups::lease`]) resumes after that sample.
+//! `tricord_rules` computes the results of an evaluation. This crate schedules evaluations, runs their
+//! queries and handles failures. After all results of an evaluation are acknowledged, the ruler writes a
+//! sample of `tricord_rule_group_completed`. The next holder of the group's lease ([`GroupStore::lease`])
+//! resumes after that sample.
 //!
-//! `recover` reads back a group's position, `runner` chooses the next evaluation and `round` performs it. `enrichment` adds
-//! labels and hints to outgoing alerts, and `incidents` decides which alerts belong to the same incident.
+//! `recover` reads back a group's position, `runner` chooses the next evaluation and `evaluation` performs
+//! it. `enrichment` adds labels and hints to outgoing alerts, and `incidents` decides which alerts belong to
+//! the same incident.
 //!
-//! The ruler reaches other roles through [`Queries`] and [`Store`]. It gets its groups through [`Groups`], which
-//! [`ClusterGroupStore`] implements on cluster metadata and rule files.
+//! The ruler reaches other roles through [`QueryBackend`] and [`SampleWriter`]. It gets its groups through
+//! [`GroupStore`], which [`ClusterGroupStore`] implements on cluster metadata and rule files.
 
 mod api;
 mod config;
@@ -82,7 +85,8 @@ impl Ruler {
         }
     }
 
-    /// Returns the routes `/rules`, `/alerts` and `/alertmanagers`, relative to `/api/v1` of the Prometheus API.
+    /// Returns the routes `/rules`, `/alerts` and `/alertmanagers`, relative to `/api/v1` of the Prometheus
+    /// API.
     pub fn state_routes(&self) -> Router {
         api::state_routes(self.context.clone())
     }
@@ -92,15 +96,16 @@ impl Ruler {
         api::configuration_routes(self.context.clone(), of)
     }
 
-    /// Adds the routes that lie outside the Prometheus and Loki API prefixes to the root router.
+    /// Adds the routes outside the Prometheus and Loki API prefixes to the root router.
     pub fn add_root_routes(&self, router: Router) -> Router {
         api::add_root_routes(router, &self.context)
     }
 
-    /// Runs the ruler until shutdown: follows `store`, evaluates the groups leased to this process and sends alerts.
+    /// Runs the ruler until shutdown: follows `store`, evaluates the groups leased to this process and sends
+    /// alerts.
     ///
-    /// `store` must be the value passed as [`Deps::groups`]. No leases are requested until a group exists. At that
-    /// point a hint is logged unless `has_alertmanagers` is set.
+    /// `store` must be the value passed as [`Deps::groups`]. No leases are requested until a group exists. At
+    /// that point a hint is logged unless `has_alertmanagers` is set.
     pub async fn run_in_cluster(
         &self,
         store: &ClusterGroupStore,

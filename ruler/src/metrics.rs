@@ -1,4 +1,4 @@
-//! What is counted of groups, under the names that dashboards for Prometheus know.
+//! Rule group metrics, named as in Prometheus so that its dashboards and alerts work.
 
 use std::sync::atomic::AtomicU64;
 
@@ -18,7 +18,7 @@ struct Label {
 type Counters = Family<Label, Counter>;
 type Gauges = Family<Label, Gauge<f64, AtomicU64>>;
 
-/// All of them.
+/// The metric families for all rule groups.
 pub(crate) struct Metrics {
     evaluations: Counters,
     failures: Counters,
@@ -33,16 +33,16 @@ pub(crate) struct Metrics {
     time: Gauges,
 }
 
-/// Those of one group; by default they show nowhere.
+/// The metrics of one rule group. The default value is not registered, so it exports nothing.
 #[derive(Clone, Default)]
 pub(crate) struct Meter {
-    /// Rules that were evaluated, and how many of them failed.
+    /// Evaluations of individual rules. `failures` counts the subset that failed.
     pub(crate) evaluations: Counter,
     pub(crate) failures: Counter,
-    /// Rounds that are complete, and those that never will be.
+    /// Completed evaluations of the group. `missed` counts the skipped evaluations.
     pub(crate) iterations: Counter,
     pub(crate) missed: Counter,
-    /// Rounds that were made up for.
+    /// Group evaluations that were completed while catching up.
     pub(crate) late: Counter,
     pub(crate) behind: Gauge<f64, AtomicU64>,
     pub(crate) duration: Gauge<f64, AtomicU64>,
@@ -95,7 +95,7 @@ impl Metrics {
         }
     }
 
-    /// Those of a group, from 0 on where it is new.
+    /// Returns the metrics of a group, creating them if needed.
     pub(crate) fn of(&self, key: &GroupKey) -> Meter {
         let label = label(key);
         Meter {
@@ -113,7 +113,7 @@ impl Metrics {
         }
     }
 
-    /// Forgets a group that is gone.
+    /// Removes the metrics of a group that this process no longer evaluates.
     pub(crate) fn forget(&self, key: &GroupKey) {
         let label = label(key);
         for counters in [&self.evaluations, &self.failures, &self.iterations, &self.missed, &self.late] {

@@ -1,4 +1,5 @@
-//! What a ruler needs of other roles: answers of queries, and a place for results.
+//! The traits through which the ruler runs queries and writes results. The binary implements them with the
+//! other roles.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,30 +8,31 @@ use tricord_model::{Labels, Sample, Tenant};
 use tricord_promql::value::{Grid, QueryValue};
 use tricord_rules::Expression;
 
-/// Why something was not answered or not stored.
+/// A failed query or write.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// The same may succeed later: a part of the data cannot be reached, or somebody is overloaded.
+    /// Some data is unreachable or a node is overloaded. A retry may succeed.
     #[error("{0}")]
     Passing(String),
-    /// It took too long.
+    /// The operation timed out.
     #[error("{0}")]
     Slow(String),
-    /// It will fail again.
+    /// A retry would fail in the same way.
     #[error("{0}")]
     Lasting(String),
 }
 
-/// Answers queries.
+/// Executes the ruler's queries.
 #[async_trait::async_trait]
 pub trait Queries: Send + Sync + 'static {
-    /// The value of an expression at each time of a grid, over all data: an answer that lacks a part is a failure. What was
-    /// written before must be found.
+    /// Evaluates an expression at each step of `grid`. A partial result must be returned as an error, and all
+    /// previously acknowledged writes must be visible.
     ///
-    /// `step_ms` is that of the grid also where it has one time alone: an expression over traces counts the spans of a step.
+    /// The grid's `step_ms` matters even if the grid has a single timestamp, because a TraceQL expression
+    /// aggregates the spans of one step.
     ///
     /// # Errors
-    /// See [`Failure`].
+    /// See [`BackendError`].
     async fn ask(
         &self,
         tenants: &[Tenant],
@@ -38,10 +40,10 @@ pub trait Queries: Send + Sync + 'static {
         grid: Grid,
     ) -> Result<QueryValue, Failure>;
 
-    /// The newest traces that a query in TraceQL finds in a time, given in milliseconds, over all data.
+    /// Returns the newest traces that match a TraceQL query within `range_ms`, at most `limit`.
     ///
     /// # Errors
-    /// See [`Failure`].
+    /// See [`BackendError`].
     async fn traces(
         &self,
         tenants: &[Tenant],
@@ -50,10 +52,10 @@ pub trait Queries: Send + Sync + 'static {
         limit: u32,
     ) -> Result<Vec<Trace>, Failure>;
 
-    /// The newest lines that a query in LogQL finds in a time, as [`Queries::traces`].
+    /// Returns the newest log lines that match a LogQL query within `range_ms`, at most `limit`.
     ///
     /// # Errors
-    /// See [`Failure`].
+    /// See [`BackendError`].
     async fn lines(
         &self,
         tenants: &[Tenant],
@@ -63,25 +65,25 @@ pub trait Queries: Send + Sync + 'static {
     ) -> Result<Vec<String>, Failure>;
 }
 
-/// A trace that a search found.
+/// A trace in a search result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
-    /// The id, in hex digits.
+    /// The trace ID in hexadecimal.
     pub id: String,
-    /// How long it took, in milliseconds.
+    /// The duration of the trace in milliseconds.
     pub duration_ms: u64,
-    /// What the query selects of a span that it finds, by names without their scope.
+    /// The attributes that the query selects from a matching span, keyed by name without the scope prefix.
     pub attributes: BTreeMap<String, String>,
 }
 
-/// Stores results.
+/// Writes rule results.
 #[async_trait::async_trait]
 pub trait Store: Send + Sync + 'static {
-    /// Writes samples, each with the labels of its series. They are kept once this succeeds, and writing them again changes
-    /// nothing. Answers why some were refused for good, if any were.
+    /// Writes samples with their series labels. On success they are durable, and writing them again has no
+    /// effect. Returns the reason if some samples were permanently rejected.
     ///
     /// # Errors
-    /// See [`Failure`].
+    /// See [`BackendError`].
     async fn write(&self, tenant: &Tenant, samples: Vec<(Labels, Sample)>)
     -> Result<Option<String>, Failure>;
 }

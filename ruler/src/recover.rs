@@ -1,4 +1,4 @@
-//! Finds out how far a group is, and what it knew then, from what was written for it.
+//! Recovers a rule group's progress and state from the series that it wrote.
 
 use std::sync::Arc;
 
@@ -10,19 +10,21 @@ use tricord_rules::{Expression, GroupState, Language, RuleGroup, Schedule, Setti
 use crate::outside::Failure;
 use crate::round::{Evaluation, completed};
 
-/// How far back is looked at least: an alert's state counts also where missed rounds do not.
+/// Minimum lookback for completed evaluations, so that alert state is recovered even if `rules.catch_up` is
+/// short.
 const MIN_LOOK_MS: i64 = 15 * 60_000;
 
-/// A group as somebody left it.
+/// The recovered state and progress of a group.
 pub(crate) struct Recovered {
     pub(crate) state: GroupState,
-    /// The last round that the state has.
+    /// The time of the last evaluation that `state` reflects.
     pub(crate) done_ms: i64,
-    /// The last round whose results are stored. Those between both are evaluated again, to know what is not written.
+    /// The time of the last evaluation whose results are stored. The evaluations after `last_eval_ms` up to
+    /// this time are replayed, to restore the alert state that is not stored.
     pub(crate) stored_until_ms: i64,
 }
 
-/// A complete round, with the time of its samples.
+/// The evaluation time and sample timestamp of a completed evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Complete {
     round_ms: i64,
@@ -30,7 +32,8 @@ struct Complete {
 }
 
 impl Evaluation {
-    /// Reads back where the group is. One that was never evaluated begins with the next round.
+    /// Recovers the group's state. A group without a recently completed evaluation starts at its next
+    /// scheduled time.
     pub(crate) async fn recover(
         &self,
         group: &Arc<RuleGroup>,
@@ -54,21 +57,21 @@ impl Evaluation {
         Ok(Recovered { state, done_ms: from.round_ms, stored_until_ms: last.round_ms })
     }
 
-    /// The complete rounds of the time that counts, oldest first.
+    /// Returns the completed evaluations within the lookback period, oldest first.
     async fn complete_rounds(&self, now_ms: i64) -> Result<Vec<Complete>, Failure> {
         let range_ms = self.context.catch_up_ms.max(MIN_LOOK_MS);
         let labels = completed(&self.key);
         let matchers = labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect();
         let selector = VectorSelector { matchers, ..VectorSelector::default() };
         let selector = MatrixSelector { selector, range: Duration::Constant(range_ms) };
-        // Results may lie a little in the future of this process' clock.
+        // The previous ruler's clock may be slightly ahead of this process's clock.
         let value = self.read_back(&selector.to_string(), now_ms.saturating_add(1000)).await?;
         let QueryValue::Matrix(series) = value else { return Ok(Vec::new()) };
         let points = series.iter().filter(|(found, _)| *found == labels).map(|(_, points)| points);
         Ok(points.flat_map(read).collect())
     }
 
-    /// What was written for the group, at a time.
+    /// Runs an instant PromQL query on the tenant that owns the group, ignoring `source_tenants`.
     pub(crate) async fn read_back(&self, text: &str, time_ms: i64) -> Result<QueryValue, Failure> {
         let expression = Expression::read(text, Some(Language::PromQl)).map_err(Failure::Lasting)?;
         let tenants = std::slice::from_ref(&self.key.tenant);
@@ -84,7 +87,8 @@ fn read(points: &Points) -> Vec<Complete> {
     points.t_ms.iter().zip(&points.floats).map(round).collect()
 }
 
-/// The round whose state is read back: earlier than the last one where alerts know more than what is written.
+/// Chooses the evaluation to rebuild the state from. For a group with alerting rules it is earlier than the
+/// last one, so that the replay restores the alert state that is not stored.
 fn begin(
     complete: &[Complete],
     last: Complete,
@@ -97,7 +101,7 @@ fn begin(
         schedule.at_or_before(of.round_ms) == of.round_ms && now.query_time_ms(of.round_ms) == of.time_ms
     };
     let overlap_ms = group.overlap_ms();
-    // Rounds at other times than today's cannot be evaluated again.
+    // Evaluations from a different schedule or query offset cannot be replayed.
     if overlap_ms == 0 || !is_on_grid(&last) {
         return last;
     }

@@ -1,4 +1,5 @@
-//! Evaluates rounds of a group: asks, has the core judge, and writes, rule by rule or many rounds at once.
+//! Evaluates a rule group: runs each rule's query, passes the result to `tricord_rules` and writes the
+//! samples. It handles either a single evaluation or, with range queries, many consecutive evaluations.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,14 +20,16 @@ use crate::metrics::Meter;
 use crate::outside::Failure;
 use crate::seen::Ran;
 
-/// The series of each group that says how far it is: its value is the time of the last complete round, in seconds.
+/// The metric that records each group's progress. Its value is the time of the last completed evaluation, in
+/// seconds.
 pub(crate) const COMPLETED: &str = "tricord_rule_group_completed";
-/// How many samples are written at once.
+/// Batch size for writing rule results.
 const MAX_SAMPLES: usize = 50_000;
-/// How often a rule may take too long in a round before that counts as its result.
+/// From this attempt of an evaluation on, a query timeout counts as the rule's result instead of causing a
+/// retry.
 const MAX_SLOW: u32 = 3;
 
-/// How a group is evaluated: who it is, and its surroundings.
+/// Runs the queries and writes of one rule group.
 #[derive(Clone)]
 pub(crate) struct Evaluation {
     pub(crate) context: Arc<RulerContext>,
@@ -34,53 +37,54 @@ pub(crate) struct Evaluation {
     pub(crate) meter: Meter,
 }
 
-/// A round while it is evaluated: what is done is not done again after a failure.
+/// The progress of the current evaluation, so that a retry skips the rules that have already completed.
 #[derive(Debug, Default)]
 pub(crate) struct Round {
     done: BTreeSet<usize>,
     tries: u32,
     began: Option<Instant>,
-    /// Whether it had to wait for data that could not be reached.
+    /// Whether the evaluation had to wait for unavailable data.
     has_waited: bool,
     samples: usize,
-    /// How the evaluations of all rules went, the last ones of each.
+    /// The statistics of each rule's most recent evaluation.
     pub(crate) ran: Vec<Ran>,
 }
 
-/// A rule that was evaluated.
+/// The outcome and statistics of one rule evaluation.
 struct Evaluated {
     outcome: Outcome,
     ran: Ran,
 }
 
 impl Round {
-    /// Makes room for the next round, or for one of a changed group.
+    /// Resets the progress for the next evaluation. The rule statistics are kept.
     pub(crate) fn clear(&mut self) {
         (self.tries, self.samples, self.began, self.has_waited) = (0, 0, None, false);
         self.done.clear();
     }
 
-    /// How long it has taken to evaluate; none where it had to wait.
+    /// Returns the time since the evaluation started, or `None` if it had to wait for unavailable data.
     pub(crate) fn took(&self) -> Option<Duration> {
         self.began.filter(|_| !self.has_waited).map(|began| began.elapsed())
     }
 
-    /// Whether nothing of it is done yet.
     pub(crate) fn is_fresh(&self) -> bool {
         self.done.is_empty()
     }
 }
 
 impl Evaluation {
-    /// Whether this process may write for the group at this moment.
+    /// Returns whether this process holds an unexpired lease on the group, which writing requires.
     pub(crate) fn may_write(&self) -> bool {
         self.context.groups.lease(&self.key).is_some_and(|until| until > Instant::now())
     }
 
-    /// Evaluates a round, or what is left of it. `is_stored` says that its results are there already.
+    /// Runs the evaluation at `eval_ms`, skipping the rules that `progress` lists as completed. If
+    /// `is_stored` is set, the results are already stored and are not written again.
     ///
     /// # Errors
-    /// Why it cannot be completed now. The rules that could not be evaluated then say so, and their alerts stay as they are.
+    /// If the evaluation must be retried. The rules that could not be evaluated are marked as failing, and
+    /// their alerts are unchanged.
     pub(crate) async fn round(
         &self,
         state: &mut Arc<GroupState>,
@@ -140,11 +144,12 @@ impl Evaluation {
         Ok(())
     }
 
-    /// Evaluates many rounds that follow each other, with one query for each rule. All of them are complete after that, or
-    /// none: then the state is as it was.
+    /// Runs consecutive evaluations with one range query per rule. `state` changes only if all of them
+    /// complete.
     ///
     /// # Errors
-    /// [`Failure::Passing`] where it may be tried again; after any other failure fewer rounds at once may work.
+    /// [`BackendError::Transient`] if the same range can be retried. After any other error, a shorter range
+    /// may succeed.
     pub(crate) async fn rounds(
         &self,
         state: &mut Arc<GroupState>,
@@ -186,14 +191,16 @@ impl Evaluation {
         Ok(())
     }
 
-    /// Stores what came of rules that do not read each other: one write takes less than many.
+    /// Writes the results of a batch of independent rules. Combines them into one write if possible, which is
+    /// cheaper than one write per rule.
     async fn store(&self, evaluated: &mut [Result<Evaluated, Failure>]) {
         let samples = |of: &Evaluated| of.outcome.timestamped_samples().collect::<Vec<_>>();
         let all: Vec<_> = evaluated.iter().flatten().flat_map(samples).collect();
         if all.len() <= MAX_SAMPLES {
             match self.write(all).await {
                 Ok(None) => return,
-                // Whose results are refused is found out below: those that are there stay.
+                // Write each rule separately below, to find out whose samples were rejected. Writes are
+                // idempotent.
                 Ok(Some(_)) => {}
                 Err(why) => {
                     let done = evaluated.iter_mut().filter(|one| one.is_ok());
@@ -211,7 +218,8 @@ impl Evaluation {
         }
     }
 
-    /// Evaluates a rule.
+    /// Runs a rule's query and evaluates the rule. Returns an error only if the evaluation should be retried;
+    /// other query errors become part of the outcome.
     async fn rule(
         &self,
         state: Arc<GroupState>,
@@ -254,7 +262,7 @@ impl Evaluation {
         answer
     }
 
-    /// Whose data the group reads.
+    /// Returns the tenants whose data the group queries.
     pub(crate) fn tenants(&self, group: &RuleGroup) -> Result<Vec<Tenant>, Failure> {
         if group.source_tenants.is_empty() {
             return Ok(vec![self.key.tenant.clone()]);
@@ -265,7 +273,8 @@ impl Evaluation {
             .map_err(|error| Failure::Lasting(format!("source_tenants: {error}")))
     }
 
-    /// Has the core evaluate a rule. Templates may ask for more data, and their thread waits for it.
+    /// Evaluates a rule on its query result. Alerts and large results run on a blocking thread, because
+    /// templates can block on further queries and large results are CPU-intensive.
     async fn judge(
         &self,
         state: Arc<GroupState>,
@@ -279,7 +288,7 @@ impl Evaluation {
             return state.evaluate(at, round_ms, result, &|_| Err("only alerts have templates".to_owned()));
         }
         let (evaluation, kept, runtime) = (self.clone(), Arc::clone(&state), Handle::current());
-        // Not on the common pool: the queries need it.
+        // Avoid the shared blocking pool, because the template queries that this thread waits for need it.
         let judged = tokio::task::spawn_blocking(move || {
             let ask = |text: &str| runtime.block_on(evaluation.look_up(state.group(), text, round_ms));
             state.evaluate(at, round_ms, result, &ask)
@@ -290,14 +299,15 @@ impl Evaluation {
         })
     }
 
-    /// What a template asks.
+    /// Runs a PromQL query from an alert template at the evaluation time.
     async fn look_up(&self, group: &RuleGroup, text: &str, round_ms: i64) -> Result<Vec<Element>, String> {
         let expression = Expression::read(text, Some(Language::PromQl))?;
         let value = self.ask(group, &expression, Grid::instant(round_ms)).await;
         elements_at(&value.map_err(|error| error.to_string())?, 0)
     }
 
-    /// Writes samples; answers why some of them were refused for good.
+    /// Writes samples. Returns the reason if some were permanently rejected, and an error if the write should
+    /// be retried.
     pub(crate) async fn write(&self, samples: Vec<(Labels, Sample)>) -> Result<Option<String>, String> {
         if samples.is_empty() {
             return Ok(None);
@@ -314,7 +324,7 @@ impl Evaluation {
         }
     }
 
-    /// Notes that rounds are complete, each given with the time of its samples.
+    /// Records evaluations as completed. Each is given as its evaluation time and its sample timestamp.
     async fn complete(&self, rounds: &[(i64, i64)]) -> Result<(), String> {
         let labels = completed(&self.key);
         let sample = |(round_ms, time_ms): &(i64, i64)| {
@@ -328,7 +338,7 @@ impl Evaluation {
     }
 }
 
-/// The series that says how far a group is.
+/// Returns the labels of a group's [`COMPLETED_METRIC`] series.
 pub(crate) fn completed(key: &GroupKey) -> Labels {
     Labels::from_pairs([
         (METRIC_NAME, COMPLETED),
@@ -337,13 +347,13 @@ pub(crate) fn completed(key: &GroupKey) -> Labels {
     ])
 }
 
-/// Notes that a rule could not be evaluated. Its alerts stay as they are.
+/// Marks a rule as failing, without changing its alerts.
 fn fail(state: &mut Arc<GroupState>, at: usize, round_ms: i64, why: &str) {
     let outcome = state.evaluate(at, round_ms, Err(why.to_owned()), &|_| Ok(vec![]));
     Arc::make_mut(state).finish(outcome, Ok(()));
 }
 
-/// The result of a round out of that of many.
+/// Extracts the result of one evaluation from the result of a range query.
 fn at_step(value: &QueryValue, grid: Grid, step: usize) -> Result<Vec<Element>, String> {
     let QueryValue::Matrix(series) = value else { return elements_at(value, step) };
     let t_ms = grid.time(step);

@@ -1,4 +1,5 @@
-//! Runs one group: decides which round is next, makes up for missed ones in their order, and has alerts sent.
+//! The task that runs one rule group. It schedules evaluations, catches up on missed ones in order and sends
+//! alerts.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,9 +20,9 @@ use crate::recover::Recovered;
 use crate::round::{Evaluation, Round};
 use crate::seen::{Known, Ran, Seen};
 
-/// The most rounds that are made up for at once.
+/// Maximum number of missed evaluations that one range query covers.
 const MAX_ROUNDS: usize = 100;
-/// How long it takes at most until something is looked at again: clocks may jump.
+/// The longest sleep before the schedule is checked again, because the wall clock can jump.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
@@ -29,7 +30,7 @@ const BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
     .with_max_delay(MAX_BACKOFF)
     .without_max_times();
 
-/// Runs a group until it is removed, or until shutdown.
+/// Runs a rule group until the group is removed or the process shuts down.
 pub(crate) struct Runner {
     evaluation: Evaluation,
     enricher: Arc<AlertEnricher>,
@@ -40,25 +41,28 @@ pub(crate) struct Runner {
     told: Option<String>,
 }
 
-/// A group that this process evaluates.
+/// The state of a group while this process holds its lease.
 struct Running {
     state: Arc<GroupState>,
     settings: Arc<Settings>,
     plan: Dependencies,
-    /// Whether many rounds may be evaluated at once, and how many next time.
+    /// Whether missed evaluations can be caught up with range queries.
     by_range: bool,
+    /// The number of evaluations in the next range query. It doubles after a success and halves after a
+    /// permanent error or timeout.
     at_once: usize,
-    /// Whether many at once took too long last time.
+    /// Whether the last range query timed out.
     is_slow: bool,
     schedule: Schedule,
-    /// The last round that the state has, and the last one whose results are stored.
+    /// The time of the last evaluation that `state` reflects.
     done_ms: i64,
+    /// The time of the last evaluation whose results were already stored at recovery.
     stored_until_ms: i64,
-    /// What is done of the next round.
+    /// The progress of the next evaluation, if an earlier attempt failed.
     round: Round,
-    /// Whether the last round took so long that the group would never make up for others.
+    /// Whether the last evaluation was so slow that the group could never catch up.
     is_too_much: bool,
-    /// What its alerts were sent with.
+    /// The incident labels and hints that the group's alerts were sent with.
     marks: IncidentAssignments,
 }
 
@@ -80,7 +84,7 @@ impl Runner {
         while !self.shutdown.is_triggered() {
             let Some(group) = self.definition.borrow_and_update().clone() else { break };
             if !self.evaluation.may_write() {
-                // Whoever evaluates it now knows more.
+                // Another ruler may be evaluating the group, so the local state is out of date.
                 if running.take().is_some() {
                     self.evaluation.context.metrics.forget(&self.evaluation.key);
                 }
@@ -105,7 +109,7 @@ impl Runner {
                     }
                 },
             };
-            // What is under way at the end is begun anew later, and writes the same.
+            // Canceling is safe: an interrupted evaluation is repeated later and writes the same samples.
             let shutdown = self.shutdown.clone();
             let wait = tokio::select! {
                 wait = self.step(&mut group) => wait,
@@ -120,7 +124,8 @@ impl Runner {
         self.evaluation.context.forget(&self.evaluation.key, &self.seen);
     }
 
-    /// Waits, but not when there is something new to do.
+    /// Sleeps for `wait`, but at most [`MAX_SLEEP`]. Wakes early on shutdown or if the group definition
+    /// changes.
     async fn pause(&mut self, wait: Duration) {
         if !wait.is_zero() {
             tokio::select! {
@@ -131,7 +136,7 @@ impl Runner {
         }
     }
 
-    /// Says what is wrong, once; answers how long to wait.
+    /// Logs an error unless it repeats the previous one. Returns the delay before the next attempt.
     fn failed(&mut self, why: &str) -> Duration {
         if self.told.as_deref() != Some(why) {
             tracing::warn!(group = %self.evaluation.key, why, "a group of rules waits, and goes on where it is");
@@ -171,7 +176,7 @@ impl Runner {
         Ok(running)
     }
 
-    /// Does what is due next; answers how long there is nothing to do after that.
+    /// Runs the next due evaluation or batch of evaluations. Returns how long to wait before the next call.
     async fn step(&mut self, group: &mut Running) -> Duration {
         let now_ms = now_ms();
         let latest_ms = group.schedule.at_or_before(now_ms);
@@ -191,7 +196,7 @@ impl Runner {
             }
             tokio::select! {
                 turn = &mut turn => break turn.ok(),
-                // Alerts that fire are sent on all the same.
+                // Keep resending firing alerts while waiting for the permit.
                 () = tokio::time::sleep(MAX_PAUSE) => if group.is_read_back() {
                     self.notify(group, tricord_runtime::now_ms()).await;
                 },
@@ -236,9 +241,10 @@ impl Runner {
             }
             Err(why) => self.failed(&why),
         };
-        // After a stop only what holds now is of interest; while rules fail, alerts would end by themselves.
+        // While catching up, send alerts only after the latest evaluation. Also send them while evaluations
+        // fail, because Alertmanager would otherwise expire them.
         if !wait.is_zero() && group.is_read_back() {
-            // The try may have taken long.
+            // Read the clock again, because the attempt may have been slow.
             self.notify(group, tricord_runtime::now_ms()).await;
         } else if group.done_ms == latest_ms {
             self.notify(group, latest_ms).await;
@@ -247,13 +253,13 @@ impl Runner {
         wait
     }
 
-    /// Tells those who ask how the group is after a round.
+    /// Publishes the group's status for the HTTP API.
     fn show(&self, group: &Running, round: Ran) {
         let (state, rules) = (Arc::clone(&group.state), group.round.ran.clone());
         self.seen.set(Some(Known { state, rules, round }));
     }
 
-    /// Sends the alerts that are to be sent.
+    /// Enriches and sends the alerts that are due.
     async fn notify(&self, group: &mut Running, now_ms: i64) {
         if !self.evaluation.may_write() {
             return;
@@ -261,7 +267,7 @@ impl Runner {
         let Running { state, marks, settings, .. } = group;
         let (state, sender) = (Arc::make_mut(state), &self.evaluation.context.sender);
         if sender.alertmanagers().active_alertmanagers.is_empty() {
-            // They count as sent, as those that are lost on the way do, and nothing is looked up for nobody.
+            // Mark the alerts as sent, as if they had been lost in transit, and skip the enrichment lookups.
             state.notices(now_ms);
             return;
         }
@@ -271,7 +277,8 @@ impl Runner {
         }
     }
 
-    /// Ends the series of a group that is gone, two intervals later: one of another name may go on with them.
+    /// Writes stale markers for the series of a removed group. Waits two intervals first and skips the series
+    /// that another group has continued, as happens after a rename.
     async fn end(&mut self, group: Running) {
         let end_ms = group.schedule.after(group.schedule.after(group.done_ms));
         loop {
@@ -303,7 +310,7 @@ impl Runner {
 }
 
 impl Running {
-    /// Takes over a changed group or changed settings; answers whether there are any.
+    /// Applies a changed group definition or changed settings. Returns whether anything changed.
     fn follow(&mut self, evaluation: &Evaluation, group: Arc<RuleGroup>, settings: Arc<Settings>) -> bool {
         if Arc::ptr_eq(self.state.group(), &group) && Arc::ptr_eq(&self.settings, &settings) {
             return false;
@@ -322,12 +329,12 @@ impl Running {
         evaluation.meter.rules.set(self.state.group().rules.len() as f64);
     }
 
-    /// Whether the state is as new as what is stored.
+    /// Returns whether the state has caught up with the stored results.
     fn is_read_back(&self) -> bool {
         self.done_ms >= self.stored_until_ms
     }
 
-    /// Takes note that a round that was evaluated alone is complete; answers it.
+    /// Updates the catch-up state after a single evaluation has completed, and returns `eval_ms`.
     fn finish_round(&mut self, round_ms: i64) -> i64 {
         let half = Duration::from_millis(self.schedule.interval_ms().unsigned_abs() / 2);
         let is_alone = !self.by_range || self.is_slow;
@@ -337,16 +344,17 @@ impl Running {
         round_ms
     }
 
-    /// Leaves out rounds that are too old, though never the latest one.
+    /// Skips the evaluations that are older than `rules.catch_up`, but never the latest one.
     fn give_up(&mut self, evaluation: &Evaluation, now_ms: i64) {
         let oldest_ms = self.schedule.at_or_before(now_ms.saturating_sub(evaluation.context.catch_up_ms));
-        // What is stored already is read back first.
+        // Replay the stored evaluations first.
         if self.done_ms >= self.stored_until_ms.min(oldest_ms) {
             self.leave_out(evaluation, oldest_ms, now_ms);
         }
     }
 
-    /// Leaves out all rounds but the latest one: alerts in time are worth more than series without holes.
+    /// Skips all due evaluations except the latest, because timely alerts matter more than series without
+    /// gaps.
     fn skip(&mut self, evaluation: &Evaluation) {
         let now_ms = now_ms();
         self.leave_out(evaluation, now_ms, now_ms);
@@ -366,7 +374,8 @@ impl Running {
         }
     }
 
-    /// The rounds that are evaluated together: one, unless several are late.
+    /// Returns the times of the evaluations to run next: one, or several if the group is catching up with
+    /// range queries.
     fn many(&self, next_ms: i64, due: u64, is_stored: bool) -> Vec<i64> {
         if !self.by_range || !self.round.is_fresh() {
             return vec![next_ms];

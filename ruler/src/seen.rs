@@ -1,4 +1,4 @@
-//! What is known of the last rounds of a group, for those who ask.
+//! The status that a group's runner publishes for the HTTP API.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,27 +6,28 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use tricord_rules::GroupState;
 
-/// A place for it, written by whoever evaluates the group.
+/// Holds the latest status of a group. Empty if this process has not evaluated the group or has lost its
+/// lease.
 #[derive(Debug, Default)]
 pub(crate) struct Seen(RwLock<Option<Arc<Known>>>);
 
-/// What was known at the end of a round.
+/// A snapshot of a group after an evaluation.
 #[derive(Clone, Debug)]
 pub(crate) struct Known {
     pub(crate) state: Arc<GroupState>,
-    /// One for each rule.
+    /// One entry per rule.
     pub(crate) rules: Vec<Ran>,
-    /// The whole round.
+    /// The statistics of the entire evaluation.
     pub(crate) round: Ran,
 }
 
-/// How an evaluation went, beyond what the state says.
+/// The timing and write result of a rule or group evaluation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Ran {
-    /// When it began, in milliseconds; 0 where it never did.
+    /// The start time in milliseconds, or 0 if there has been no evaluation.
     pub(crate) began_ms: i64,
     pub(crate) took: Duration,
-    /// Why a part of the results was refused.
+    /// The reason if storage rejected some of the results.
     pub(crate) refused: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Whole rulers over series in memory.
+//! Tests of a complete ruler on in-memory series.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,12 +20,11 @@ use crate::round::{COMPLETED, Evaluation, Round};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Series, unless they cannot be reached.
+/// An in-memory query and write backend with injectable failures.
 #[derive(Default)]
 struct Memory {
     series: Mutex<MemoryStorage>,
     is_away: AtomicBool,
-    /// Whether nobody ever answers what is asked for traces and lines.
     is_stuck: AtomicBool,
 }
 
@@ -37,7 +36,7 @@ impl Memory {
         }
     }
 
-    /// All samples that a selector finds in the last hour.
+    /// Returns all samples that match `selector` in the last hour.
     fn samples(&self, selector: &str) -> Vec<(Labels, Points)> {
         let expression = Expression::read(&format!("{selector}[1h]"), Some(Language::PromQl)).unwrap();
         match self.evaluate(&expression, Grid::instant(now_ms() + 1000)) {
@@ -46,7 +45,7 @@ impl Memory {
         }
     }
 
-    /// How many series of a metric there are now.
+    /// Returns the current number of series that match `metric`.
     fn count(&self, metric: &str) -> usize {
         let expression = Expression::read(metric, Some(Language::PromQl)).unwrap();
         let found = self.evaluate(&expression, Grid::instant(now_ms())).unwrap();
@@ -92,7 +91,7 @@ impl Store for Memory {
     }
 }
 
-/// Groups that are all evaluated here.
+/// A group store that leases every group to this process.
 #[derive(Default)]
 struct GivenGroups(RwLock<Arc<GroupSet>>);
 
@@ -128,7 +127,7 @@ impl Groups for GivenGroups {
     }
 }
 
-/// A ruler with one group, which it owns, over data that has `up` at 0 for the last minutes and the next ones.
+/// Creates a ruler with one group. The series `up` is 0 from five minutes ago until two minutes from now.
 fn ruler(group: &str) -> (Ruler, Arc<Memory>, Arc<GivenGroups>, GroupKey) {
     ruler_with(&Config::default(), group)
 }
@@ -161,7 +160,7 @@ async fn eventually(what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
-/// The complete rounds, in milliseconds.
+/// Returns the times of the completed evaluations, in milliseconds.
 fn rounds(memory: &Memory) -> Vec<i64> {
     let series = memory.samples(COMPLETED);
     series.iter().flat_map(|(_, points)| &points.floats).map(|s| (s * 1000.0).round() as i64).collect()
@@ -183,7 +182,7 @@ async fn a_rule_reads_what_the_one_before_it_wrote_in_the_round() {
             assert_eq!(sample, expected);
         }
     }
-    // A group that is gone ends its series.
+    // The series of a removed group become stale.
     groups.set(BTreeMap::new());
     eventually("the end of the series", || memory.count("b") == 0).await;
     shutdown.trigger();
@@ -195,7 +194,7 @@ async fn missed_rounds_are_made_up_for_and_alerts_go_on() {
     let rules = "name: g\ninterval: 1s\nrules:\n- {record: down, expr: count(up == 0)}\n\
                  - {alert: Down, expr: down > 0, for: 1m, annotations: {text: '{{ $value }} down'}}\n";
     let (ruler, memory, _, key) = ruler(rules);
-    // Somebody has evaluated it until a minute and a half ago, for 20 seconds.
+    // Simulate a previous ruler that evaluated the group for 20 seconds and stopped 90 seconds ago.
     let group = Arc::new(RuleGroup::read(rules).unwrap());
     let schedule = Schedule::new("default", "file", &group, 60_000);
     let first_ms = schedule.at_or_before(now_ms() - 110_000);
@@ -265,7 +264,7 @@ async fn rounds_wait_for_data_that_cannot_be_reached() {
     assert!(rounds.windows(2).all(|pair| pair[1] - pair[0] == 200), "{rounds:?}");
 }
 
-/// Evaluates one round of a group over calls of which most fail; answers what is sent then.
+/// Evaluates the group once while 60% of the calls from `shop` to `bank` fail, and returns the notifications.
 async fn notices_of(
     (ruler, memory, _, key): &(Ruler, Arc<Memory>, Arc<GivenGroups>, GroupKey),
     marks: &mut IncidentAssignments,
@@ -306,7 +305,7 @@ async fn alerts_go_out_with_their_incident_and_with_hints() {
     );
     assert_eq!(annotations["trace_url"], "/api/v1/traces/abc/analysis");
     assert_eq!(annotations["log_lines"], "mine", "what the rule says stays");
-    // An alert that names a pod belongs to the service in it.
+    // An alert with a `pod` label belongs to the service that runs in the pod.
     let pod = "name: g\nrules: [{alert: Down, expr: up == 0, labels: {pod: bank-1, job: kubernetes}}]\n";
     let of_pod = ruler_with(&config, pod);
     let info =
@@ -319,7 +318,7 @@ async fn alerts_go_out_with_their_incident_and_with_hints() {
         (sent[0].labels["incident"].as_str(), sent[0].labels["incident_role"].as_str()),
         ("bank", "cause")
     );
-    // Others find the labels.
+    // The incident labels are stored for the next ruler, but not in `ALERTS`.
     assert_eq!(ruler.1.count("tricord_alert_incident{incident=\"bank\",job=\"shop\"}"), 1);
     assert_eq!(ruler.1.count("ALERTS{incident!=\"\"}"), 0);
 }
@@ -331,7 +330,7 @@ async fn alerts_go_out_when_nothing_can_be_found_out_about_them() {
     let sent =
         tokio::time::timeout(LIMIT, notices_of(&ruler, &mut IncidentAssignments::default())).await.unwrap();
     assert_eq!((sent.len(), sent[0].labels["incident"].as_str()), (1, "bank"));
-    // By default they are as Prometheus sends them.
+    // With incidents and hints disabled, alerts are the same as in Prometheus.
     let ruler = ruler_with(&Config { hints: false, ..Config::default() }, DOWN);
     let sent = notices_of(&ruler, &mut IncidentAssignments::default()).await;
     assert_eq!((sent[0].labels.len(), sent[0].annotations.len()), (2, 1), "{sent:?}");

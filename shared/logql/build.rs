@@ -1,4 +1,5 @@
-//! Tests that need the recorded answers of a real server are ignored where the folder with them is missing, and say so.
+//! Sets a `cfg` flag if the recorded responses from a real Loki server are available. Otherwise, the tests
+//! that need them are reported as ignored.
 
 #![allow(clippy::print_stdout, reason = "build scripts speak to cargo so")]
 

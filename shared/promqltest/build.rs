@@ -1,4 +1,5 @@
-//! Tests that need the cases of Prometheus are ignored where these are missing, and say so.
+//! Sets `cfg(upstream_cases)` if the Prometheus test scripts are available. Otherwise, the tests that need
+//! them are reported as ignored.
 
 #![allow(clippy::print_stdout, reason = "build scripts speak to cargo so")]
 

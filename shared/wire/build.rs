@@ -1,4 +1,4 @@
-//! Compiles the protos with protox, so that no `protoc` is needed.
+//! Compiles the protobuf definitions with protox, so that the build does not need `protoc`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = ["proto/datanode.proto", "proto/metadata.proto"];

@@ -1,4 +1,4 @@
-//! The commands for backups: their arguments and output. The work is done by `tricord_backup`.
+//! Arguments and output of the backup commands. `tricord_backup` implements the operations.
 
 pub(super) mod create;
 pub(super) mod list;
@@ -18,14 +18,14 @@ use crate::cli::{self, stderr, table};
 /// The lowest rate limit. Below it, data nodes would time out between two chunks.
 const MIN_BYTES_PER_S: ByteSize = ByteSize::kib(128);
 
-/// Prints progress and notices of an interactive command to stderr.
+/// Prints the progress and status messages of an interactive command to stderr.
 pub(super) const REPORTER: Reporter =
     Reporter { progress_interval: Duration::from_secs(2), on_event: print_event };
 
 // The rate limit of a backup or a restore. Not a doc comment: that would become the help of the commands.
 #[derive(Clone, Copy, Debug, Args)]
 struct ThrottleArguments {
-    /// Read or send no more per second [default: without bound]
+    /// Maximum transfer rate in bytes per second [default: unlimited]
     #[arg(long, value_name = "BYTES", value_parser = cli::at_least(MIN_BYTES_PER_S))]
     max_bytes_per_s: Option<ByteSize>,
 }

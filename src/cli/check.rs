@@ -1,4 +1,4 @@
-//! `tricord check DIR`: looks at a data directory that no process has open, or at backups, and says what is damaged.
+//! `tricord check DIR`: checks backups, or the data directory of a stopped process, for corruption.
 
 use std::cell::Cell;
 use std::fs::{File, TryLockError};
@@ -16,11 +16,11 @@ use tricord_wire::ErrorKind;
 use crate::cli::{backup, stderr, table};
 use crate::server::data_dir;
 
-/// How often long work tells how far it is.
+/// Minimum interval between progress messages.
 const TELL_EVERY: Duration = Duration::from_secs(2);
-/// Something is damaged.
+/// Exit code if the check finds corruption.
 const DAMAGED: u8 = 1;
-/// The directory could not be looked at.
+/// Exit code if the check could not run.
 const FAILED: u8 = 2;
 
 const HELP: &str = "\
@@ -32,18 +32,19 @@ Examples:
   tricord check --json /srv/tricord
   tricord check s3://bucket/tricord         (all backups there)";
 
-/// Looks at all that a data node has stored, while it is stopped, or at backups, and says what is damaged
+/// Checks the data directory of a stopped process, or backups, for corruption
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Arguments {
-    /// The data directory (--data-dir), or where backups are kept: a directory, s3://…, gs://… or az://…
+    /// Data directory (--data-dir) or backup location: a directory, s3://…, gs://… or az://…
     dir: PathBuf,
-    /// For machines
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
-/// Runs the command: 0 where all is well, 1 where something is damaged, 2 where the directory cannot be looked at.
+/// Runs the command. The exit code is 0 if the data is intact, 1 if it is corrupt, and 2 if the check could
+/// not run.
 pub(crate) async fn run(arguments: &Arguments) -> ExitCode {
     let dir = &arguments.dir;
     let looked = match is_backup(dir).await {
@@ -122,7 +123,8 @@ fn look(dir: &Path) -> Result<CheckReport> {
     Ok(report)
 }
 
-/// Keeps processes from starting in the directory; without writing to it, so that one without a lock file is not locked.
+/// Locks the directory so that no process can start in it during the check. The check must not write, so a
+/// directory without a lock file stays unlocked.
 fn lock(dir: &Path) -> Result<Option<File>> {
     if !dir.is_dir() {
         bail!("there is no directory {}", dir.display());

@@ -1,4 +1,4 @@
-//! `tricord check-log-rules FILE`: whether a file of rules for logs is right, and what would become of lines.
+//! `tricord check-log-rules FILE`: validates a log rules file and previews its effect on sample lines.
 
 use std::fmt::Write;
 use std::io::BufRead;
@@ -16,16 +16,16 @@ Examples:
   tricord check-log-rules rules.yaml
   tricord check-log-rules rules.yaml --stream '{service_name=\"shop\"}' < shop.log";
 
-/// Checks a file for --log-rules, and shows what its rules make of lines
+/// Validates a --log-rules file and previews its effect on log lines
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Arguments {
-    /// The file
+    /// Log rules file
     file: PathBuf,
-    /// Read lines of this stream from stdin, and print what would be stored
+    /// Read lines from stdin as part of this stream, and print what would be stored
     #[arg(long, value_name = "{LABEL=\"VALUE\",…}")]
     stream: Option<String>,
-    /// Whose lines they are
+    /// Tenant of the lines read from stdin
     #[arg(long, default_value = Tenant::DEFAULT, requires = "stream")]
     tenant: String,
 }

@@ -14,13 +14,13 @@ Examples:
   tricord check-web-config web.yaml
   tricord check-web-config web.yaml --access access.yaml";
 
-/// Checks files for --web-config and --access, with the certificates that they name
+/// Validates --web-config and --access files, including the certificates that they reference
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Arguments {
-    /// The file for --web-config
+    /// Web configuration file (--web-config)
     file: PathBuf,
-    /// The file for --access that goes with it
+    /// Access file (--access) to validate together with the web configuration
     #[arg(long, value_name = "FILE")]
     access: Option<PathBuf>,
 }

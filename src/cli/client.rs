@@ -10,33 +10,32 @@ use reqwest::redirect::{Action, Attempt, Policy};
 use crate::config::CliOverrides;
 use crate::config::web_config;
 
-/// Who is asked where nothing else is said.
+/// The server URL if neither `--url` nor `--config` is set.
 const DEFAULT_URL: &str = "http://127.0.0.1:7300";
-/// How often an answer may lead to another address.
 const MAX_REDIRECTS: usize = 5;
 
 // Not a doc comment: that would become the help of the commands.
 #[derive(Debug, Args)]
 pub(crate) struct ClientOptions {
-    /// Whom to ask: HOST:PORT or a URL [default: http://127.0.0.1:7300]
+    /// Server address: HOST:PORT or a URL [default: http://127.0.0.1:7300]
     #[arg(long, env = "TRICORD_URL", hide_env_values = true)]
     url: Option<String>,
-    /// Tenant (header X-Scope-OrgID)
+    /// Tenant ID, sent in the X-Scope-OrgID header
     #[arg(long)]
     tenant: Option<String>,
-    /// File with a token to come in with, where --url has no NAME:PASSWORD@
+    /// File with a bearer token, as an alternative to NAME:PASSWORD@ in --url
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Certificate of the authority that has signed the server's, as PEM
+    /// PEM file with the CA certificate that signed the server's certificate
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
-    /// Take any certificate of the server
+    /// Skip verification of the server's TLS certificate
     #[arg(long)]
     insecure: bool,
 }
 
 impl ClientOptions {
-    /// The server to ask.
+    /// Returns a client for the server at `--url`, the address in the `--config` file, or the default URL.
     pub(crate) fn server(&self, overrides: &CliOverrides) -> Result<Server> {
         let base = match &self.url {
             Some(url) => base_url(url)?,
@@ -50,12 +49,12 @@ impl ClientOptions {
         self.at(base)
     }
 
-    /// Another server of the same system, as the same asker.
+    /// Returns a client for `url` with the same tenant, token and TLS options.
     pub(crate) fn other(&self, url: &str) -> Result<Server> {
         self.at(base_url(url)?)
     }
 
-    /// The tenant that was named.
+    /// Returns the value of `--tenant`.
     pub(crate) fn tenant(&self) -> Option<&str> {
         self.tenant.as_deref()
     }
@@ -79,7 +78,7 @@ impl ClientOptions {
             .tls_danger_accept_invalid_certs(self.insecure)
             .redirect(Policy::custom(stay_with_server));
         if base.starts_with("http:") {
-            // A system without authorities has no need of them here.
+            // Plain HTTP needs no root certificates, and the system may have none installed.
             client = client.tls_certs_only([]);
         }
         if let Some(path) = &self.ca_file {
@@ -94,7 +93,8 @@ impl ClientOptions {
     }
 }
 
-/// Follows a server to another of its own addresses, and to nobody else: the password and the data are for it.
+/// Follows a redirect only if it stays on the same host and does not downgrade from HTTPS, so that
+/// credentials and data never reach another server.
 fn stay_with_server(attempt: Attempt<'_>) -> Action {
     let to = attempt.url();
     let is_own = |from: &reqwest::Url| {
@@ -106,7 +106,7 @@ fn stay_with_server(attempt: Attempt<'_>) -> Action {
     }
 }
 
-/// A running tricord, as one of its tenants asks it.
+/// An HTTP client for the APIs of one server, acting as one tenant.
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
     http: reqwest::Client,
@@ -115,23 +115,24 @@ pub(crate) struct Server {
     token: Option<String>,
 }
 
-/// What came back, whatever its status.
+/// A fully read HTTP response, successful or not.
 #[derive(Debug)]
 pub(crate) struct HttpResponse {
-    /// The address that was asked.
+    /// The request URL, without credentials.
     pub(crate) url: String,
-    /// Its status.
+    /// The HTTP status code.
     pub(crate) status: StatusCode,
-    /// When it was given, by the server's clock.
+    /// The server's time, from the `Date` header.
     pub(crate) date: Option<jiff::Timestamp>,
-    /// Its text.
+    /// The response body.
     pub(crate) body: String,
-    /// Which data it lacks, as the part of a sentence; empty where it lacks none.
+    /// Describes the data that a partial response is missing, for use in messages. Empty if the response is
+    /// complete.
     pub(crate) lacks: String,
 }
 
 impl HttpResponse {
-    /// Fails where data is missing and that is not allowed.
+    /// Fails if the response is partial, unless `allow_partial` is set.
     pub(crate) fn whole(&self, allow_partial: bool) -> Result<()> {
         if !self.lacks.is_empty() && !allow_partial {
             bail!("the answer lacks {}; --allow-partial takes it for an answer", self.lacks);
@@ -141,29 +142,29 @@ impl HttpResponse {
 }
 
 impl Server {
-    /// Asks the Prometheus API.
+    /// Posts a form to the Prometheus API.
     pub(crate) async fn prometheus(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<HttpResponse> {
         self.ask(format!("{}/api/v1/{endpoint}", self.base), form, &[]).await
     }
 
-    /// Asks an endpoint of the Prometheus API that takes no forms.
+    /// Sends a GET request to a Prometheus API endpoint that does not accept forms.
     pub(crate) async fn state(&self, endpoint: &str, parameters: &[(&str, &str)]) -> Result<HttpResponse> {
         let url = format!("{}/api/v1/{endpoint}", self.base);
         let response = self.send_as(&url, self.http.get(&url).query(parameters), &[]).await?;
         Self::read(url, response).await
     }
 
-    /// Asks an endpoint of the Prometheus API, for whoever looks at errors himself.
+    /// Posts a form to the Prometheus API. The caller reads the body and handles error statuses.
     pub(crate) async fn metrics(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<reqwest::Response> {
         self.send(&format!("{}/api/v1/{endpoint}", self.base), form, &[]).await
     }
 
-    /// The same for the API of Loki.
+    /// Posts a form to the Loki API. The caller reads the body and handles error statuses.
     pub(crate) async fn logs(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<reqwest::Response> {
         self.send(&format!("{}/loki/api/v1/{endpoint}", self.root()), form, &[]).await
     }
 
-    /// The same for the API of Tempo.
+    /// Sends a GET request to the Tempo API. The caller reads the body and handles error statuses.
     pub(crate) async fn spans(
         &self,
         endpoint: &str,
@@ -173,7 +174,7 @@ impl Server {
         self.send_as(&url, self.http.get(&url).query(parameters), &[]).await
     }
 
-    /// Sends a request of remote write.
+    /// Sends a remote write request.
     pub(crate) async fn write(&self, body: Vec<u8>) -> Result<reqwest::Response> {
         let url = format!("{}/api/v1/write", self.root());
         let headers = [
@@ -184,12 +185,12 @@ impl Server {
         self.send_as(&url, self.http.post(&url).body(body), &headers).await
     }
 
-    /// The same server as it answers another tenant, or several with `|` between them.
+    /// Returns a client for another tenant, or for several tenants separated by `|`.
     pub(crate) fn of_tenant(&self, tenant: String) -> Self {
         Self { tenant: Some(tenant), ..self.clone() }
     }
 
-    /// Asks the API of Loki.
+    /// Posts a form to the Loki API.
     pub(crate) async fn loki(
         &self,
         endpoint: &str,
@@ -199,19 +200,19 @@ impl Server {
         self.ask(format!("{}/loki/api/v1/{endpoint}", self.root()), form, headers).await
     }
 
-    /// Asks the API of Tempo, which takes no forms.
+    /// Sends a GET request to the Tempo API, which does not accept forms.
     pub(crate) async fn tempo(&self, endpoint: &str, parameters: &[(&str, &str)]) -> Result<HttpResponse> {
         let url = format!("{}/tempo/api/{endpoint}", self.root());
         let response = self.send_as(&url, self.http.get(&url).query(parameters), &[]).await?;
         Self::read(url, response).await
     }
 
-    /// Asks for all lines of a query, for whoever reads them as they come.
+    /// Starts a log export. The caller streams the response body.
     pub(crate) async fn export(&self, form: &[(&str, &str)]) -> Result<reqwest::Response> {
         self.send(&format!("{}/api/v1/logs/export", self.root()), form, &[]).await
     }
 
-    /// The address of all APIs; it may have been given as that of one of them.
+    /// Returns the base URL without the API prefix that the user may have included.
     fn root(&self) -> &str {
         let apis = ["/loki", "/prometheus", "/tempo"];
         apis.iter().find_map(|api| self.base.strip_suffix(api)).unwrap_or(&self.base)
@@ -276,7 +277,8 @@ impl Server {
     }
 }
 
-/// Says why nobody has answered at an address. A certificate that is not trusted is the server's, which runs then.
+/// Adds a hint to a connection error. A certificate error means that the server is running, so it gets a
+/// different hint.
 fn unanswered(error: anyhow::Error, url: &str) -> anyhow::Error {
     let why = format!("{error:#}");
     if why.contains("UnknownIssuer") {
@@ -290,15 +292,16 @@ fn unanswered(error: anyhow::Error, url: &str) -> anyhow::Error {
     error.context(format!("nobody answers at {url}; is tricord running?"))
 }
 
-/// An address without the password that it may have.
+/// Removes the user name and password from a URL.
 fn shown(url: &str) -> String {
     let Ok(mut url) = url.parse::<reqwest::Url>() else { return url.to_owned() };
-    // Only addresses without a host have no place for these.
+    // These fail only for URLs without a host, which cannot have credentials.
     let _ = (url.set_username(""), url.set_password(None));
     url.into()
 }
 
-/// Where this machine reaches what listens on an address, which may be all of them.
+/// Returns the address for connecting to a local listener: a wildcard host is replaced with the loopback
+/// address.
 pub(crate) fn listener(listen: &str) -> String {
     match listen.rsplit_once(':') {
         Some(("0.0.0.0", port)) => format!("127.0.0.1:{port}"),
@@ -307,12 +310,12 @@ pub(crate) fn listener(listen: &str) -> String {
     }
 }
 
-/// The base of a server's API, from an address as people have it at hand: `HOST:PORT`, or a URL that goes on to the API or
-/// to one of its endpoints.
+/// Derives the API base URL from user input: `HOST:PORT`, or a URL that may include the path of the API or of
+/// an endpoint.
 fn base_url(text: &str) -> Result<String> {
     let text = text.trim();
     let full = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
-    // What may be a password is not shown.
+    // Keep credentials out of error messages.
     let text = text.rsplit('@').next().unwrap_or_default();
     let url: reqwest::Url = full
         .parse()

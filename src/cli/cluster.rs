@@ -1,4 +1,4 @@
-//! `tricord cluster …`: what people ask the metadata group for.
+//! `tricord cluster …`: cluster administration through the metadata group.
 
 mod drain;
 mod gone;
@@ -20,10 +20,10 @@ use tricord_wire::proto::metadata as pb;
 use crate::cli::{backup, client};
 use crate::config::Settings;
 
-/// How long a member may take to say who it is.
+/// Timeout for a metadata member to respond to the reachability probe.
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
 
-/// Creates, shows, changes, backs up and restores a cluster
+/// Creates, inspects, changes, backs up and restores a cluster
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
@@ -46,19 +46,19 @@ pub(crate) enum Command {
     Drain(drain::Arguments),
 }
 
-/// Runs one of the commands.
+/// Runs a `cluster` subcommand.
 pub(crate) async fn run(command: Command, settings: &Settings) -> Result<()> {
     let addresses = addresses(settings);
     match &command {
         Command::Backup(arguments) if !arguments.data_nodes.is_empty() => {
             return backup::create::run_without_metadata(arguments).await;
         }
-        // It waits for metadata again and again.
+        // Scheduled backups retry while the metadata group is unreachable, so they skip the probe.
         Command::Backup(arguments) if arguments.schedule.every.is_some() => {
             return backup::schedule::run(&Cluster::connect(&addresses)?, arguments, settings).await;
         }
         Command::Backups(arguments) => return backup::list::run(arguments).await,
-        // It waits for its members, which may be starting.
+        // `init` waits for the members, which may still be starting.
         Command::Init(_) => {}
         _ => anybody_there(&addresses).await?,
     }
@@ -79,7 +79,8 @@ pub(crate) async fn run(command: Command, settings: &Settings) -> Result<()> {
     }
 }
 
-/// Where the metadata members are: those of a cluster, or the one of a single process.
+/// Returns the addresses of the metadata members: `--metadata` if set, otherwise the RPC address of a single
+/// process.
 fn addresses(settings: &Settings) -> Vec<String> {
     match settings.metadata.as_slice() {
         [] => vec![client::listener(&settings.rpc_listen)],
@@ -87,19 +88,20 @@ fn addresses(settings: &Settings) -> Vec<String> {
     }
 }
 
-/// The metadata group that settings name, where one of its members answers.
+/// Connects to the configured metadata group. Fails if no member is reachable.
 pub(crate) async fn connect(settings: &Settings) -> Result<Cluster> {
     let addresses = addresses(settings);
     anybody_there(&addresses).await?;
     Ok(Cluster::connect(&addresses)?)
 }
 
-/// Fails at once where no member listens.
+/// Probes the members and fails if none responds, so that commands do not wait for their full timeout.
 async fn anybody_there(addresses: &[String]) -> Result<()> {
     let mut reasons = Vec::new();
     for address in addresses {
         let member = Tcp.metadata(address)?;
-        // Answered by every member, whatever its state; one of an older build says that it does not know the question.
+        // A member responds to this request in any state. An older version rejects it as invalid, which also
+        // shows that it is reachable.
         let who = pb::RaftRequest { kind: pb::raft_request::Kind::Who.into(), ..Default::default() };
         match timeout(CONNECT_LIMIT, member.raft(who)).await {
             Ok(Ok(_)) => return Ok(()),

@@ -73,8 +73,8 @@ fn with_some(mut group: Command, commands: &[(&'static str, &[&str])]) -> Comman
     group
 }
 
-/// Adds a flag for every setting. Flags of other roles are accepted but hidden, so that a script can pass the same flags
-/// to all processes.
+/// Adds a flag for every setting. Flags of other roles are accepted but hidden, so that a script can pass the
+/// same flags to all processes.
 fn with_all(command: Command, section: Option<&str>) -> Command {
     // A later flag overrides an earlier one, so that scripts can append to a command line.
     let mut command = command.args_override_self(true).arg(config_file());
@@ -106,7 +106,8 @@ fn config_file() -> Arg {
 /// Returns the flag of a setting, and hidden flags for its deprecated names.
 fn flags(setting: &Setting) -> impl Iterator<Item = Arg> {
     let older = settings::older_names(&setting.path).map(move |name| {
-        // The last flag wins, under any of its names. The value is optional so that `--help` works after this flag too.
+        // The last flag wins, under any of its names. The value is optional so that `--help` works after this
+        // flag too.
         Arg::new(name.to_owned())
             .long(settings::flag(name))
             .overrides_with(setting.path.clone())

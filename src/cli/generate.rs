@@ -1,4 +1,5 @@
-//! `tricord generate`: man pages and completions for packages, made from the command line itself.
+//! `tricord generate`: generates man pages and shell completions for packages from the command line
+//! definition.
 
 use std::fs::create_dir_all;
 use std::path::PathBuf;
@@ -9,15 +10,16 @@ use clap_complete::Shell;
 
 use crate::cli;
 
-/// Writes man pages and completions of shells
+/// Generates man pages and shell completions
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Where to: DIR/man/man1 and DIR/completions
+    /// Output directory; files are written to DIR/man/man1 and DIR/completions
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 }
 
-/// Gives commands the short usage of their help: the flags of all settings would fill a page before anything is said.
+/// Uses each command's short usage line as its man page synopsis. The default synopsis would fill a page with
+/// the flags of all settings.
 fn with_usage(command: Command) -> Command {
     let mut command = command.mut_subcommands(with_usage);
     let usage = command.render_usage().to_string();

@@ -1,5 +1,4 @@
-//! `tricord local-cluster`: real processes of this binary on loopback ports, started, watched and
-//! stopped together.
+//! `tricord local-cluster`: starts, supervises and stops a cluster of child processes on loopback ports.
 
 mod add;
 mod children;
@@ -36,62 +35,64 @@ Examples:
   tricord local-cluster --add-node          (in another terminal)
   tricord local-cluster --data-nodes 5 --data-dir /tmp/five -- --own-telemetry=false --log debug";
 
-/// Runs a whole cluster of processes on this machine, until Ctrl-C
+/// Runs a multi-process cluster on this machine until Ctrl-C
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// Members of the metadata group
+    /// Number of metadata members
     #[arg(long, value_name = "N", default_value_t = 3)]
     metadata: u16,
-    /// Data nodes (queriers)
+    /// Number of data nodes (queriers)
     #[arg(long, value_name = "N", default_value_t = 3)]
     data_nodes: u16,
-    /// Ingesters
+    /// Number of ingesters
     #[arg(long, value_name = "N", default_value_t = 1)]
     ingesters: u16,
-    /// Query proxies
+    /// Number of query proxies
     #[arg(long, value_name = "N", default_value_t = 1)]
     proxies: u16,
-    /// First port; each process takes ten of them, in the order of the table
+    /// First port to use; each process reserves ten consecutive ports, in the order of the printed table
     #[arg(long, value_name = "N", default_value_t = 17300)]
     base_port: u16,
-    /// Where the processes store and log; DIR/cluster.json says who runs where
+    /// Directory for the data and logs of all processes; DIR/cluster.json lists the processes and their
+    /// addresses
     #[arg(long, value_name = "DIR", default_value = "./tricord-cluster")]
     data_dir: PathBuf,
-    /// Copies of each shard in a new cluster [default: 3, or as many as there are data nodes]
+    /// Replicas per shard in a new cluster [default: 3, or the number of data nodes if that is lower]
     #[arg(long, value_name = "N")]
     replicas: Option<u32>,
-    /// Copies that must be in sync for a write, in a new cluster [default: 2, or 1 with one copy]
+    /// In-sync replicas that a write requires in a new cluster [default: 2, or 1 with a single replica]
     #[arg(long, value_name = "N")]
     min_insync: Option<u32>,
-    /// Shards of a new cluster
+    /// Number of shards in a new cluster
     #[arg(long, value_name = "N", default_value_t = 64)]
     shards: u32,
-    /// How long all processes may take to become ready
+    /// Timeout for all processes to become ready
     #[arg(long, visible_alias = "ready-timeout-s", value_name = "DURATION", default_value = "2m", value_parser = cli::seconds)]
     ready_timeout: Duration,
-    /// Leave processes that end as they are; otherwise they are started again
+    /// Do not restart processes that exit
     #[arg(long)]
     no_restart: bool,
-    /// Ask the local cluster that runs in --data-dir for one more data node
+    /// Add a data node to the local cluster that is running in --data-dir
     #[arg(long)]
     add_node: bool,
     #[command(flatten)]
     pub(crate) parent: Parent,
-    /// Flags for every process, after `--`
+    /// Flags to pass to every process, after `--`
     #[arg(last = true)]
     flags: Vec<String>,
 }
 
-/// How often ended processes are looked for.
+/// Poll interval for exited child processes.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long metadata may take to say which nodes are drained while the cluster runs.
+/// Timeout for fetching the drained nodes from the metadata group while the cluster runs.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// And when it starts: the members elect a leader first.
+/// Timeout for fetching the drained nodes at startup, when the members must first elect a leader.
 const FIRST_ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
-/// The settings that these flags give every process, with those of a file and of variables.
+/// Returns the settings that the child processes will load from `flags`, the settings file and the
+/// environment.
 fn settings_by(flags: &[String]) -> Result<Settings> {
     let line = ["tricord", "all"].into_iter().chain(flags.iter().map(String::as_str));
     let mut command = cli::command();
@@ -103,7 +104,7 @@ fn settings_by(flags: &[String]) -> Result<Settings> {
 pub(crate) async fn run(arguments: &Arguments, shutdown: Shutdown) -> Result<()> {
     let topology = Topology::new(arguments)?;
     let settings = settings_by(&arguments.flags)?;
-    // This one calls the others.
+    // This process also makes RPCs to its children.
     web_config::open_peers(&settings.rpc_tls)?;
     if arguments.add_node {
         return add::ask(&topology.dir).await;
@@ -130,7 +131,7 @@ pub(crate) async fn run(arguments: &Arguments, shutdown: Shutdown) -> Result<()>
     remove_stale(&list)
 }
 
-/// Keeps the processes running, and adds nodes when asked, until shutdown.
+/// Restarts exited processes and adds data nodes on request until shutdown.
 async fn look_after(
     children: &mut Children,
     mut topology: Topology,
@@ -164,7 +165,8 @@ async fn look_after(
     }
 }
 
-/// Fails where another process has a port: its health page would be taken for that of the new process.
+/// Fails if a port is in use. Otherwise the health endpoint of an unrelated process could be mistaken for
+/// that of a child.
 fn refuse_taken_ports(processes: &[Process]) -> Result<()> {
     for process in processes {
         let others = [&process.rpc, &process.otlp_grpc, &process.otlp_http];
@@ -189,8 +191,9 @@ fn remove_stale(list: &Path) -> Result<()> {
     }
 }
 
-/// Creates the cluster if it is new, and waits until every process says that it is ready. Metadata comes first: it says
-/// which data nodes are drained, and gives the others their ids in order.
+/// Starts all processes, creates the cluster if it is new, and waits until every process is ready. The
+/// metadata members start first, because they report which data nodes are drained and assign node IDs in
+/// order.
 async fn bring_up(
     children: &mut Children,
     processes: Vec<Process>,
@@ -202,7 +205,8 @@ async fn bring_up(
         processes.into_iter().partition(|process| process.role == "metadata");
     metadata.into_iter().try_for_each(|process| children.add(process))?;
     let cluster = Cluster::connect(&children.addresses("metadata"))?;
-    // Where a data node has been registered the cluster exists, even if the metadata members have lost their disks.
+    // If a data node has registered before, the cluster exists, even if the metadata members have lost their
+    // disks.
     if !nodes::any_registered(&others, &topology.dir)? {
         create(children, &cluster, topology, deadline).await?;
     }
@@ -222,7 +226,7 @@ async fn bring_up(
     take_ids(children, &cluster).await
 }
 
-/// Creates the cluster as soon as all metadata members answer, unless they know it.
+/// Creates the cluster as soon as all metadata members respond. Succeeds if it already exists.
 async fn create(
     children: &mut Children,
     cluster: &Cluster,
@@ -257,13 +261,14 @@ async fn create(
     }
 }
 
-/// Waits until these processes, each with its name and HTTP listener, say that they are ready. Ends when `look` fails.
+/// Waits until all processes in `waiting`, given as name and HTTP address, are ready. Stops early if
+/// `check_children` fails.
 async fn wait_ready(
     mut waiting: Vec<(String, String)>,
     deadline: Instant,
     mut look: impl FnMut() -> Result<()>,
 ) -> Result<()> {
-    // These are the processes that this one has started: whom their certificate names does not matter.
+    // These are our own children on loopback ports, so their certificates need no verification.
     let client =
         reqwest::Client::builder().timeout(Duration::from_secs(2)).tls_danger_accept_invalid_certs(true);
     let client = client.build()?;
@@ -296,7 +301,7 @@ async fn wait_ready(
     }
 }
 
-/// Replaces the numbers of processes by the ids that metadata gave them.
+/// Replaces each process's ordinal with the ID that the metadata group assigned to it.
 async fn take_ids(children: &mut Children, cluster: &Cluster) -> Result<()> {
     let status = cluster.status(Duration::from_secs(10)).await?;
     let nodes = status.map.unwrap_or_default().nodes;
@@ -316,7 +321,7 @@ async fn take_ids(children: &mut Children, cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Written under another name first: whoever waits for the file never reads half of it.
+/// Writes `cluster.json` through a temporary file, so that a reader never sees a partial file.
 fn write_list(list: &Path, processes: &[Process]) -> Result<()> {
     let fresh = list.with_extension("json.new");
     let write = || {

@@ -1,4 +1,5 @@
-//! `tricord logs`: the newest log lines, those around them, those that come, or all.
+//! `tricord logs`: prints the newest log lines, optionally with context, tails new lines, or exports all
+//! lines in a time range.
 
 mod context;
 mod dedup;
@@ -34,51 +35,51 @@ Examples:
   tricord logs --tenant tricord -f                 what tricord logs itself
   tricord logs --json | jq -r .labels.trace_id";
 
-/// All streams: every one has this label.
+/// Selects all streams, because every stream has this label.
 const ALL: &str = "{service_name=~\".+\"}";
 
-/// Shows the newest log lines of a running tricord (or Loki), and follows them live
+/// Prints or tails log lines from a running Tricord or Loki server
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// LogQL: a selector, a pipeline, or both [default: all streams]
+    /// LogQL stream selector, pipeline, or both [default: all streams]
     query: Option<String>,
-    /// Go on with lines as they come, until Ctrl-C
+    /// Keep printing new lines until Ctrl-C
     #[arg(short, long)]
     follow: bool,
-    /// All lines, however many, the oldest first
+    /// Export all matching lines, oldest first
     #[arg(short, long, conflicts_with_all = ["follow", "limit", "context"])]
     all: bool,
-    /// Go on with all lines behind one that an export has ended with
+    /// Resume an interrupted --all export from the cursor that it printed
     #[arg(long, requires = "all")]
     cursor: Option<String>,
-    /// Each line with so many lines before and behind it in its stream
+    /// Print this many lines of the same stream before and after each match
     #[arg(short = 'C', long, value_name = "LINES", conflicts_with = "follow")]
     context: Option<usize>,
-    /// How far back to look
+    /// Length of the time range to search
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = cli::seconds)]
     since: Duration,
-    /// From when: RFC 3339 or seconds
+    /// Start of the time range, as RFC 3339 or Unix seconds
     #[arg(long, value_name = "TIME", conflicts_with_all = ["since", "follow"])]
     start: Option<String>,
-    /// Until when [default: now]
+    /// End of the time range, as RFC 3339 or Unix seconds [default: now]
     #[arg(long, value_name = "TIME", conflicts_with = "follow")]
     end: Option<String>,
-    /// How many lines of the past, the newest ones
+    /// Maximum number of existing lines to print; the newest are selected
     #[arg(short = 'n', long, default_value = "100")]
     limit: usize,
-    /// Each line as a JSON object with timestamp, labels and line
+    /// Print each line as a JSON object with timestamp, labels and line
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     client: ClientOptions,
-    /// Succeed even when the answer lacks shards, or may lack the newest writes of some
+    /// Succeed even if shards are missing from the result or may be missing their newest writes
     #[arg(long, conflicts_with = "follow")]
     allow_partial: bool,
 }
 
 impl Arguments {
-    /// The whole query: a pipeline alone is one over all streams.
+    /// Returns the query. An empty query or a bare pipeline applies to all streams.
     fn query(&self) -> Cow<'_, str> {
         match self.query.as_deref().map(str::trim).unwrap_or_default() {
             "" => ALL.into(),
@@ -87,7 +88,7 @@ impl Arguments {
         }
     }
 
-    /// The query and its time, as the API takes them.
+    /// Returns the API parameters for the query and its time range.
     fn form(&self, query: &str) -> Vec<(&'static str, String)> {
         let mut form = vec![("query", query.to_owned()), ("since", lines::duration(self.since))];
         form.extend(self.start.clone().map(|start| ("start", start)));
@@ -95,7 +96,7 @@ impl Arguments {
         form
     }
 
-    /// Prints lines, and answers whether anybody still reads them.
+    /// Prints lines. Returns false if the reader has closed stdout.
     fn show(&self, lines: &[Line]) -> Result<bool> {
         let text: String =
             lines.iter().map(|line| if self.json { line.json() } else { line.text() }).collect();
@@ -103,7 +104,7 @@ impl Arguments {
     }
 }
 
-/// Prints lines until there are no more, or until the shutdown.
+/// Runs the command until it has printed all lines or is shut down.
 pub(crate) async fn run(arguments: &Arguments, overrides: &CliOverrides, shutdown: Shutdown) -> Result<()> {
     let server = arguments.client.server(overrides)?;
     let query = arguments.query();
@@ -134,9 +135,10 @@ pub(crate) async fn run(arguments: &Arguments, overrides: &CliOverrides, shutdow
     }
 }
 
-/// The newest lines, oldest first.
+/// Fetches the newest lines and returns them oldest first.
 async fn newest(arguments: &Arguments, server: &Server, query: &str) -> Result<(HttpResponse, Vec<Line>)> {
-    // One is asked for where none is wanted: the answer also tells that the query is good, and the time.
+    // Request one line even if the limit is 0, because the response validates the query and reports the
+    // server's time.
     let mut form = arguments.form(query);
     form.extend([("limit", arguments.limit.max(1).to_string()), ("direction", "backward".to_owned())]);
     let (answer, mut newest) = ask(server, &form, false).await?;
@@ -144,7 +146,7 @@ async fn newest(arguments: &Arguments, server: &Server, query: &str) -> Result<(
     Ok((answer, newest))
 }
 
-/// The lines of an answer, oldest first. `is_forward` says whether they are asked for in that order.
+/// Runs a range query and returns its lines, oldest first. `is_forward` must match the `direction` parameter.
 async fn ask(
     server: &Server,
     form: &[(&'static str, String)],
@@ -161,7 +163,7 @@ async fn ask(
     Ok((answer, lines))
 }
 
-/// Shows lines with those around them, each once. A row of dashes stands where some are left out.
+/// Prints each match with its context, without repeating lines. `--` separates windows that do not overlap.
 async fn show_around(arguments: &Arguments, server: &Server, lines: &[Line], count: usize) -> Result<()> {
     let mut seen = LineDeduplicator::default();
     for (at, line) in lines.iter().enumerate() {
@@ -178,9 +180,10 @@ async fn show_around(arguments: &Arguments, server: &Server, lines: &[Line], cou
     Ok(())
 }
 
-/// Shows the newest lines, and then those that come.
+/// Prints the newest lines and then tails new lines.
 async fn follow(arguments: &Arguments, mut follow: Follow<'_>, newest: Vec<Line>) -> Result<()> {
-    // What is followed is read anew, so that it is known which of its lines were there before.
+    // Read the follower's time range again through the follower, so that its deduplicator records the
+    // existing lines.
     let mut past = newest;
     past.retain(|line| line.time_ns < follow.start_ns());
     past.extend(follow.present().await?);
@@ -191,10 +194,11 @@ async fn follow(arguments: &Arguments, mut follow: Follow<'_>, newest: Vec<Line>
     follow.run(|lines| arguments.show(&lines)).await
 }
 
-/// Waits until the reader of a pipe has gone away, which no write would tell while no lines come.
+/// Completes when the reader closes the stdout pipe. A failed write would detect this only after the next
+/// line arrives.
 async fn nobody_reads() {
     let stdout = std::io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked);
-    // A file cannot be waited for, and has no reader.
+    // A regular file cannot be polled and has no reader that could close it.
     let Ok(stdout) = stdout else { return std::future::pending().await };
     if stdout.ready(Interest::ERROR).await.is_err() {
         std::future::pending().await

@@ -1,4 +1,4 @@
-//! `tricord query`: one query over HTTP, answered or explained.
+//! `tricord query`: runs or explains one query over HTTP.
 
 mod language;
 mod metrics;
@@ -27,64 +27,65 @@ Examples:
   tricord query '{ resource.service.name = \"shop\" && duration > 1s }' --since 6h
   tricord query '{ status = error } | rate() by(resource.service.name)'";
 
-/// Asks a running tricord (or Prometheus) one query, of metrics, logs or traces, and prints the answer
+/// Runs a metric, log or trace query against a Tricord or Prometheus server and prints the result
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Arguments {
-    /// PromQL, LogQL or TraceQL
+    /// PromQL, LogQL or TraceQL expression
     expression: String,
-    /// What the query is in [default: promql, unless only another one can read it]
+    /// Query language [default: detected from the expression; promql if ambiguous]
     #[arg(long, value_enum, hide_possible_values = true, value_name = "promql|logql|traceql")]
     language: Option<Language>,
     #[command(flatten)]
     client: ClientOptions,
-    /// At which time: RFC 3339 or seconds [default: now]
+    /// Evaluation time of an instant query, as RFC 3339 or Unix seconds [default: now]
     #[arg(long)]
     time: Option<String>,
-    /// Over a range: from when [with --step]
+    /// Start of a range query, as RFC 3339 or Unix seconds
     #[arg(long)]
     start: Option<String>,
-    /// Over a range: until when [default: now]
+    /// End of a range query, as RFC 3339 or Unix seconds [default: now]
     #[arg(long)]
     end: Option<String>,
-    /// Over a range: for how long until its end [default for lines and traces: 1h]
+    /// Length of the time range, as an alternative to --start [default for logs and traces: 1h]
     #[arg(long, value_name = "DURATION", value_parser = cli::seconds, conflicts_with = "start")]
     since: Option<Duration>,
-    /// Over a range: in which steps
+    /// Step of a range query
     #[arg(long, default_value = "1m")]
     step: String,
-    /// How many lines or traces, the newest ones, or how many series [default for lines: 100, for traces: 20]
+    /// Maximum number of series, or of the newest log lines or traces [default for lines: 100, for traces:
+    /// 20]
     #[arg(long)]
     limit: Option<u32>,
-    /// The answer as it came
+    /// Print the raw JSON response
     #[arg(long)]
     json: bool,
-    /// Succeed even when the answer lacks shards, or may lack the newest writes of some
+    /// Succeed even if shards are missing from the result or may be missing their newest writes
     #[arg(long)]
     allow_partial: bool,
-    /// Runs it, and prints where the time goes: the plan as a tree, with what is read
+    /// Run the query and print its plan as a tree, with timings and the amount of data read
     #[arg(long)]
     explain: bool,
 }
 
-/// How far back a query goes that does not say.
+/// The time range if neither `--start` nor `--since` is set.
 const DEFAULT_RANGE: Duration = Duration::from_secs(3600);
 
 type Form = Vec<(&'static str, String)>;
 
 impl Arguments {
-    /// Whether numbers are asked for over a range, and not at one time.
+    /// Returns whether the flags request a range query instead of an instant query.
     fn has_range(&self) -> bool {
         self.start.is_some() || self.since.is_some()
     }
 
-    /// What PromQL and LogQL have in common.
+    /// Returns the parameters that PromQL and LogQL share.
     fn form(&self) -> Form {
         let limit = self.limit.map(|limit| ("limit", limit.to_string()));
         std::iter::once(("query", self.expression.clone())).chain(limit).collect()
     }
 
-    /// Where PromQL is asked, and how.
+    /// Returns the endpoint and parameters for a PromQL query.
     fn promql(&self, now: jiff::Timestamp) -> Result<(&'static str, Form)> {
         let mut form = self.form();
         if self.has_range() {
@@ -105,7 +106,7 @@ impl Arguments {
         Ok((endpoint, form))
     }
 
-    /// From when to when; a range that is not given is one of an hour.
+    /// Returns the `start` and `end` parameters. The range defaults to [`DEFAULT_RANGE`].
     fn range(&self, end: Option<&String>, now: jiff::Timestamp) -> Result<[(&'static str, String); 2]> {
         let end = end.cloned().unwrap_or_else(|| now.to_string());
         let start = match &self.start {
@@ -118,17 +119,17 @@ impl Arguments {
         Ok([("start", start), ("end", end)])
     }
 
-    /// Where TraceQL is asked, and how.
+    /// Returns the endpoint and parameters for a TraceQL query.
     fn traceql(&self, now: jiff::Timestamp) -> Result<(&'static str, Form)> {
         let makes_series = traces::makes_series(&self.expression);
-        // Whoever wants the answer as it came gets what was asked for.
+        // For `--json` and `--explain`, send the query unmodified.
         let is_plain = self.json || self.explain;
         let query = if is_plain { self.expression.clone() } else { traces::with_names(&self.expression) };
         let limit = if makes_series { "maxSeries" } else { "limit" };
         let mut form: Form = vec![("q", query)];
         form.extend(self.limit.map(|most| (limit, most.to_string())));
         let endpoint = if !makes_series {
-            // Traces at a time are the newest ones before it.
+            // For a trace search, `--time` is the end of the range.
             form.extend(self.range(self.end.as_ref().or(self.time.as_ref()), now)?);
             "search"
         } else if self.has_range() {
@@ -146,7 +147,7 @@ impl Arguments {
         Ok((if self.explain { "explain" } else { endpoint }, form))
     }
 
-    /// Where LogQL is asked, and how.
+    /// Returns the endpoint and parameters for a LogQL query.
     fn logql(&self) -> Result<(&'static str, Form)> {
         let (endpoint, mut form) = self.logql_query()?;
         if self.explain {
@@ -162,7 +163,7 @@ impl Arguments {
             form.extend(self.time.clone().map(|time| ("time", time)));
             return Ok(("query", form));
         }
-        // Lines at a time are the newest ones before it.
+        // For a log query, `--time` is the end of the range.
         let end = self.end.as_ref().or(self.time.as_ref().filter(|_| is_for_lines));
         form.extend(end.map(|end| ("end", end.clone())));
         form.extend(self.start.clone().map(|start| ("start", start)));
@@ -174,7 +175,7 @@ impl Arguments {
     }
 }
 
-/// A time as the API takes it: RFC 3339 or seconds.
+/// Parses an RFC 3339 timestamp or Unix seconds, like the HTTP API.
 pub(crate) fn time(text: &str) -> Result<jiff::Timestamp> {
     let seconds = text.parse::<f64>().ok().map(|seconds| (seconds * 1000.0).round() as i64);
     match seconds {
@@ -184,7 +185,7 @@ pub(crate) fn time(text: &str) -> Result<jiff::Timestamp> {
     .with_context(|| format!("cannot read the time {text:?}: give RFC 3339 or seconds"))
 }
 
-/// Asks and prints.
+/// Runs the query and prints the result.
 pub(crate) async fn run(arguments: &Arguments, overrides: &CliOverrides) -> Result<()> {
     let server = arguments.client.server(overrides)?;
     let language = arguments.language.unwrap_or_else(|| Language::of(&arguments.expression));
@@ -195,11 +196,11 @@ pub(crate) async fn run(arguments: &Arguments, overrides: &CliOverrides) -> Resu
     let HttpResponse { url, status, body, .. } = &answer;
     let read: Value = match serde_json::from_str(body) {
         Ok(read) => read,
-        // The APIs of Loki and Tempo tell errors as plain text.
+        // The Loki and Tempo APIs return errors as plain text.
         Err(_) if language != Language::Promql && !status.is_success() => bail!("{}", body.trim_end()),
         Err(_) => bail!("{url} answered {status} with something that is not JSON"),
     };
-    // Tempo's answers have no envelope.
+    // Tempo responses have no `status` and `data` envelope.
     let is_bare = language == Language::Traceql && !arguments.explain;
     if !is_bare && read["status"] != "success" {
         bail!("{}", read["error"].as_str().unwrap_or(status.as_str()));
@@ -219,7 +220,8 @@ pub(crate) async fn run(arguments: &Arguments, overrides: &CliOverrides) -> Resu
     answer.whole(arguments.allow_partial)
 }
 
-/// Whether logs may have been meant: an empty answer to what is PromQL as well as LogQL.
+/// Returns whether the user may have meant LogQL: the query was detected as PromQL, returned nothing, and is
+/// also valid LogQL.
 fn guessed_wrong(arguments: &Arguments, language: Language, read: &Value) -> bool {
     let is_guess = arguments.language.is_none() && language == Language::Promql && !arguments.explain;
     let is_empty = read["data"]["result"].as_array().is_some_and(Vec::is_empty);
@@ -235,14 +237,14 @@ async fn ask(arguments: &Arguments, server: &Server, language: Language) -> Resu
     let form: Vec<(&str, &str)> = form.iter().map(|(name, value)| (*name, value.as_str())).collect();
     match language {
         Language::Promql => server.prometheus(endpoint, &form).await,
-        // Whoever wants the answer as it came gets the plain form of it.
+        // For `--json`, request Loki's default response format.
         Language::Logql if arguments.json => server.loki(endpoint, &form, &[]).await,
         Language::Logql => server.loki(endpoint, &form, &lines::HEADERS).await,
         Language::Traceql => server.tempo(endpoint, &form).await,
     }
 }
 
-/// The answer for people.
+/// Renders a response in human-readable form.
 fn shown(arguments: &Arguments, read: &Value, body: &str) -> Result<String> {
     if arguments.explain {
         return Ok(read["data"]["text"].as_str().unwrap_or_default().to_owned());

@@ -1,5 +1,4 @@
-//! `tricord rules`: files with recording and alerting rules, checked and tested as promtool does it, and their past
-//! written.
+//! `tricord rules`: checks and tests rule files like promtool, and backfills recording rules.
 
 mod backfill;
 mod check;
@@ -13,7 +12,7 @@ use clap::{Args, Subcommand};
 use crate::cli::{init_command_logging, os};
 use crate::config::CliOverrides;
 
-/// Checks and tests files with recording and alerting rules, and writes their past
+/// Checks and tests recording and alerting rules, and backfills recording rules
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
@@ -27,7 +26,7 @@ enum Command {
     Backfill(Box<backfill::Arguments>),
 }
 
-/// Runs one of the commands.
+/// Runs a `rules` subcommand.
 pub(crate) async fn run(arguments: &Arguments, overrides: &CliOverrides) -> Result<ExitCode> {
     match &arguments.command {
         Command::Check(arguments) => check::run(arguments),

@@ -6,12 +6,12 @@ use anyhow::{Context, Result};
 pub(crate) use tricord_view::bytes;
 use tricord_view::noun;
 
-/// Writes text to stdout. A reader that went away (`| head`) ends the output without an error.
+/// Writes text to stdout. A closed pipe, as with `| head`, is not an error.
 pub(crate) fn print(text: &str) -> Result<()> {
     write(text).map(|_| ())
 }
 
-/// Writes text to stdout, and answers whether anybody still reads it.
+/// Writes text to stdout. Returns false if the reader has closed the pipe.
 pub(crate) fn write(text: &str) -> Result<bool> {
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
@@ -21,12 +21,12 @@ pub(crate) fn write(text: &str) -> Result<bool> {
     }
 }
 
-/// `1 shard`, `2 copies`, `3 processes`.
+/// Formats a count with its noun: `1 shard`, `2 replicas`, `3 processes`.
 pub(crate) fn many(count: u64, thing: &str) -> String {
     format!("{count} {}", noun(count == 1, thing))
 }
 
-/// Lines with aligned columns, the first one the heads.
+/// Renders a table with a header row and aligned columns.
 pub(crate) fn render(heads: &[&str], rows: &[Vec<String>]) -> String {
     let heads = heads.iter().map(|head| (*head).to_owned()).collect::<Vec<_>>();
     let lines = std::iter::once(&heads).chain(rows);

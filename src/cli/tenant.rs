@@ -1,4 +1,4 @@
-//! `tricord tenant …`: what tenants have and may send, and the tokens by which they come in.
+//! `tricord tenant …`: manages tenant usage, limits and API tokens.
 
 mod list;
 mod overrides;
@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use crate::cli::cluster::{connect, limits};
 use crate::config::Settings;
 
-/// Shows tenants and their limits, and makes and withdraws tokens
+/// Shows tenant usage, and manages limits and tokens
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
@@ -28,7 +28,7 @@ pub(crate) enum Command {
     Revoke(tokens::RevokeArguments),
 }
 
-/// Runs one of the commands.
+/// Runs a `tenant` subcommand.
 pub(crate) async fn run(command: Command, settings: &Settings) -> Result<()> {
     let cluster = connect(settings).await?;
     match command {

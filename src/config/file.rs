@@ -1,4 +1,4 @@
-//! Reading of configuration files that can be reloaded while the process runs.
+//! Reads configuration files that can be reloaded while the process runs.
 
 use std::fs::File;
 use std::io::Read;
@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 
 const MAX_BYTES: u64 = 1 << 20;
-/// The limit for files with recording and alerting rules, and for their tests.
+/// The size limit for recording and alerting rule files and their test files.
 const MAX_RULE_FILE_BYTES: u64 = 16 << 20;
 
-/// The unparsed content of a configuration file and of the files that it names. A reload compares it to
+/// The unparsed content of a configuration file and of the files that it references. A reload compares it to
 /// detect changes.
 pub trait Content: Clone + PartialEq + Send + 'static {
     /// The parsed form.
     type Rules: Send + 'static;
-    /// The name of this kind of file in messages.
+    /// Describes this kind of file in messages.
     const NAME: &'static str;
 
     /// Reads the content from disk.
@@ -25,7 +25,7 @@ pub trait Content: Clone + PartialEq + Send + 'static {
     fn rules(&self) -> Result<Self::Rules>;
 }
 
-/// A configuration file that has been read and validated.
+/// A configuration file that has been read and validated, and can be watched for changes.
 pub struct RulesFile<C: Content> {
     pub(crate) path: PathBuf,
     pub(crate) content: C,
@@ -33,7 +33,7 @@ pub struct RulesFile<C: Content> {
 }
 
 impl<C: Content> RulesFile<C> {
-    /// Loads the file that a setting names. Returns `None` if the setting is empty.
+    /// Loads the file at `path`. Returns `None` if the path is empty, which means that the setting is unset.
     pub(crate) fn open(path: &Path) -> Result<Option<Self>> {
         if path.as_os_str().is_empty() { Ok(None) } else { Self::load(path).map(Some) }
     }
@@ -56,7 +56,7 @@ pub(crate) fn read_text(path: &Path) -> Result<String> {
     Ok(tricord_yaml::decode(&read(path)?)?)
 }
 
-/// Reads a file with recording and alerting rules, or with their tests.
+/// Reads a recording and alerting rule file or a rule test file.
 pub(crate) fn read_rule_file(path: &Path) -> Result<String> {
     let read = || read_rule_text(File::open(path)?);
     read().with_context(|| format!("cannot read {}", path.display()))

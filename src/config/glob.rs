@@ -10,7 +10,8 @@ use anyhow::{Context, Result};
 
 const SIGNS: [char; 3] = ['*', '?', '['];
 
-/// The files that a pattern names, sorted. One without signs names itself, where it is there.
+/// Returns the paths that match `pattern`, sorted. A pattern without wildcards matches itself if the path
+/// exists.
 pub(crate) fn find(pattern: &Path) -> Result<Vec<PathBuf>> {
     let mut found = vec![PathBuf::new()];
     for part in pattern.components() {
@@ -23,7 +24,7 @@ pub(crate) fn find(pattern: &Path) -> Result<Vec<PathBuf>> {
         let mut next = Vec::new();
         for dir in found {
             let looked_at = if dir.as_os_str().is_empty() { Path::new(".") } else { &dir };
-            // As in shells, a folder that cannot be read has no files.
+            // As in shells, an unreadable directory has no matches.
             let Ok(entries) = std::fs::read_dir(looked_at) else { continue };
             for entry in entries.flatten() {
                 let name = entry.file_name();

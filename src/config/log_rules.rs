@@ -1,4 +1,4 @@
-//! The file of `--log-rules`. The ingester parses and applies the rules.
+//! The `--log-rules` file. The ingester parses and applies the rules.
 
 use std::path::Path;
 
@@ -7,14 +7,14 @@ use tricord_ingester::{KeySource, LogRules};
 
 use crate::config::file::{self, RulesFile};
 
-/// Its text, and the key that it names.
+/// The text of the log rules file, and the hash key that it references.
 #[derive(Clone, PartialEq)]
 pub struct LogRulesContent {
     text: String,
     key: Option<Vec<u8>>,
 }
 
-/// The file of `--log-rules`.
+/// The `--log-rules` file.
 pub type LogRulesFile = RulesFile<LogRulesContent>;
 
 impl file::Content for LogRulesContent {
@@ -27,7 +27,7 @@ impl file::Content for LogRulesContent {
             None => None,
             Some(KeySource::File(path)) => {
                 let mut key = file::read(&path).with_context(|| format!("hash_key: {}", path.display()))?;
-                // The end of its line is none of the key.
+                // Trailing line breaks are not part of the key.
                 key.truncate(key.iter().rposition(|byte| !b"\r\n".contains(byte)).map_or(0, |last| last + 1));
                 Some(key)
             }

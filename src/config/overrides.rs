@@ -14,14 +14,15 @@ use crate::config::settings::{self, Settings, Sources};
 pub(crate) struct CliOverrides {
     /// The settings file.
     file: Option<PathBuf>,
-    /// Whether the file was named on the command line and not by a variable.
+    /// Whether the file was set with `--config` instead of `TRICORD_CONFIG`.
     pub(crate) names_file: bool,
     /// Flags by setting path.
     flags: BTreeMap<String, String>,
 }
 
 impl CliOverrides {
-    /// Extracts the overrides from a parsed command line. Flags after the subcommand override flags before it.
+    /// Extracts the overrides from a parsed command line. Flags after the subcommand override flags before
+    /// it.
     ///
     /// # Errors
     /// If a flag before the subcommand is not accepted by that subcommand.

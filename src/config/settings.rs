@@ -1,7 +1,7 @@
-//! All settings of a process: those that several roles share, and each role's own section.
+//! All settings of a process: the settings that roles share, and one section per role.
 //!
-//! What a section holds is the role's business. [`all`] lists the settings from these types, with a flag, a variable and a
-//! meaning for each, so a new setting of a role has them without a line here.
+//! Each role defines its own section. [`all`] derives a flag, an environment variable and a description for
+//! every field of these types, so adding a setting to a role needs no change here.
 
 mod deprecated;
 mod from_types;
@@ -27,110 +27,120 @@ pub(crate) use self::load::unknown_variables;
 pub use self::load::{Sources, load};
 pub(crate) use self::reference_doc::reference_doc;
 
-/// The settings, as `tricord config` prints them. `x-value` is what help calls the value of a setting.
+/// The settings of a process, as printed by `tricord config`. The schema extension `x-value` sets the value
+/// placeholder in `--help`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Settings {
-    /// HTTP: health and metrics; the Prometheus, Loki, Tempo and Jaeger APIs of proxies; remote write and logs to ingesters.
+    /// HTTP listen address. Serves health checks and metrics, the Prometheus, Loki, Tempo and Jaeger APIs on
+    /// proxies, and remote write and log ingestion on ingesters.
     #[schemars(extend("x-value" = "HOST:PORT"))]
     pub(crate) http_listen: String,
-    /// OTLP over gRPC, to ingesters.
+    /// Listen address for OTLP over gRPC on ingesters.
     #[schemars(extend("x-value" = "HOST:PORT"))]
     pub(crate) otlp_grpc_listen: String,
-    /// OTLP over HTTP, to ingesters: /v1/metrics, /v1/traces and /v1/logs.
+    /// Listen address for OTLP over HTTP on ingesters: /v1/metrics, /v1/traces and /v1/logs.
     #[schemars(extend("x-value" = "HOST:PORT"))]
     pub(crate) otlp_http_listen: String,
-    /// Syslog over TCP and UDP, to ingesters; TENANT@HOST:PORT for a tenant's own address, several with commas between. None
-    /// by default.
+    /// Comma-separated listen addresses for syslog over TCP and UDP on ingesters. Use TENANT@HOST:PORT to
+    /// assign an address to a tenant. Disabled by default.
     #[schemars(extend("x-value" = "[TENANT@]HOST:PORT,…"))]
     pub(crate) syslog_listen: String,
-    /// YAML file that says who may use the ports above and encrypts them, as Prometheus' --web.config.file; read again when it
-    /// or a certificate changes.
+    /// YAML file that configures TLS and authentication for the client-facing ports, in the format of
+    /// Prometheus' --web.config.file. Reloaded when the file or a certificate changes.
     #[schemars(extend("x-value" = "FILE"))]
     pub(crate) web_config: PathBuf,
-    /// YAML file that says which tenants and rights the users of web_config have, and who comes in by a token; read again when it
-    /// changes.
+    /// YAML file that grants tenants and permissions to the users in web_config and to tokens. Reloaded on
+    /// change.
     #[schemars(extend("x-value" = "FILE"))]
     pub(crate) access: PathBuf,
-    /// YAML file with rules that drop, mask and relabel log records before ingesters store them; read again when it changes.
+    /// YAML file with rules that drop, mask and relabel log records before they are stored. Reloaded on
+    /// change.
     #[schemars(extend("x-value" = "FILE"))]
     pub(crate) log_rules: PathBuf,
-    /// YAML file with rules that say which old traces data nodes keep, and what SDKs are told to send; read again when it
-    /// changes.
+    /// YAML file with trace sampling rules, which select the old traces that data nodes keep and set the
+    /// sampling rates served to SDKs. Reloaded on change.
     #[schemars(extend("x-value" = "FILE"))]
     pub(crate) trace_rules: PathBuf,
-    /// How long all traces are kept before trace_rules count; 0 for all the time.
+    /// How long all traces are kept before trace_rules samples them; 0 disables sampling of stored traces.
     pub(crate) traces_full_retention: HumanDuration,
-    /// Files with recording and alerting rules in Prometheus' format, for query proxies to evaluate; with `*`, `?` and `[…]`, and
-    /// TENANT@ in front of those of another tenant. Read again when they change.
+    /// Recording and alerting rule files in Prometheus' format, evaluated by query proxies. Supports the
+    /// wildcards `*`, `?` and `[…]`. Prefix a path with TENANT@ to assign it to a tenant. Reloaded on change.
     #[schemars(extend("x-value" = "FILE,…"))]
     pub(crate) rule_files: Vec<String>,
-    /// Alertmanagers that get all alerts, as http://HOST:9093.
+    /// URLs of Alertmanagers that receive all alerts, such as http://HOST:9093.
     #[schemars(extend("x-value" = "URL,…"))]
     pub(crate) alertmanager: Vec<String>,
-    /// YAML file with the section `alerting` of Prometheus' configuration, and with `global.external_labels`; read again when it
-    /// changes.
+    /// YAML file with the `alerting` section and `global.external_labels` of a Prometheus configuration.
+    /// Reloaded on change.
     #[schemars(extend("x-value" = "FILE"))]
     pub(crate) alerting_config: PathBuf,
-    /// Where people reach this system, for the links of alerts; http_listen by default.
+    /// URL at which users reach Tricord, used for links in alerts. Defaults to the HTTP address of the
+    /// process.
     #[schemars(extend("x-value" = "URL"))]
     pub(crate) external_url: String,
-    /// Calls between roles (gRPC), to data nodes and metadata members.
+    /// Listen address for internal gRPC on data nodes and metadata members.
     #[schemars(extend("x-value" = "HOST:PORT"))]
     pub(crate) rpc_listen: String,
-    /// YAML file with the certificate by which processes of the cluster know each other, in the format of web_config; read again
-    /// when it or the certificate changes.
+    /// YAML file that configures mutual TLS between the processes of a cluster, in the format of web_config.
+    /// Reloaded when the file or a certificate changes.
     #[schemars(extend("x-value" = "FILE"))]
     pub(crate) rpc_tls: PathBuf,
-    /// Where data nodes and metadata members store everything.
+    /// Data directory of data nodes and metadata members.
     #[schemars(extend("x-value" = "DIR"))]
     pub(crate) data_dir: PathBuf,
-    /// Metadata members, HOST:PORT of their --rpc-listen, separated by commas.
+    /// Comma-separated --rpc-listen addresses of the metadata members.
     #[schemars(extend("x-value" = "HOST:PORT,…"))]
     pub(crate) metadata: Vec<String>,
-    /// HOST:PORT under which others reach --rpc-listen; needed when that is 0.0.0.0.
+    /// Address at which other processes reach this process's --rpc-listen. Required if a data node or
+    /// metadata member listens on 0.0.0.0.
     #[schemars(extend("x-value" = "HOST:PORT"))]
     pub(crate) advertise: String,
-    /// Failure zone; copies of a shard go to different zones where possible.
+    /// Availability zone of this process. Replicas of a shard are placed in different zones if possible.
     pub(crate) zone: String,
-    /// Whether metadata members create the cluster where there is none, as soon as all that `metadata` names answer.
+    /// Create the cluster automatically if it does not exist, as soon as all members listed in `metadata` are
+    /// reachable.
     pub(crate) create_cluster: bool,
-    /// Copies of each shard: 3 in a cluster, 1 in a single process; used when the cluster is created.
+    /// Replicas per shard, applied when the cluster is created. Defaults to 3 in a cluster and 1 in a single
+    /// process.
     pub(crate) replicas: Option<u32>,
-    /// Copies that must be in sync for a write: 2 in a cluster, 1 in a single process; used when the cluster is created.
+    /// In-sync replicas that a write requires, applied when the cluster is created. Defaults to 2 in a
+    /// cluster and 1 in a single process.
     pub(crate) min_insync: Option<u32>,
-    /// Parts that the key space is cut into; fixed when the cluster is created.
+    /// Number of shards. Cannot be changed after the cluster is created.
     pub(crate) shards: u32,
-    /// How long data is kept (30d, 12h, …); 0 keeps everything.
+    /// Retention period, such as 30d or 12h; 0 keeps data forever.
     pub(crate) retention: HumanDuration,
-    /// Other times to keep data, by name, as {short: 3d, long: 400d}; limits say which tenant is in which class.
+    /// Named retention periods, such as {short: 3d, long: 400d}. The `retention_class` limit assigns a tenant
+    /// to a class.
     #[schemars(extend("x-value" = "{NAME: DURATION,…}"))]
     pub(crate) retention_classes: BTreeMap<String, HumanDuration>,
-    /// Log records to keep for a shorter time, by a query that they pass, as [{selector: '{app="shop"}', period: 7d}].
+    /// Shorter retention periods for log records that match a query, such as [{selector: '{app="shop"}',
+    /// period: 7d}].
     #[schemars(extend("x-value" = "[{selector: QUERY, period: DURATION},…]"))]
     pub(crate) retention_logs: Vec<LogRetention>,
-    /// How long a data node may be away before its copies are made elsewhere.
+    /// How long a data node can be unreachable before its replicas are recreated on other nodes.
     pub(crate) node_gone_after: HumanDuration,
-    /// Memory for data and requests (4GiB, 500MiB, …); auto takes half of the machine's.
+    /// Memory limit for data and requests, such as 4GiB or 500MiB; auto uses half of the machine's memory.
     #[schemars(with = "ByteSize")]
     pub(crate) memory_limit: MemoryLimit,
-    /// Store Tricord's own metrics, traces and logs, under tenant `tricord`.
+    /// Enable self-monitoring, which stores Tricord's own metrics, traces and logs in the tenant `tricord`.
     pub(crate) own_telemetry: bool,
-    /// Time between two writes of own metrics and traces.
+    /// Interval between writes of self-monitoring data.
     pub(crate) own_telemetry_interval: HumanDuration,
-    /// Log filter, for instance info,tricord_querier=debug.
+    /// Log level filter, such as info,tricord_querier=debug.
     pub(crate) log: String,
-    /// Log lines for people (text) or machines (json).
+    /// Log output format: text or json.
     pub(crate) log_format: LogFormat,
-    /// The ingester's section.
+    /// Ingester settings.
     pub(crate) ingester: tricord_ingester::Config,
-    /// The data node's section.
+    /// Data node settings.
     pub(crate) querier: tricord_querier::Config,
-    /// The query proxy's section.
+    /// Query proxy settings.
     pub(crate) proxy: tricord_proxy::Config,
-    /// How rules are evaluated.
+    /// Rule evaluation settings.
     pub(crate) rules: tricord_ruler::Config,
-    /// The metadata member's section.
+    /// Metadata member settings.
     pub(crate) metadata_service: tricord_metadata::Config,
 }
 
@@ -190,22 +200,22 @@ impl Settings {
         has_passwords
     }
 
-    /// The settings as a file that gives the same ones again.
+    /// Serializes the settings as YAML that can be loaded as a settings file.
     pub fn to_yaml(&self) -> Result<String> {
         Ok(serde_yaml_ng::to_string(self)?)
     }
 }
 
-/// What a process may take of the machine's memory.
+/// The memory limit of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemoryLimit {
-    /// Half of it.
+    /// Half of the machine's memory.
     Auto,
     Size(ByteSize),
 }
 
 impl MemoryLimit {
-    /// In bytes.
+    /// Returns the limit in bytes.
     pub(crate) fn bytes(self) -> u64 {
         match self {
             Self::Auto => tricord_runtime::machine_memory_bytes() / 2,

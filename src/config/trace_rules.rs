@@ -1,4 +1,4 @@
-//! The file of `--trace-rules`, which controls sampling on data nodes and in OpenTelemetry SDKs.
+//! The `--trace-rules` file, which controls sampling on data nodes and in OpenTelemetry SDKs.
 
 use std::path::Path;
 
@@ -60,7 +60,7 @@ fn parse(text: &str) -> Result<TraceRules> {
 #[derive(Clone, PartialEq)]
 pub struct TraceRulesContent(String);
 
-/// The file of `--trace-rules`.
+/// The `--trace-rules` file.
 pub type TraceRulesFile = RulesFile<TraceRulesContent>;
 
 impl file::Content for TraceRulesContent {

@@ -8,14 +8,15 @@ use tricord_auth::{Access, WebConfig, WebRules};
 
 use crate::config::file::{self, RulesFile};
 
-/// The text of a web configuration, and the certificates and keys that it names, which change more often than the text.
+/// The text of a web configuration and the certificates and keys that it references. A reload must compare
+/// those too, because they change more often than the text.
 #[derive(Clone, PartialEq)]
 pub struct WebConfigContent {
     text: String,
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
-/// The file of `--web-config`.
+/// The `--web-config` file.
 pub type WebConfigFile = RulesFile<WebConfigContent>;
 
 impl file::Content for WebConfigContent {
@@ -38,11 +39,11 @@ impl file::Content for WebConfigContent {
     }
 }
 
-/// The content of `--rpc-tls`, which names the certificate that authenticates this process to its peers.
+/// The content of `--rpc-tls`, which references the certificate that authenticates this process to its peers.
 #[derive(Clone, PartialEq)]
 pub(crate) struct PeersContent(WebConfigContent);
 
-/// The file of `--rpc-tls`.
+/// The `--rpc-tls` file.
 pub(crate) type PeersFile = RulesFile<PeersContent>;
 
 impl file::Content for PeersContent {
@@ -58,7 +59,7 @@ impl file::Content for PeersContent {
     }
 }
 
-/// Loads the file of `--rpc-tls` and uses its certificate for outgoing RPCs.
+/// Loads the `--rpc-tls` file and uses its certificate for outgoing RPCs.
 pub(crate) fn open_peers(path: &Path) -> Result<Option<PeersFile>> {
     let file = PeersFile::open(path)?;
     file.iter().filter_map(|file| file.rules.peer()).for_each(tricord_metadata_client::call_with);
@@ -69,7 +70,7 @@ pub(crate) fn open_peers(path: &Path) -> Result<Option<PeersFile>> {
 #[derive(Clone, PartialEq)]
 pub struct AccessText(String);
 
-/// The file of `--access`.
+/// The `--access` file.
 pub type AccessFile = RulesFile<AccessText>;
 
 impl file::Content for AccessText {

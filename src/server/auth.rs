@@ -30,7 +30,7 @@ pub(crate) fn follow_peers(file: PeersFile, process: &mut Process) {
     });
 }
 
-/// Applies and watches `--access`, which grants tenants and rights.
+/// Applies and watches `--access`, which grants tenants and permissions.
 pub(crate) fn follow_access(file: AccessFile, process: &mut Process) {
     let web = process.web.clone();
     file.follow(process, "tricord_access_last_reload_successful", move |access| web.set_access(access));

@@ -13,16 +13,15 @@ use tricord_runtime::redact_url;
 
 use crate::server::process::Process;
 
-/// How long the metadata group may take to say which tokens there are, while a request waits.
+/// Timeout for refreshing the tokens from the metadata group. A client request is blocked during the refresh.
 const RENEW_LIMIT: Duration = Duration::from_secs(2);
-/// How long an identity provider may take for one answer.
+/// Timeout for one request to an identity provider.
 const FETCH_LIMIT: Duration = Duration::from_secs(5);
-/// The most bytes that it may answer.
+/// Maximum size of an identity provider's response.
 const MAX_ANSWER: usize = 1 << 20;
-/// How often an answer may lead to another address.
 const MAX_REDIRECTS: usize = 5;
 
-/// Has the ports of users know the cluster's tokens until shutdown.
+/// Keeps the authenticator of the client ports in sync with the cluster's tokens until shutdown.
 pub(crate) fn follow(process: &mut Process, cluster: &Cluster) {
     let web = process.web.clone();
     let (asked, asks) = (cluster.clone(), web.clone());
@@ -45,7 +44,7 @@ pub(crate) fn follow(process: &mut Process, cluster: &Cluster) {
     });
 }
 
-/// Takes over the tokens as they are now; answers whether anybody could say.
+/// Fetches the current tokens from the metadata group and applies them. Returns whether the fetch succeeded.
 async fn renew(cluster: Cluster, web: Authenticator) -> bool {
     let Some(map) = cluster.status(RENEW_LIMIT).await.ok().and_then(|status| status.map) else {
         return false;
@@ -54,7 +53,7 @@ async fn renew(cluster: Cluster, web: Authenticator) -> bool {
     true
 }
 
-/// The keys of an identity provider, from where it says that they are.
+/// Fetches an identity provider's signing keys (JWKS). Uses OIDC discovery if no keys URL is configured.
 async fn fetch_keys(source: KeySource) -> Result<String, String> {
     let client = Client::builder().timeout(FETCH_LIMIT).redirect(Policy::custom(follow_safely)).build();
     let client = client.map_err(|error| error.to_string())?;
@@ -72,7 +71,7 @@ async fn fetch_keys(source: KeySource) -> Result<String, String> {
     get(&client, &url).await
 }
 
-/// Goes on only to where keys may come from.
+/// Follows a redirect only to a URL that is allowed as a key source.
 fn follow_safely(attempt: Attempt<'_>) -> Action {
     match KeySource::check(attempt.url().as_str()) {
         Ok(()) if attempt.previous().len() <= MAX_REDIRECTS => attempt.follow(),

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-/// The file that a process locks.
+/// The name of the lock file, which contains the PID of its holder.
 pub(crate) const LOCK: &str = "LOCK";
 /// The subdirectories in which the roles store data.
 const SUBDIRECTORIES: [&str; 3] = ["store", "querier", "metadata"];
@@ -18,13 +18,13 @@ const DIR_MODE: u32 = 0o700;
 /// The permission bits of users other than the owner and the group.
 const OTHERS_MODE: u32 = 0o007;
 
-/// Keeps other processes out of a data directory until it is dropped.
+/// Guard that excludes other processes from a data directory until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Lock {
     _file: File,
 }
 
-/// Makes the directory and locks it. The lock ends with the process, however that ends.
+/// Creates the directory and locks it. The lock is released when the process exits, even after a crash.
 ///
 /// Also makes the stored data inaccessible to other users, which changes the umask of the process.
 pub(crate) fn lock(dir: &Path) -> Result<Lock> {
@@ -62,7 +62,7 @@ pub(crate) fn lock(dir: &Path) -> Result<Lock> {
             return Err(error).with_context(|| format!("cannot lock data directory {shown}"));
         }
     }
-    // Only for the message above: failing to write it is harmless.
+    // The PID is only informational, so a failure to write it is ignored.
     let _ =
         file.set_len(0).and_then(|()| file.rewind()).and_then(|()| write!(file, "{}", std::process::id()));
     Ok(Lock { _file: file })
@@ -76,10 +76,11 @@ fn create(dir: &Path) -> std::io::Result<()> {
     DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir)
 }
 
-/// Removes the permissions of other users from existing subdirectories and from all files that this process creates.
+/// Removes the permissions of other users from existing subdirectories and from all files that this process
+/// creates.
 ///
-/// The mode of `dir` itself stays: it may be a mount point that belongs to root, or have other uses. Group permissions and
-/// the setgid bit stay because Kubernetes' `fsGroup` relies on them.
+/// The mode of `dir` itself stays: it may be a mount point that belongs to root, or have other uses. Group
+/// permissions and the setgid bit stay because Kubernetes' `fsGroup` relies on them.
 fn deny_others(dir: &Path) {
     let previous = umask(Mode::RWXO);
     umask(previous | Mode::RWXO);
@@ -94,7 +95,7 @@ fn deny_others(dir: &Path) {
     }
 }
 
-/// The process that holds a data directory, if one does.
+/// Returns the PID of the process that holds the lock on `dir`, if any.
 pub(crate) fn holder(dir: &Path) -> Option<i32> {
     let mut file = File::open(dir.join(LOCK)).ok()?;
     if !matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {

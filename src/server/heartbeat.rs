@@ -17,7 +17,7 @@ struct UsedLabel {
     secret: String,
 }
 
-/// Tells it every few seconds until shutdown.
+/// Sends a heartbeat to the metadata group every few seconds until shutdown.
 pub(crate) fn start(process: &mut Process, cluster: Cluster, address: NodeAddress, ingester: Arc<Ingester>) {
     let last_used: Family<UsedLabel, Gauge> = process.metrics.family(
         "tricord_credential_last_used_timestamp_seconds",

@@ -4,9 +4,9 @@
 use axum::http::Uri;
 use axum::http::uri::PathAndQuery;
 
-/// What writes under `api/v1`; those routes have no twin under `/prometheus`.
+/// The write endpoints under `/api/v1`, which have no equivalent under `/prometheus`.
 const WRITING: [&str; 3] = ["write", "import", "otlp"];
-/// Paths with a name in their middle: what stands before it and behind it.
+/// The prefix and suffix of each path that embeds a name, which may contain slashes.
 const NAMED: [(&str, &str); 5] = [
     ("/api/v1/label/", "/values"),
     ("/prometheus/api/v1/label/", "/values"),
@@ -15,7 +15,7 @@ const NAMED: [(&str, &str); 5] = [
     ("/jaeger/api/services/", "/operations"),
 ];
 
-/// Changes the path to the one that was meant, where another was given.
+/// Replaces the path of `uri` with its normalized form.
 pub(crate) fn tidy(uri: &mut Uri) {
     let Some(path) = normalize_path(uri.path()) else { return };
     let with_query = match uri.query() {
@@ -29,23 +29,23 @@ pub(crate) fn tidy(uri: &mut Uri) {
     }
 }
 
-/// Whether it is one of those that most requests have, and in order.
+/// Fast path for the most common requests: returns true for a `/api/v1/` path that needs no normalization.
 fn is_usual(path: &str) -> bool {
     let Some(rest) = path.strip_prefix("/api/v1/") else { return false };
     let name = rest.strip_prefix("label/").and_then(|rest| rest.strip_suffix("/values")).unwrap_or(rest);
     !name.is_empty() && !name.contains('/')
 }
 
-/// The path that was meant; `None` where it is the given one.
+/// Returns the normalized path, or `None` if `path` is already normalized.
 fn normalize_path(path: &str) -> Option<String> {
-    // The page's own ways are relative.
+    // Keep the trailing slash of the status page, because its links are relative.
     if is_usual(path) || matches!(path, "/" | "/ui/") {
         return None;
     }
     let mut parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     let before = usize::from(parts.first() == Some(&"prometheus"));
     if parts[before..].starts_with(&["api", "v1"]) {
-        // `/api/v1` or a whole endpoint as the base, and then the client's own path.
+        // The base URL included `/api/v1` or a full endpoint, and the client appended its own API path.
         if let Some(again) = parts[before + 2..].windows(2).rposition(|pair| pair == ["api", "v1"]) {
             parts.drain(before..before + 2 + again);
         }
@@ -56,7 +56,8 @@ fn normalize_path(path: &str) -> Option<String> {
     if matches!(parts.as_slice(), ["tempo" | "jaeger", "api", "api", ..]) {
         parts.remove(1);
     }
-    // Loki's clients add all of the path to their URL, and that of the other APIs here ends in a name.
+    // Loki clients append `/loki/api/v1` themselves, but users may add `/loki` to the base URL by analogy
+    // with `/tempo` and `/jaeger`.
     if parts.starts_with(&["loki", "loki"]) {
         parts.remove(0);
     }

@@ -5,10 +5,9 @@ use axum::response::Response;
 
 use crate::server::role::Role;
 
-/// Where queries are answered.
 const QUERIES: [&str; 4] = ["/api/v1/", "/prometheus/", "/tempo/", "/jaeger/"];
 
-/// The answer for an unknown path.
+/// Returns the response for an unknown path.
 pub(crate) async fn not_found(role: Role, request: Request) -> Response {
     let path = request.uri().path();
     let asks = |start: &&str| path.starts_with(start.trim_end_matches('/'));

@@ -20,37 +20,41 @@ use crate::config::Settings;
 use crate::server::role::Role;
 use crate::server::{normalize_path, not_found, rpc_authorization};
 
-/// Own spans that may wait to be written, at the default interval some 270 a second, and as many log lines.
+/// Capacity of the self-monitoring buffers for spans and for log lines. At the default interval, this allows
+/// about 270 of each per second.
 const OWN_ITEMS: usize = 4_096;
 
-/// One process, while its roles are started and until they have ended.
+/// The shared state and background tasks of a process.
+///
+/// Shutdown has three stages: the frontend tasks stop, the close steps run, and then the backend tasks stop.
 pub(crate) struct Process {
     pub(crate) settings: Settings,
     pub(crate) metrics: Metrics,
     pub(crate) health: Health,
     pub(crate) memory: MemoryBudget,
     pub(crate) scheduler: FairScheduler,
-    /// Who may come in at the ports of users.
+    /// Authenticates requests on the client-facing ports.
     pub(crate) web: Authenticator,
-    /// Who may come in at the port for other processes of the cluster.
+    /// Authenticates other processes of the cluster on the RPC port.
     pub(crate) peers: Authenticator,
-    /// Own spans and log lines that wait to be written.
+    /// Self-monitoring spans and log lines that have not been written yet.
     pub(crate) collected: TelemetryBuffers,
-    /// Ends what takes from users: listeners, rules, own telemetry.
+    /// Stops the tasks that generate work: client listeners, rule evaluation and self-monitoring.
     pub(crate) front: Shutdown,
-    /// Ends what stores, once nothing can reach it any more.
+    /// Stops storage and the RPC server, after the frontend has stopped.
     pub(crate) back: Shutdown,
-    /// What must have happened between both, in order: flushes and goodbyes.
+    /// Named steps, such as flushing the data node, that run in order between the frontend and backend
+    /// shutdowns.
     closing: VecDeque<(String, CloseFuture)>,
     front_tasks: JoinSet<Result<()>>,
     back_tasks: JoinSet<Result<()>>,
-    /// All routes of the HTTP port, once the roles are up.
+    /// All routes of the HTTP port. Set after the roles have started.
     routes: Arc<OnceLock<Router>>,
 }
 
 type CloseFuture = std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
-/// What the port answers until a role is up.
+/// Returns the 503 response that the HTTP port serves until the roles have started.
 async fn starting() -> Response {
     let body =
         r#"{"status":"error","errorType":"unavailable","error":"tricord is starting: see /health/ready"}"#;
@@ -59,7 +63,7 @@ async fn starting() -> Response {
 }
 
 impl Process {
-    /// The shared parts, before anything runs.
+    /// Creates the shared state without starting any role.
     pub(crate) fn new(settings: Settings) -> Self {
         let metrics = Metrics::new();
         tricord_runtime::observe_process(&metrics);
@@ -81,9 +85,9 @@ impl Process {
         }
     }
 
-    /// Serves health and metrics at once, and the roles' routes as soon as [`Process::open`] has named them.
+    /// Serves health and metrics immediately, and the roles' routes after [`Self::set_routes`] is called.
     pub(crate) fn serve_http(&mut self, listener: TcpListener) {
-        // Before anybody can ask: without a check, a process is ready.
+        // Register the check before serving, because a process without checks reports that it is ready.
         let opened = self.routes.clone();
         self.health.check("started", move || match opened.get() {
             Some(_) => Ok(()),
@@ -97,31 +101,32 @@ impl Process {
         });
     }
 
-    /// Names the routes of what this process does. Only the first call counts.
+    /// Sets the routes of the process's roles. Only the first call has an effect.
     pub(crate) fn open(&self, role: Role, router: Router) {
         let router = tricord_http_server::traced(router, &self.metrics);
         let router = router.merge(self.health.router(&self.metrics));
         let router = router.fallback(move |request| not_found::not_found(role, request));
-        // With their state, handlers get their layers once and not for each request.
+        // `with_state` applies the layers to the handlers once instead of for each request.
         let _ = self.routes.set(router.with_state(()));
     }
 
-    /// Runs work that ends on `front`.
+    /// Spawns a task that must exit when `frontend_shutdown` is triggered.
     pub(crate) fn on_front(&mut self, work: impl Future<Output = Result<()>> + Send + 'static) {
         self.front_tasks.spawn(work);
     }
 
-    /// Runs work that ends on `back`.
+    /// Spawns a task that must exit when `backend_shutdown` is triggered.
     pub(crate) fn on_back(&mut self, work: impl Future<Output = Result<()>> + Send + 'static) {
         self.back_tasks.spawn(work);
     }
 
-    /// Adds a step between both ends: it runs when users are gone, before those that were added earlier.
+    /// Adds a step that runs between the frontend and backend shutdowns. Steps run in reverse order of
+    /// registration.
     pub(crate) fn on_close(&mut self, name: &str, work: impl Future<Output = Result<()>> + Send + 'static) {
         self.closing.push_front((name.to_owned(), Box::pin(work)));
     }
 
-    /// Runs until the shutdown or until a part fails, then ends everything in order.
+    /// Runs until `shutdown` is triggered or a task fails, then shuts down in stages.
     pub(crate) async fn run(mut self, shutdown: Shutdown) -> Result<()> {
         let result = tokio::select! {
             () = shutdown.cancelled() => Ok(()),
@@ -143,7 +148,7 @@ impl Process {
     }
 }
 
-/// The first task that ends with an error. Never `None`: tasks that end well, or their lack, are waited over.
+/// Waits for the first task that fails or panics. Never returns `None`: if no task fails, it stays pending.
 async fn first_failure(tasks: &mut JoinSet<Result<()>>) -> Option<anyhow::Error> {
     loop {
         match tasks.join_next().await {
@@ -156,7 +161,7 @@ async fn first_failure(tasks: &mut JoinSet<Result<()>>) -> Option<anyhow::Error>
 }
 
 async fn drain(tasks: &mut JoinSet<Result<()>>, part: &str) {
-    /// Servers cut their connections before this.
+    /// Longer than the time after which the servers close their connections.
     const LIMIT: Duration = Duration::from_secs(60);
     let all = async {
         while let Some(ended) = tasks.join_next().await {

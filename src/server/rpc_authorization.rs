@@ -1,6 +1,7 @@
 //! Authorization of internal RPCs by the role in the caller's certificate.
 
-/// Who may call a method; anybody with a certificate where a method is not here.
+/// The roles that may call each method. Any peer with a valid certificate may call a method that is not
+/// listed.
 const CALLERS: [(&str, &[&str]); 25] = [
     ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
@@ -15,7 +16,7 @@ const CALLERS: [(&str, &[&str]); 25] = [
     ("/tricord.metadata.v1.Metadata/RuleGroups", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/SetRuleGroup", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/LeaseRules", &["proxy"]),
-    // All write what they tell of themselves.
+    // All roles write self-monitoring data.
     ("/tricord.datanode.v1.DataNode/Write", &["ingester", "querier", "proxy", "metadata"]),
     ("/tricord.datanode.v1.DataNode/TakeRate", &["ingester", "querier", "proxy", "metadata"]),
     ("/tricord.datanode.v1.DataNode/Delete", &["proxy"]),
@@ -30,7 +31,7 @@ const CALLERS: [(&str, &[&str]); 25] = [
     ("/tricord.metadata.v1.Metadata/Register", &["querier"]),
 ];
 
-/// Whether somebody with these roles may call a method.
+/// Returns whether a peer with `roles` may call `method`.
 pub(crate) fn is_authorized(roles: &[String], method: &str) -> bool {
     let callers = CALLERS.iter().find(|(known, _)| *known == method);
     callers.is_none_or(|(_, callers)| roles.iter().any(|role| callers.contains(&role.as_str())))
@@ -70,7 +71,8 @@ mod tests {
             assert!(services.contains(&format!("rpc {name}(")), "{method}");
         }
         let methods = services.matches("  rpc ").count();
-        // Watching the map, saying that one is there, and the status are everybody's.
+        // Three methods are open to all roles: watching the shard map, announcing a process, and reading the
+        // status.
         assert_eq!(methods, CALLERS.len() + 3);
     }
 }

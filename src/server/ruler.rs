@@ -1,4 +1,5 @@
-//! Connects the ruler to the query engine, an ingester, the cluster and the configuration files of this process.
+//! Connects the ruler to the query engine, an ingester, the cluster and the configuration files of this
+//! process.
 
 mod alerting;
 mod backend;

@@ -24,7 +24,7 @@ struct Sink {
 impl SelfMonitoringSink for Sink {
     async fn write_metrics(&self, exposition: String) {
         if let Err(error) = self.ingester.import_text(&self.tenant, &exposition).await {
-            // The next snapshot has the same counters: nothing is lost but a point of the line.
+            // Counters are cumulative, so a failed write loses only one sample per series.
             tracing::debug!(%error, "own metrics were not written");
         }
     }
@@ -43,7 +43,8 @@ impl SelfMonitoringSink for Sink {
     }
 }
 
-/// An ingester for a process that has none to offer. Its counts are not shown: they would look like users' data.
+/// Creates an ingester for the process's own writes. Its metrics are not exported, because they would look
+/// like client traffic.
 pub(crate) fn own_ingester(process: &Process, cluster: Cluster) -> Arc<Ingester> {
     let deps = tricord_ingester::Deps {
         cluster,
@@ -54,7 +55,7 @@ pub(crate) fn own_ingester(process: &Process, cluster: Cluster) -> Arc<Ingester>
     Ingester::internal(process.settings.ingester.clone(), deps)
 }
 
-/// Starts writing own telemetry until shutdown, unless settings say otherwise.
+/// Writes self-monitoring data until shutdown, if `own_telemetry` is enabled.
 pub(crate) fn start(process: &mut Process, role: &str, instance: String, ingester: Arc<Ingester>) {
     if !process.settings.own_telemetry {
         return;

@@ -33,7 +33,8 @@ struct SamplingParams {
     service: String,
 }
 
-/// Returns the route `GET /sampling?service=NAME`, which serves head sampling rates in the format of a Jaeger agent.
+/// Returns the route `GET /sampling?service=NAME`, which serves head sampling rates in the format of a Jaeger
+/// agent.
 pub(crate) fn routes(rules: Option<TraceRulesReceiver>) -> Router {
     let answer = |Query(SamplingParams { service }): Query<SamplingParams>, headers: HeaderMap| async move {
         let wrong = |why: String| (StatusCode::BAD_REQUEST, Json(json!({ "error": why })));

@@ -1,5 +1,5 @@
-//! Reloads configuration files while the process runs. An invalid file is reported and the previous rules
-//! stay in effect.
+//! Reloads configuration files while the process runs. If a file becomes invalid, the error is logged and the
+//! previous configuration stays in effect.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,8 +16,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
 impl<C: Content> RulesFile<C> {
-    /// Calls `apply` with the rules now and after each change, until shutdown. `gauge` reports whether the
-    /// last reload succeeded.
+    /// Calls `apply` with the parsed file now and after each change, until shutdown. The metric named `gauge`
+    /// reports whether the last reload succeeded.
     pub(crate) fn follow(
         self,
         process: &mut Process,
@@ -66,7 +66,7 @@ impl<C: Content> RulesFile<C> {
     }
 }
 
-/// Returns the new content and its rules, or `None` if the file has not changed.
+/// Returns the new content and its parsed form, or `None` if the file has not changed.
 fn read_if_changed<C: Content>(path: &Path, current: &C) -> Result<Option<(C, C::Rules)>> {
     if C::read(path).is_ok_and(|content| content == *current) {
         return Ok(None);

@@ -1,4 +1,5 @@
-//! Logs as services write them, made from a seed: messages by Zipf's law, counters, durations, names and shared ids.
+//! Seeded generator of realistic service logs. Message templates follow a Zipf distribution and contain
+//! counters, durations, user names and shared IDs.
 
 use std::fmt::Write;
 
@@ -6,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tricord_model::Labels;
 
-/// A record with its stream.
+/// A log record and the labels of its stream.
 pub(crate) struct Record {
     pub stream: Labels,
     pub time_ns: i64,
@@ -14,7 +15,7 @@ pub(crate) struct Record {
     pub metadata: Vec<(&'static str, String)>,
 }
 
-/// What kinds of logs there are.
+/// Names of the data sets that [`LogGenerator`] can generate.
 pub(crate) const KINDS: [&str; 7] =
     ["plain", "logfmt", "JSON", "access", "stack traces", "OTLP, 400 pods", "ids"];
 
@@ -94,7 +95,7 @@ const LEVELS: [&str; 8] = ["info", "info", "info", "info", "info", "debug", "war
 const METHODS: [&str; 5] = ["GET", "GET", "GET", "POST", "PUT"];
 const STATUS: [u16; 8] = [200, 200, 200, 200, 201, 304, 404, 500];
 
-/// What varies in a message.
+/// The type of a variable in a message template.
 #[derive(Clone, Copy)]
 enum Slot {
     Counter,
@@ -106,13 +107,13 @@ enum Slot {
 }
 const SLOTS: [Slot; 6] = [Slot::Counter, Slot::Duration, Slot::User, Slot::Address, Slot::Id, Slot::Small];
 
-/// Makes records.
+/// Generates log records deterministically from a seed.
 pub(crate) struct Logs {
     rng: StdRng,
     messages: Vec<Vec<(&'static str, Option<Slot>)>>,
     counter: u64,
     time_ns: i64,
-    /// An id that some neighbouring records share, and for how many more it does.
+    /// The trace ID that consecutive records share, and the number of records that will still use it.
     trace: (u128, u32),
 }
 
@@ -132,7 +133,7 @@ impl Logs {
         Self { rng, messages, counter: 48_210_000, time_ns: START_NS, trace: (0, 0) }
     }
 
-    /// About so many bytes of one kind, sorted by stream and time.
+    /// Generates about `bytes` bytes of a data set, sorted by stream and time.
     pub(crate) fn make(&mut self, kind: &str, bytes: usize) -> Vec<Record> {
         let (mut records, mut size) = (Vec::new(), 0);
         while size < bytes {
@@ -212,7 +213,7 @@ impl Logs {
         ]
     }
 
-    /// The record's time as text.
+    /// Formats the current timestamp as RFC 3339.
     fn clock(&self) -> String {
         let ms = self.time_ns / 1_000_000;
         let (s, ms) = (ms / 1000 % 86_400, ms % 1000);
@@ -225,7 +226,7 @@ impl Logs {
     }
 
     fn message(&mut self) -> String {
-        // The n-th message comes about 1/n times as often as the first.
+        // Zipf distribution: the n-th template occurs about 1/n times as often as the first.
         let rank = (200f64.powf(self.rng.random::<f64>()) - 1.0) as usize;
         let mut text = String::new();
         for (word, slot) in self.messages[rank.min(199)].clone() {

@@ -1,6 +1,7 @@
-//! Blocks of log records: their size, and how fast they are sealed and read.
+//! Measures the size of log blocks and chunks, and their encoding and decoding throughput.
 //!
-//! `cargo bench --profile release -p tricord-bench --bench events` prints what docs/internals/decisions.md quotes.
+//! `cargo bench --profile release -p tricord-bench --bench events` prints the figures that
+//! docs/internals/decisions.md quotes.
 
 #![expect(clippy::print_stdout, reason = "tables for people are what this is for")]
 #![expect(clippy::expect_used, reason = "a block that cannot be read back ends the benchmark")]
@@ -15,9 +16,8 @@ use rustix::time::{ClockId, clock_gettime};
 use tricord_model::{LogRow, LogsChunk, LogsWriter};
 use tricord_storage::events::{Block, BlockWriter, Filter, Header, Heads, Needle, each_row};
 
-/// Bytes of each kind.
 const BYTES: usize = 6 << 20;
-/// Bytes of a chunk before compression.
+/// Uncompressed size at which a chunk is finished.
 const CHUNK_BYTES: usize = 256 << 10;
 
 fn main() {
@@ -31,13 +31,13 @@ fn main() {
     }
 }
 
-/// Processor time of this process so far.
+/// Returns the CPU time that this process has used.
 fn cpu() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
 }
 
-/// The one of some runs that took the least of the processor.
+/// Calls `run` four times, and returns the result and CPU time of the fastest call.
 fn best<T>(mut run: impl FnMut() -> T) -> (T, Duration) {
     let mut best: Option<(T, Duration)> = None;
     for _ in 0..4 {
@@ -72,7 +72,7 @@ fn seal(records: &[Record]) -> Vec<Block> {
     blocks
 }
 
-/// Reads everything; answers how many bytes lines have.
+/// Decodes all rows of the blocks, and returns the total size of their lines in bytes.
 fn read(blocks: &[Block]) -> usize {
     let mut bytes = 0;
     for block in blocks {
@@ -100,7 +100,7 @@ fn chunks(records: &[Record]) -> Vec<Bytes> {
     chunks
 }
 
-/// Reads all chunks with their texts; answers how many bytes lines have.
+/// Decodes all rows of the chunks, and returns the total size of their lines in bytes.
 fn open(chunks: &[Bytes]) -> usize {
     let mut bytes = 0;
     for chunk in chunks {
@@ -110,7 +110,8 @@ fn open(chunks: &[Bytes]) -> usize {
     bytes
 }
 
-/// Ids of so many digits that are nowhere: which share of blocks, in percent, may have them.
+/// Returns the false positive rate of the block filters in percent, for 1,000 absent IDs of `digits` hex
+/// digits.
 fn false_hits(blocks: &[Block], digits: usize) -> f64 {
     let mut hits = 0;
     for id in 1..=1000u64 {

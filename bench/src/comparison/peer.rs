@@ -1,4 +1,4 @@
-//! A server beside others: how it is started on a folder, told to put its data in order, and ended.
+//! Starts, flushes and stops the servers of the log and trace benchmarks.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -9,27 +9,28 @@ use tricord_testkit::{Client, Process, START_LIMIT, eventually, free_base_port};
 
 use crate::proc;
 
-/// How long putting data in order may take.
+/// Timeout for flushing and compacting all data.
 const SETTLE_LIMIT: Duration = Duration::from_secs(600);
-/// How long a server may take to end that has nothing left to do.
+/// Time that an idle server gets to exit before it is killed.
 const END_LIMIT: Duration = Duration::from_secs(20);
-/// How long ending in order may take.
+/// Timeout for a graceful shutdown.
 const STOP_LIMIT: Duration = Duration::from_secs(300);
-/// A server that puts its files in order by itself has done so when it uses next to no processor for so long.
+/// A server without a flush API has finished its background work when it uses less than 5% of a core for this
+/// long.
 const IDLE_FOR: Duration = Duration::from_secs(15);
-/// Ports in a row for one server.
+/// Consecutive ports that are reserved for each server.
 const PORTS: u16 = 10;
 
-/// Whether a program is there. Each prints its version.
+/// Returns whether a binary can be run, by calling it with `--version`.
 pub(crate) fn is_there(program: &Path) -> bool {
     let mut command = Command::new(program);
     command.arg("--version").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
 }
 
-/// Removes the data of an earlier run, and the log beside it.
+/// Removes the data directory and the log file of an earlier run.
 ///
 /// # Errors
-/// When it cannot be removed.
+/// Fails if the directory cannot be removed.
 pub(crate) fn empty(data: &Path) -> Result<()> {
     if data.exists() {
         std::fs::remove_dir_all(data).with_context(|| format!("cannot remove {}", data.display()))?;
@@ -38,7 +39,8 @@ pub(crate) fn empty(data: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Who a server is among those of a part: the first peer is one of VictoriaMetrics', the second one of Grafana's.
+/// The vendor of a server, which determines its APIs. Each part compares Tricord with one VictoriaMetrics
+/// product and one Grafana product.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Tricord,
@@ -46,24 +48,24 @@ pub(crate) enum Role {
     Grafana,
 }
 
-/// How a server is run and told what to do.
+/// Describes how to start a server, write to it and flush it.
 #[derive(Clone, Debug)]
 pub(crate) struct Recipe {
     pub(crate) role: Role,
     pub(crate) name: &'static str,
     pub(crate) program: PathBuf,
-    /// Its arguments for a folder and the first of its ports.
+    /// Builds the command-line arguments from the data directory and the base port.
     pub(crate) args: fn(&Path, u16) -> Result<Vec<String>>,
-    /// Where it takes the load: how many ports after the first, and the path.
+    /// The offset from the base port, and the path, to which the load is sent.
     pub(crate) door: (u16, &'static str),
-    /// Of Grafana's: what has it write out what it holds in memory, and the metric that says when that is done. Without one it
-    /// does so by itself.
+    /// For Grafana servers: the path that triggers a flush, and the line in `/metrics` that indicates
+    /// completion. `None` if the server only flushes automatically.
     pub(crate) flush: Option<(&'static str, &'static str)>,
-    /// Where below its folder all lies that it keeps.
+    /// The subdirectory of the data directory that counts as disk usage. Empty for the entire directory.
     pub(crate) kept: &'static str,
 }
 
-/// Arguments of a Tricord on one process: HTTP on the port, OTLP by HTTP on the third after it.
+/// Returns the arguments for a single-process Tricord, with HTTP on `port` and OTLP over HTTP on `port + 3`.
 fn tricord(data: &Path, port: u16) -> Result<Vec<String>> {
     Ok(vec![
         format!("--data-dir={}", data.display()),
@@ -76,7 +78,7 @@ fn tricord(data: &Path, port: u16) -> Result<Vec<String>> {
     ])
 }
 
-/// Arguments of a server of VictoriaMetrics.
+/// Returns the arguments for VictoriaLogs or VictoriaTraces.
 pub(crate) fn victoria(data: &Path, port: u16) -> Vec<String> {
     vec![
         format!("-storageDataPath={}", data.display()),
@@ -85,10 +87,10 @@ pub(crate) fn victoria(data: &Path, port: u16) -> Vec<String> {
     ]
 }
 
-/// Arguments of a server of Grafana, whose configuration goes beside its folder.
+/// Writes `config` next to the data directory, and returns the arguments for Loki or Tempo.
 ///
 /// # Errors
-/// When it cannot be written.
+/// Fails if the configuration file cannot be written.
 pub(crate) fn grafana(data: &Path, config: &str) -> Result<Vec<String>> {
     let path = data.with_extension("yml");
     std::fs::write(&path, config).with_context(|| format!("cannot write {}", path.display()))?;
@@ -96,13 +98,13 @@ pub(crate) fn grafana(data: &Path, config: &str) -> Result<Vec<String>> {
 }
 
 impl Recipe {
-    /// Tricord, which takes the load at a door.
+    /// Returns the spec of a Tricord server that receives the load at `ingest_endpoint`.
     pub(crate) fn tricord(program: PathBuf, door: (u16, &'static str)) -> Self {
         Self { role: Role::Tricord, name: "Tricord", program, args: tricord, door, flush: None, kept: "" }
     }
 }
 
-/// A server that runs.
+/// A running server.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) recipe: Recipe,
@@ -112,10 +114,10 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Starts a server on a folder, and waits until it is ready.
+    /// Starts a server on a data directory, and waits until it is ready.
     ///
     /// # Errors
-    /// When it does not start.
+    /// Fails if the server does not start or does not become ready.
     pub(crate) async fn start(recipe: &Recipe, data: PathBuf) -> Result<Self> {
         std::fs::create_dir_all(&data).with_context(|| format!("cannot make {}", data.display()))?;
         let (name, port) = (recipe.name, free_base_port(PORTS)?);
@@ -134,7 +136,7 @@ impl Peer {
         Ok(peer)
     }
 
-    /// For its first port.
+    /// Returns a client for the base port.
     pub(crate) fn client(&self) -> Client {
         self.client_at(0)
     }
@@ -143,7 +145,7 @@ impl Peer {
         Client::new(&format!("127.0.0.1:{}", self.port + after)).without_compression().within(SETTLE_LIMIT)
     }
 
-    /// Where it takes the load.
+    /// Returns the client and the path for writing the load.
     pub(crate) fn door(&self) -> (Client, &'static str) {
         let (after, path) = self.recipe.door;
         (self.client_at(after), path)
@@ -153,10 +155,10 @@ impl Peer {
         self.process.pid()
     }
 
-    /// Has it write out what it holds in memory, and put its files in order.
+    /// Makes the server flush and compact its data, and waits for completion.
     ///
     /// # Errors
-    /// When it refuses, or does not come to an end.
+    /// Fails if the server rejects a request or does not finish within `COMPACTION_TIMEOUT`.
     pub(crate) async fn settle(&self) -> Result<()> {
         let client = self.client();
         match (self.recipe.role, self.recipe.flush) {
@@ -198,19 +200,19 @@ impl Peer {
         }
     }
 
-    /// Ends it in order; answers the bytes that it leaves on disk.
+    /// Shuts the server down gracefully, and returns its disk usage in bytes.
     ///
     /// # Errors
-    /// When it does not end within some minutes.
+    /// Fails if the server does not exit within `SHUTDOWN_TIMEOUT`.
     pub(crate) async fn stop(mut self) -> Result<u64> {
         self.process.terminate(STOP_LIMIT).await?;
         Ok(proc::bytes_below(&self.data.join(self.recipe.kept)))
     }
 
-    /// Ends it when all is measured, by force where it does not end soon.
+    /// Stops the server after the last measurement, and kills it if it does not exit within `KILL_TIMEOUT`.
     ///
     /// # Errors
-    /// When that cannot be.
+    /// Fails if the process cannot be killed.
     pub(crate) async fn end(mut self) -> Result<()> {
         match self.process.terminate(END_LIMIT).await {
             Ok(_) => Ok(()),

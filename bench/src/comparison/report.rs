@@ -1,4 +1,5 @@
-//! Tables of a load and its questions: medians, and what must be reached beside the peers.
+//! Markdown tables for the log and trace benchmarks: medians, ratios to the peers, and whether Tricord meets
+//! its targets.
 
 use std::fmt::Write as _;
 
@@ -7,29 +8,29 @@ use crate::report::{median, number, ratio};
 
 const MIB: f64 = 1_048_576.0;
 
-/// What a figure must be.
+/// The upper limit that Tricord should meet for a figure.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Must {
     Nothing,
-    /// At most so much.
+    /// An absolute limit.
     Most(f64),
-    /// At most so many times the first peer's.
+    /// A multiple of the figure of VictoriaLogs or VictoriaTraces.
     First(f64),
-    /// At most so many times the lowest of the peers'.
+    /// A multiple of the lowest figure among the peers.
     Best(f64),
 }
 
-/// A figure of writing.
+/// A row of the ingestion table: its name, the function that computes it, and its target.
 pub(crate) type Figure = (&'static str, fn(&Written) -> f64, Must);
 
-/// Figures that tell something of every load.
+/// Figures that are reported for both logs and traces.
 pub(crate) const COMMON: [Figure; 3] = [
     ("memory at most, MiB", |written| written.highest_memory_bytes as f64 / MIB, Must::Nothing),
     ("ack p50, ms", |written| written.ack_p50_ms, Must::Nothing),
     ("ack p99, ms", |written| written.ack_p99_ms, Must::Nothing),
 ];
 
-/// How a part's results are shown.
+/// The servers and ingestion figures that a part reports.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Table<'a> {
     /// Tricord and its two peers.
@@ -37,7 +38,7 @@ pub(crate) struct Table<'a> {
     pub(crate) figures: &'a [Figure],
 }
 
-/// Progress: what a question took, in milliseconds of the clock and of the processor.
+/// Formats a progress line with a query's wall time and CPU time on each server.
 pub(super) fn asked(query: &str, all: &[Asked]) -> String {
     let of = |asked: &Asked| {
         let wall = number(median(asked.wall_ms.iter().copied()));
@@ -47,7 +48,7 @@ pub(super) fn asked(query: &str, all: &[Asked]) -> String {
 }
 
 impl Table<'_> {
-    /// Progress: a round in one line.
+    /// Formats a progress line for one ingestion round.
     pub(crate) fn line(&self, written: &Written) -> String {
         let figures = self.figures.iter().chain(&COMMON);
         let figures = figures.map(|(name, figure, _)| format!("{name} {:.2}", figure(written)));
@@ -56,7 +57,8 @@ impl Table<'_> {
         format!("{server}, {load}: {figures}; others {others_s:.1} CPU-s")
     }
 
-    /// A line of a table: the figures of all, with their ratio and whether that is enough.
+    /// Appends a row with each server's figure, Tricord's ratios to the peers, the target and whether it is
+    /// met.
     fn row(&self, out: &mut String, name: &str, figures: [Option<f64>; 3], must: Must) {
         let [own, first, second] = figures;
         let best = first.into_iter().chain(second).reduce(f64::min);
@@ -84,7 +86,7 @@ impl Table<'_> {
         format!("| {first} | {columns} |\n|{}\n", "---|".repeat(8))
     }
 
-    /// One table of writing and one of questions for each load.
+    /// Renders an ingestion table and a query table for each load.
     pub(crate) fn tables(&self, results: &Results) -> String {
         let mut loads: Vec<&str> = results.written.iter().map(|written| written.load.as_str()).collect();
         loads.dedup();
@@ -106,7 +108,8 @@ impl Table<'_> {
         out
     }
 
-    /// Medians of wall time, each followed by the processor's; answers that differ are marked, since their times say little.
+    /// Appends two rows per query: the median wall time and the CPU time. Queries whose results differ are
+    /// marked, because their times are not comparable.
     fn questions(&self, out: &mut String, results: &Results, load: &str) {
         out.push_str(&self.head("warm, ms"));
         let of_load = || results.asked.iter().filter(|asked| asked.load == load);

@@ -1,23 +1,23 @@
-//! What an answer said, in a form in which those of different servers can be compared.
+//! An order-independent digest of a query result, for comparing the results of different servers.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use serde::Serialize;
 
-/// How far sums of the same numbers may be apart.
+/// Maximum relative difference between two sums that count as equal.
 const NEAR: f64 = 1e-6;
 
-/// What an answer said.
+/// The item count and checksum of a query result.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct Said {
-    /// Lines, values, or numbers of all series that are not zero.
+    /// Number of log lines, label values, spans, traces, series or nonzero samples.
     pub(crate) items: usize,
-    /// The sum of the numbers, or of the lines' hashes.
+    /// Sum of the sample values, or of the hashes of the strings.
     pub(crate) sum: f64,
 }
 
 impl Said {
-    /// Whether another server said the same.
+    /// Returns whether the counts are equal and the sums are within the tolerance.
     pub(crate) fn agrees(self, other: Self) -> bool {
         let most = self.sum.abs().max(other.sum.abs());
         self.items == other.items && (self.sum - other.sum).abs() <= most * NEAR

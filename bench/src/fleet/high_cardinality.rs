@@ -1,5 +1,5 @@
-//! The fleet's samples for millions of series, by remote write 1.0. Hosts share the labels of one, so a series takes eight
-//! bytes here; what a host has and how it moves is left to [`Host`].
+//! A compact fleet for millions of series, sent by remote write 1.0. All hosts share one copy of the labels,
+//! so each series needs only eight bytes. [`SimulatedHost`] defines the series and generates their values.
 
 use anyhow::Result;
 use prost::Message;
@@ -10,20 +10,20 @@ use tricord_testkit::prompb::{self, Label, Sample, TimeSeries};
 use super::{Host, SERIES_PER_HOST, instance};
 use crate::request::{Request, SAMPLES_PER_REQUEST};
 
-/// What tells one host from another.
+/// The state that differs between the hosts of a group.
 struct Member {
-    /// Its label, encoded.
+    /// The encoded `instance` label.
     instance: Vec<u8>,
     random: SplitMix64,
     shift: f64,
     values: Vec<f64>,
 }
 
-/// Some hosts.
+/// A group of hosts that share their labels, except for `instance`.
 pub(crate) struct Crowd {
-    /// Plays each member in turn.
+    /// Generates the samples. Each member's state is loaded into it in turn.
     host: Host,
-    /// For each series the encoded labels that are sorted before `instance`, and those after it.
+    /// For each series, the encoded labels that sort before and after `instance`.
     labels: Vec<(Vec<u8>, Vec<u8>)>,
     members: Vec<Member>,
 }
@@ -34,7 +34,7 @@ fn encoded<'a>(pairs: impl IntoIterator<Item = &'a (String, String)>) -> Vec<u8>
 }
 
 impl Crowd {
-    /// The hosts with these numbers.
+    /// Creates the hosts with the given numbers.
     pub(crate) fn new(numbers: impl Iterator<Item = usize>) -> Self {
         let host = Host::new(0);
         let around = |labels: &[(String, String)]| {
@@ -52,10 +52,10 @@ impl Crowd {
         Self { host, labels, members }
     }
 
-    /// The requests of the next scrape of all hosts, in the interval that begins at a time.
+    /// Scrapes all hosts in the interval that starts at `from_ms`, and returns the write requests.
     ///
     /// # Errors
-    /// When a body cannot be made.
+    /// Fails if a request cannot be compressed.
     pub(crate) fn scrape(&mut self, from_ms: i64, interval_ms: i64) -> Result<Vec<Request>> {
         let (host, mut requests, mut body) = (&mut self.host, Vec::new(), Vec::new());
         for members in self.members.chunks_mut(SAMPLES_PER_REQUEST / SERIES_PER_HOST) {

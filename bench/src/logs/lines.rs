@@ -1,15 +1,13 @@
-//! Made-up log lines of services: some hundred templates each, most lines from few of them, as JSON, logfmt or plain text
-//! with stack traces. The same seed gives the same lines.
+//! Seeded generator of service log lines in JSON, logfmt, and plain text with stack traces. Each service has
+//! 200 templates, and most lines come from a few of them.
 
 use std::fmt::Write as _;
 
 use crate::random::Random;
 
-/// Templates of a service.
 const TEMPLATES: usize = 200;
-/// Frames of a stack trace.
 const FRAMES: usize = 40;
-/// One in so many errors in plain text has a stack trace.
+/// On average, one in this many plain-text errors has a stack trace.
 const TRACED_ERRORS: usize = 4;
 
 const SERVICES: [&str; 12] = [
@@ -56,7 +54,7 @@ const PATHS: [&str; 8] =
     ["/api/orders", "/api/items", "/api/users", "/api/cart", "/login", "/search", "/api/prices", "/healthz"];
 const METHODS: [&str; 4] = ["GET", "POST", "PUT", "DELETE"];
 
-/// What changes from line to line of a template.
+/// The type of a variable in a message template.
 #[derive(Clone, Copy, Debug)]
 enum Value {
     Count,
@@ -107,7 +105,7 @@ enum Form {
     Plain,
 }
 
-/// A line with what is sent beside it.
+/// A log line and the values for its structured metadata.
 #[derive(Clone, Debug)]
 pub(crate) struct Line {
     pub(crate) level: &'static str,
@@ -115,7 +113,7 @@ pub(crate) struct Line {
     pub(crate) trace: String,
 }
 
-/// A service that logs.
+/// Generates the log lines of one service.
 #[derive(Clone, Debug)]
 pub(crate) struct Service {
     pub(crate) name: &'static str,
@@ -126,7 +124,7 @@ pub(crate) struct Service {
     trace: String,
 }
 
-/// The request that a pod serves, and how many lines it still writes about it.
+/// The request that a pod is serving, and the number of lines that the pod will still log for it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Served {
     trace: String,
@@ -134,7 +132,8 @@ pub(crate) struct Served {
 }
 
 impl Service {
-    /// All services, as one sender sees them.
+    /// Returns all services for one client. The templates are the same for every client, but the random
+    /// values differ.
     pub(crate) fn all(sender: usize) -> Vec<Self> {
         let forms = [Form::Json, Form::Logfmt, Form::Plain];
         let service = |(number, name): (usize, &&'static str)| {
@@ -147,7 +146,7 @@ impl Service {
         SERVICES.iter().enumerate().map(service).collect()
     }
 
-    /// The next line of a pod, written at a time.
+    /// Generates the next line of the pod that is serving `request`.
     pub(crate) fn line(&mut self, served: &mut Served, time_ns: i64) -> Line {
         if served.left == 0 {
             *served = Served { trace: self.random.id(), left: 3 + self.random.below(18) };
@@ -155,7 +154,7 @@ impl Service {
         served.left -= 1;
         self.trace.clone_from(&served.trace);
         self.count += 1;
-        // Zipf's law, nearly: the logarithm of the rank is even.
+        // Approximates a Zipf distribution: the logarithm of the rank is uniform.
         let share = self.random.below(1 << 20) as f64 / f64::from(1 << 20);
         let rank = (TEMPLATES as f64).powf(share) as usize - 1;
         let template = self.templates[rank.min(TEMPLATES - 1)].clone();
@@ -200,7 +199,7 @@ impl Service {
         let (level, path, name, trace) = (template.level, template.path, self.name, self.trace.clone());
         let (status, method) = (self.status(level), self.random.of(&METHODS));
         let millis = self.random.below(60) * self.random.below(60);
-        // Some encoders write what is not ASCII as escapes.
+        // Some JSON encoders escape non-ASCII characters.
         let note = if self.random.one_in(50) { r" \u2013 caf\u00e9" } else { "" };
         format!(
             r#"{{"ts":{}.{:03},"level":"{level}","logger":"{name}.http","msg":"{message}{note}","method":"{method}","path":"{path}","status":{status},"duration_ms":{millis},"trace_id":"{trace}"}}"#,
@@ -224,7 +223,7 @@ impl Service {
         let (seconds, millis) = (time_ns / 1_000_000_000 % 86_400, time_ns / 1_000_000 % 1_000);
         let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
         let (level, name, thread) = (template.level.to_uppercase(), self.name, self.random.below(16));
-        // The gateway writes for terminals.
+        // The gateway logs with ANSI color codes.
         let (colour, end) = if name == "gateway" { ("\u{1b}[32m", "\u{1b}[0m") } else { ("", "") };
         let mut text = format!(
             "{hour:02}:{minute:02}:{second:02}.{millis:03} [worker-{thread}] {colour}{level:5}{end} \

@@ -1,5 +1,5 @@
-//! The lines of a load as the requests of Loki's push, ready to be sent: about 1 MB each, in order of time but for some that
-//! are late.
+//! Encodes the log load as Loki push requests of about 1 MB each. Lines are in time order, except for a small
+//! share of late lines.
 
 use std::collections::BTreeMap;
 
@@ -10,29 +10,28 @@ use tricord_testkit::prompb;
 use super::lines::{Line, Served, Service};
 use crate::random::Random;
 
-/// Text in a request, as agents send it.
+/// Bytes of log lines per request, which is typical of log agents.
 const BYTES_PER_REQUEST: usize = 1_000_000;
-/// One line in so many is late, by up to three hours.
+/// One in this many lines is late, by up to three hours.
 const LATE: usize = 100;
-/// One line in so many has the time of the one before it.
+/// One in this many lines has the same timestamp as the previous line.
 const SAME_TIME: usize = 20;
-/// One line in so many begins a burst of one stream …
+/// One in this many lines starts a burst, in which all lines belong to one stream.
 const BURSTS: usize = 5_000;
-/// … of so many lines.
 const BURST: usize = 200;
 const HOUR_NS: i64 = 3_600_000_000_000;
 
-/// How much there is to send, and over which time it is spread.
+/// The size and time range of a log load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
-    /// Bytes of the lines' text.
+    /// Total size of the log lines.
     pub(crate) bytes: usize,
     pub(crate) streams: usize,
     pub(crate) start_ns: i64,
     pub(crate) end_ns: i64,
 }
 
-/// A request and what it holds.
+/// An encoded push request, with the number and total size of its lines.
 #[derive(Debug)]
 pub(crate) struct Request {
     pub(crate) body: Vec<u8>,
@@ -40,7 +39,7 @@ pub(crate) struct Request {
     pub(crate) bytes: u64,
 }
 
-/// `PushRequest`; of its fields those that senders fill.
+/// Loki's `PushRequest`, with only the fields that clients set.
 #[derive(Clone, PartialEq, Message)]
 struct PushRequest {
     #[prost(message, repeated, tag = "1")]
@@ -85,21 +84,21 @@ impl Entry {
     fn new(time_ns: i64, line: Line) -> Self {
         let pair = |name: &str, value: &str| Pair { name: name.to_owned(), value: value.to_owned() };
         let (seconds, nanos) = (time_ns / 1_000_000_000, (time_ns % 1_000_000_000) as i32);
-        // Structured logs have the trace in the line, others get it from the agent.
+        // Structured lines contain the trace ID. Plain-text lines get it as structured metadata.
         let trace = (!line.text.contains("trace_id")).then(|| pair("trace_id", &line.trace));
         let metadata = [pair("level", line.level)].into_iter().chain(trace).collect();
         Self { timestamp: Some(Timestamp { seconds, nanos }), line: line.text, metadata }
     }
 }
 
-/// What one sender sends, and the id of a trace in the middle of it.
+/// One client's requests, and the ID of a trace from the middle of its time range.
 #[derive(Debug, Default)]
 pub(crate) struct Part {
     pub(crate) requests: Vec<Request>,
     pub(crate) trace: String,
 }
 
-/// The labels of a stream: a pod of a service.
+/// Returns the labels of a stream. Each stream is one pod of a service.
 fn labels(service: &Service, stream: usize) -> String {
     let name = service.name;
     let pod = Random::new(stream as u64).next() & 0xff_ffff_ffff;
@@ -107,10 +106,10 @@ fn labels(service: &Service, stream: usize) -> String {
 }
 
 impl Part {
-    /// The part of sender `number` of `of`: some of the streams.
+    /// Generates the load for one of `clients` clients. Streams are assigned round-robin.
     ///
     /// # Errors
-    /// When a body cannot be made.
+    /// Fails if a request cannot be compressed.
     pub(crate) fn new(load: Load, (number, of): (usize, usize)) -> Result<Self> {
         let (mut services, mut random) = (Service::all(number), Random::new(77 + number as u64));
         let streams: Vec<usize> = (number..load.streams.max(of)).step_by(of).collect();
@@ -122,7 +121,7 @@ impl Part {
             if burst.1 == 0 && random.one_in(BURSTS) {
                 burst = (random.below(streams.len()), BURST);
             }
-            // Some pods have more to say than others.
+            // Skew the distribution, so that some pods log more than others.
             let any = random.below(streams.len()).min(random.below(streams.len()));
             let at = if burst.1 > 0 { burst.0 } else { any };
             burst.1 = burst.1.saturating_sub(1);
@@ -153,7 +152,7 @@ impl Part {
     }
 }
 
-/// A request in the making.
+/// Accumulates the entries of one push request, grouped by stream.
 #[derive(Default)]
 struct Batch {
     streams: BTreeMap<usize, (String, Vec<Entry>)>,

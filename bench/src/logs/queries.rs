@@ -1,30 +1,31 @@
-//! What is asked of logs: what people look for, and what dashboards show. LogQL, and the same in VictoriaLogs' language.
+//! The queries of the log benchmark: typical searches and dashboard panels, in LogQL and in VictoriaLogs'
+//! LogsQL.
 
 use super::push::Load;
 use crate::comparison::peer::Role;
 
-/// Lines of an answer.
+/// Maximum number of lines in a result.
 const LIMIT: &str = "100";
-/// Everything; and of services that write JSON, logfmt and plain text.
+/// Stream selectors: all streams, then one service each that logs JSON, logfmt and plain text.
 const ALL: &str = r#"{cluster="eu"}"#;
 const JSON: &str = r#"{service="catalog"}"#;
 const LOGFMT: &str = r#"{service="cart"}"#;
 const PLAIN: &str = r#"{service="payment"}"#;
 
-/// What an answer holds.
+/// The kind of result that a query returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// The latest lines.
+    /// The most recent log lines.
     Lines,
-    /// Counts for each step of so many seconds.
+    /// A range of samples per series, with this step in seconds.
     Steps(i64),
-    /// One number for each series, over the whole time.
+    /// One sample per series, computed over the entire time range.
     Whole,
-    /// Values of a label.
+    /// The values of this label.
     Values(&'static str),
 }
 
-/// A question in both languages.
+/// A query in both LogQL and LogsQL.
 #[derive(Clone, Debug)]
 pub(crate) struct Query {
     pub(crate) name: &'static str,
@@ -33,7 +34,7 @@ pub(crate) struct Query {
     logsql: String,
 }
 
-/// Where a question goes, and its parameters.
+/// The URL path and parameters of a query.
 pub(crate) type Ask = (String, Vec<(&'static str, String)>);
 
 impl Query {
@@ -41,7 +42,7 @@ impl Query {
         Self { name, shape, logql, logsql }
     }
 
-    /// The question as a server takes it.
+    /// Builds the request for the API of `vendor`.
     pub(crate) fn of(&self, role: Role, load: Load) -> Ask {
         if role == Role::Victoria { self.of_victoria_logs(load) } else { self.of_loki(load) }
     }
@@ -54,7 +55,7 @@ impl Query {
                 parameters.extend([("start", start.to_string()), ("limit", LIMIT.to_owned())]);
                 "query_range".to_owned()
             }
-            // A step tells of the time before it.
+            // Each step covers the interval that ends at its timestamp.
             Shape::Steps(step) => {
                 let first = start + step * 1_000_000_000;
                 parameters.extend([("start", first.to_string()), ("step", step.to_string())]);
@@ -74,7 +75,7 @@ impl Query {
 
     fn of_victoria_logs(&self, load: Load) -> Ask {
         let seconds = |time_ns: i64| (time_ns / 1_000_000_000).to_string();
-        // The last second is included here.
+        // VictoriaLogs includes the entire last second of the range.
         let (start, end) = (seconds(load.start_ns), seconds(load.end_ns - 1));
         let mut parameters = vec![("query", self.logsql.clone()), ("start", start), ("end", end)];
         let path = match self.shape {
@@ -96,7 +97,7 @@ impl Query {
     }
 }
 
-/// The three questions that everybody asks, then ten of dashboards. `trace` is the id of one in the data.
+/// Returns three basic queries followed by ten dashboard queries. `trace_id` must occur in the data.
 pub(crate) fn all(trace: &str, hours: usize) -> Vec<Query> {
     [of_everybody(), lines(trace), numbers(hours)].concat()
 }
@@ -124,7 +125,7 @@ fn of_everybody() -> Vec<Query> {
     ]
 }
 
-/// Lines that dashboards show.
+/// Returns the dashboard queries for log lines and label values.
 fn lines(trace: &str) -> Vec<Query> {
     let new = Query::new;
     vec![
@@ -146,7 +147,7 @@ fn lines(trace: &str) -> Vec<Query> {
     ]
 }
 
-/// Numbers that they make of lines.
+/// Returns the dashboard queries that compute metrics from log lines.
 fn numbers(hours: usize) -> Vec<Query> {
     let new = Query::new;
     vec![

@@ -1,4 +1,4 @@
-//! Answers to questions about logs, in a form in which those of different servers can be compared.
+//! Reduces log query responses to digests, so that the results of different servers can be compared.
 
 use anyhow::{Context, Result};
 use serde_json::Value;
@@ -12,10 +12,10 @@ fn list<'a>(answer: &'a Value, path: &str) -> Result<&'a Vec<Value>> {
     list.with_context(|| format!("an answer without {path}: {answer}"))
 }
 
-/// Reads an answer.
+/// Parses a response and returns the digest of its result.
 ///
 /// # Errors
-/// When it has another form than expected.
+/// Fails if the response does not have the expected format.
 pub(crate) fn read(role: Role, shape: Shape, body: &[u8]) -> Result<Said> {
     let is_lines_of_json = role == Role::Victoria && shape == Shape::Lines;
     if is_lines_of_json {

@@ -1,10 +1,10 @@
-//! The servers that logs are sent to, by Loki's push.
+//! Configuration of the servers in the log benchmark. All of them receive Loki push requests.
 
 use std::path::{Path, PathBuf};
 
 use crate::comparison::peer::{Recipe, Role, grafana, victoria};
 
-/// Tricord, VictoriaLogs and Loki, by their programs.
+/// Returns the specs of Tricord, VictoriaLogs and Loki, given their binaries.
 pub(crate) fn recipes([tricord, victoria_logs, loki]: [PathBuf; 3]) -> [Recipe; 3] {
     [
         Recipe::tricord(tricord, (0, "/loki/api/v1/push")),
@@ -12,7 +12,7 @@ pub(crate) fn recipes([tricord, victoria_logs, loki]: [PathBuf; 3]) -> [Recipe; 
             role: Role::Victoria,
             name: "VictoriaLogs",
             program: victoria_logs,
-            // It would take JSON lines apart and not keep them as they were.
+            // By default, VictoriaLogs stores the fields of JSON lines instead of the original lines.
             args: |data, port| {
                 Ok([victoria(data, port), vec!["-loki.disableMessageParsing".to_owned()]].concat())
             },
@@ -27,13 +27,14 @@ pub(crate) fn recipes([tricord, victoria_logs, loki]: [PathBuf; 3]) -> [Recipe; 
             args: |data, port| grafana(data, &loki_config(data, port)),
             door: (0, "/loki/api/v1/push"),
             flush: Some(("/flush", "loki_ingester_memory_chunks 0")),
-            // Beside its chunks and its index lie caches and a log of what is written out already.
+            // Count only chunks and index. The other directories hold caches and a WAL of already flushed
+            // data.
             kept: "chunks",
         },
     ]
 }
 
-/// One process on local files, without its limits and its cache of answers.
+/// Returns the configuration for a single Loki process with local storage, raised limits and no result cache.
 fn loki_config(data: &Path, port: u16) -> String {
     let (folder, grpc) = (data.display(), port + 1);
     format!(

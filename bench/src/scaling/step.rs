@@ -1,4 +1,5 @@
-//! One step of part `growth`: a fresh server is written to, writes out, is asked, and may then be left to forget.
+//! One step of part `growth`: writes a load to a new server, flushes and queries it, and optionally waits for
+//! idle series to be evicted.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -15,39 +16,41 @@ use crate::report::median;
 use crate::request::SAMPLES_PER_REQUEST;
 use crate::server::{Kind, Programs, Server, metric};
 
-/// A query is repeated for so long: the kernel counts processor time in hundredths of a second.
+/// Each query is repeated for at least this long, because the kernel reports CPU time in units of 10 ms.
 const ASK_FOR: Duration = Duration::from_secs(1);
-/// A server that uses hardly any processor for so long has nothing left to do: its maintenance comes more often.
+/// A server that uses almost no CPU for this long has finished its background work, because its maintenance
+/// interval is shorter.
 const AT_REST_FOR: Duration = Duration::from_millis(2_500);
 const AT_REST_CPU_S: f64 = 0.1;
 const REST_LIMIT: Duration = Duration::from_secs(120);
-/// How long idle series may take to leave the data node and the ingester's label cache …
+/// Maximum wait for idle series to be evicted from the data node and from the ingester's label cache.
 const IDLE_LIMIT: Duration = Duration::from_secs(13 * 60);
-/// … and how long the allocator then has to give their memory back.
+/// Time after the eviction for the allocator to return the memory to the kernel.
 const RELEASE: Duration = Duration::from_secs(12);
 
-/// What a step has shown. Processor time is the server's; memory is anonymous, above that of the empty server.
+/// Measurements of one step. Times are server CPU time. Memory is anonymous memory, minus that of the empty
+/// server.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Step {
     pub(super) series: usize,
     pub(super) samples_per_series: i64,
-    /// The first scrape and what follows it in the background, per series.
+    /// Time per series for the first scrape, including the background work that it causes.
     pub(super) new_series_us: f64,
-    /// All other scrapes, per sample.
+    /// Time per sample for all later scrapes.
     pub(super) later_sample_us: f64,
-    /// The flush, which stores the series too, and the compactions that follow it, per sample.
+    /// Time per sample for the flush, which also stores the series, and for the compactions that follow it.
     pub(super) write_out_us: f64,
-    /// After the last scrape.
+    /// Memory per series after the last scrape.
     pub(super) bytes_per_series: f64,
-    /// A query over all hosts, per point read.
+    /// Time per sample read for a query over all hosts.
     pub(super) all_hosts_ns: f64,
-    /// A query over one host, per point read.
+    /// Time per sample read for a query over one host.
     pub(super) one_host_ns: f64,
     pub(super) idle: Option<Idle>,
 }
 
 impl Step {
-    /// The medians of some rounds of one load.
+    /// Returns the median of each figure over the rounds of one load.
     pub(super) fn median(rounds: &[Self]) -> Option<Self> {
         let of = |figure: fn(&Self) -> f64| median(rounds.iter().map(figure));
         Some(Self {
@@ -62,10 +65,10 @@ impl Step {
     }
 }
 
-/// Memory once nearly all series are no longer written to.
+/// Memory usage after nearly all series have stopped receiving samples.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Idle {
-    /// After the flush and the queries.
+    /// Memory after the flush and the queries, before any series is idle.
     pub(super) before_bytes: u64,
     pub(super) after_s: f64,
     pub(super) bytes: u64,
@@ -73,10 +76,11 @@ pub(super) struct Idle {
     pub(super) series_in_memory: Option<f64>,
 }
 
-/// Measures a load of whole hosts that ends at `end_ms`. With `later_ms` a few series then go on from that time.
+/// Measures a load that ends at `end_ms`. Its series count must be a multiple of `SERIES_PER_HOST`. If
+/// `later_ms` is set, a few series then continue from that timestamp, and idle memory is measured.
 ///
 /// # Errors
-/// When the server does not start, does not take a request, or answers without all samples.
+/// Fails if the server does not start, rejects a request, or returns fewer samples than were written.
 pub(super) async fn measure(
     programs: &Programs,
     data: &Path,
@@ -87,7 +91,7 @@ pub(super) async fn measure(
     if data.exists() {
         std::fs::remove_dir_all(data).with_context(|| format!("cannot remove {}", data.display()))?;
     }
-    // At the default limit the largest step would measure how long writes are refused.
+    // With the default memory limit, the largest step would measure the time spent on rejected writes.
     let limit = format!("--memory-limit={}MiB", proc::machine_bytes()? >> 20);
     let server = Server::spawn(Kind::Tricord, programs, data, None, &[limit])?.once_ready().await?;
     let (pid, hosts) = (server.pid(), load.series / SERIES_PER_HOST);
@@ -118,7 +122,8 @@ pub(super) async fn measure(
     Ok(step)
 }
 
-/// Answers the server's processor seconds before the first scrape, after it, and after the last.
+/// Writes the load, and returns the server's CPU seconds before the first scrape, after the first scrape, and
+/// after the last.
 async fn write(server: &Server, load: Scenario, end_ms: i64) -> Result<[f64; 3]> {
     let crowd = |number| Crowd::new((number..load.series / SERIES_PER_HOST).step_by(CONNECTIONS));
     let mut crowds: Vec<Crowd> = (0..CONNECTIONS).map(crowd).collect();
@@ -135,7 +140,7 @@ async fn write(server: &Server, load: Scenario, end_ms: i64) -> Result<[f64; 3]>
     Ok([began_s, first_s, proc::cpu_s(server.pid())?])
 }
 
-/// Waits for what a server does in the background; answers its processor seconds then.
+/// Waits until the server's background work has finished, and returns its total CPU seconds.
 async fn at_rest(server: &Server) -> Result<f64> {
     let (began, mut used_s) = (Instant::now(), proc::cpu_s(server.pid())?);
     loop {
@@ -147,7 +152,8 @@ async fn at_rest(server: &Server) -> Result<f64> {
     }
 }
 
-/// Nanoseconds of processor per point for a warm sum of rates over all points of a selector with so many series.
+/// Returns the CPU nanoseconds per sample of a warm sum of rates over all samples of `selector`, which
+/// matches `series` series.
 async fn per_point(
     server: &Server,
     (selector, series): (&str, usize),
@@ -174,7 +180,8 @@ async fn per_point(
     Ok((proc::cpu_s(server.pid())? - before_s) * 1e9 / (points * f64::from(asks)))
 }
 
-/// Lets a few series go on hours later, which makes the others idle without waiting for those hours, and watches memory.
+/// Writes a few series with timestamps hours after the load, which makes all other series idle immediately.
+/// Then waits for their eviction and measures memory.
 async fn idle(server: &Server, later_ms: i64, empty: u64) -> Result<Idle> {
     let held = || anyhow::Ok(proc::memory(server.pid())?.anonymous.saturating_sub(empty));
     let series_in_use = SAMPLES_PER_REQUEST;

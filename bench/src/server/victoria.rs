@@ -1,4 +1,5 @@
-//! Bringing VictoriaMetrics' data into the form in which it stays on disk. Its own calls return before that is done.
+//! Flushes and compacts VictoriaMetrics' data. Its API returns before the work is done, so this module polls
+//! for completion.
 
 use anyhow::{Result, bail, ensure};
 use tricord_testkit::{Client, eventually};
@@ -6,15 +7,15 @@ use tricord_testkit::{Client, eventually};
 use super::{SETTLE_LIMIT, Server};
 use crate::proc;
 
-/// Flushes and merges everything, and answers the bytes of samples and index.
+/// Flushes and merges all data, and returns the size of the samples and the index in bytes.
 ///
 /// # Errors
-/// When the server refuses, or does not finish.
+/// Fails if the server rejects a request or does not finish in time.
 pub(super) async fn settle(server: &Server, client: &Client) -> Result<u64> {
     client.get("/internal/force_flush", &[]).await?.success()?;
-    // A forced merge silently skips a partition in which another merge runs.
+    // Wait first, because a forced merge silently skips a partition that is already being merged.
     eventually(SETTLE_LIMIT, || at_rest(client)).await?;
-    // Its metrics look the same before the merge has begun and after it has ended; its log does not.
+    // The metrics are the same before the merge starts and after it ends, so check the server's log instead.
     let finished = || {
         let log = server.process.log();
         log.lines().filter(|line| line.contains("forced merge") && line.contains("successfully")).count()
@@ -26,11 +27,13 @@ pub(super) async fn settle(server: &Server, client: &Client) -> Result<u64> {
         at_rest(client).await
     })
     .await?;
-    // Newer versions have the index below `data`, older ones beside it. The rest is caches, which can be made again.
+    // Newer versions keep the index inside `data`, and older versions in `indexdb`. All other directories are
+    // caches.
     Ok(["data", "indexdb"].iter().map(|folder| proc::bytes_below(&server.data.join(folder))).sum())
 }
 
-/// Fails while something is merged, or is in memory alone: a forced flush makes it searchable, and files follow seconds later.
+/// Fails while a merge is running or any data is only in memory. A forced flush makes data searchable, but
+/// the files are written seconds later.
 async fn at_rest(client: &Client) -> Result<()> {
     let metrics = client.get("/metrics", &[]).await?.success()?.text();
     let is_work = |line: &str| {

@@ -1,5 +1,5 @@
-//! Part `cluster`: queries over three data nodes with three copies, beside one process with the same samples. What writing
-//! to a cluster costs is left to `copies`.
+//! Part `cluster`: compares queries on three data nodes, at three replicas per shard, with a single process
+//! that has the same samples. Part `copies` measures the cost of writing to a cluster.
 
 mod compare_results;
 mod panels;
@@ -23,10 +23,11 @@ use crate::{replication, say};
 
 const SCENARIO: Scenario = Scenario::A;
 
-/// Measures it, and answers the tables.
+/// Runs the part and returns the result tables.
 ///
 /// # Errors
-/// When a server does not start or answer, or the two answer differently.
+/// Fails if a server does not start, a request fails, or the cluster and the single process return different
+/// results.
 pub(crate) async fn run(bench: &mut Bench) -> Result<String> {
     let (start_ms, data) = (bench.start_ms - SCENARIO.span_ms(), bench.dir.join("tricord-cluster"));
     let (single, _) =
@@ -64,7 +65,7 @@ pub(crate) async fn run(bench: &mut Bench) -> Result<String> {
     Ok(tables)
 }
 
-/// Writes the scenario, and has it written out and merged as that of the one process is.
+/// Writes the scenario to the cluster, then flushes and compacts it to match the single process.
 async fn fill(cluster: &LocalCluster, start_ms: i64) -> Result<()> {
     let (ingester, proxy) = (cluster.ingester()?, cluster.proxy()?.within(SETTLE_LIMIT));
     let mut load = Load::new(SCENARIO, Wire::V1, start_ms);

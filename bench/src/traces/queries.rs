@@ -1,5 +1,5 @@
-//! What is asked of traces: what people look for and what Grafana's pages show. TraceQL by Tempo's API, and the same by Jaeger's
-//! API or in VictoriaTraces' language.
+//! The queries of the trace benchmark: typical searches and Grafana views. Each is written in TraceQL for the
+//! Tempo API, and for VictoriaTraces as a Jaeger API request or in LogsQL.
 
 use anyhow::{Context, Result};
 use serde_json::{Deserializer, Value};
@@ -8,26 +8,26 @@ use super::spans::Load;
 use crate::comparison::peer::Role;
 use crate::comparison::result_digest::Said;
 
-/// Traces of an answer.
+/// Maximum number of traces in a result.
 const LIMIT: &str = "20";
 const MINUTE_S: u64 = 60;
 
-/// Where a question goes, and its parameters.
+/// The URL path and parameters of a query.
 type Ask = (String, Vec<(&'static str, String)>);
 
-/// What an answer holds.
+/// The kind of result that a query returns, which determines how results are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
     Spans,
     Traces,
-    /// Numbers of spans, whose sum must agree.
+    /// Series of span counts. The number of series and the total must match.
     Counts,
-    /// Measured values, which servers round differently: only the number of series must agree.
+    /// Series of values that servers approximate differently. Only the number of series must match.
     Series,
     Values,
 }
 
-/// A question in both forms.
+/// A query as requests for both the Tempo API and VictoriaTraces.
 #[derive(Clone, Debug)]
 pub(crate) struct Query {
     pub(crate) name: &'static str,
@@ -36,9 +36,9 @@ pub(crate) struct Query {
     victoria: Ask,
 }
 
-/// All questions. `trace` is the id of one in the data.
+/// Returns all queries. `trace_id` must occur in the data.
 pub(crate) fn all(load: Load, trace: &str) -> Vec<Query> {
-    // Whole minutes, with one more on both sides.
+    // Align the range to full minutes, and extend its end by at least a minute.
     let (start, end) =
         (load.start_ns / 60_000_000_000 * MINUTE_S, (load.end_ns / 60_000_000_000 + 2) * MINUTE_S);
     let seconds = || [("start", start.to_string()), ("end", end.to_string())];
@@ -132,17 +132,17 @@ pub(crate) fn all(load: Load, trace: &str) -> Vec<Query> {
 }
 
 impl Query {
-    /// The question as a server takes it.
+    /// Returns the request for the API of `vendor`.
     pub(crate) fn of(&self, role: Role) -> Ask {
         let (path, parameters) = if role == Role::Victoria { &self.victoria } else { &self.tempo };
         let before = if role == Role::Tricord { "/tempo" } else { "" };
         (format!("{before}{path}"), parameters.clone())
     }
 
-    /// Reads an answer.
+    /// Parses a response and returns the digest of its result.
     ///
     /// # Errors
-    /// When it is not JSON.
+    /// Fails if the response is not valid JSON.
     pub(crate) fn read(&self, body: &[u8]) -> Result<Said> {
         let values = Deserializer::from_slice(body).into_iter::<Value>().collect::<Result<Vec<_>, _>>();
         let values = values.with_context(|| format!("not JSON: {}", String::from_utf8_lossy(body)))?;
@@ -153,7 +153,7 @@ impl Query {
         let count = |items: usize| Said { items, sum: 0.0 };
         Ok(match self.shape {
             Shape::Spans => count(values.iter().map(spans).sum()),
-            // An answer of VictoriaTraces' own language has a line for each.
+            // A LogsQL response has one JSON line per trace.
             Shape::Traces if self.victoria.0.contains("logsql") && values.iter().all(is_row) => {
                 count(values.len())
             }
@@ -173,7 +173,7 @@ fn is_row(value: &Value) -> bool {
     value["trace_id"].is_string()
 }
 
-/// Objects with a span's id and name.
+/// Recursively counts the JSON objects that have a span ID and a span name.
 fn spans(value: &Value) -> usize {
     match value {
         Value::Array(values) => values.iter().map(spans).sum(),
@@ -186,7 +186,7 @@ fn spans(value: &Value) -> usize {
     }
 }
 
-/// The numbers of a series, Tempo's or Prometheus'.
+/// Returns the sample values of a series in Tempo's or Prometheus' response format.
 fn samples(series: &Value) -> Vec<f64> {
     let list = |name: &str| series[name].as_array().cloned().unwrap_or_default();
     let of_tempo = list("samples").into_iter().filter_map(|sample| sample["value"].as_f64());

@@ -1,16 +1,17 @@
-//! The servers that spans are sent to, by OTLP over HTTP.
+//! Configuration of the servers in the trace benchmark. All of them receive OTLP over HTTP.
 
 use std::path::{Path, PathBuf};
 
 use crate::comparison::peer::{Recipe, Role, grafana, victoria};
 
-/// Tempo's door for OTLP is so many ports after the first, as Tricord's is.
+/// Offset of the OTLP HTTP port from the base port, for both Tricord and Tempo.
 const OTLP: u16 = 3;
 
-/// Tricord, VictoriaTraces and Tempo, by their programs.
+/// Returns the specs of Tricord, VictoriaTraces and Tempo, given their binaries.
 pub(crate) fn recipes([tricord, victoria_traces, tempo]: [PathBuf; 3]) -> [Recipe; 3] {
     [
-        // Its log has spans until metrics are made of them, for a minute or so.
+        // Exclude the WAL from disk usage. It keeps spans for about a minute, until span metrics are derived
+        // from them.
         Recipe { kept: "store/rocks", ..Recipe::tricord(tricord, (OTLP, "/v1/traces")) },
         Recipe {
             role: Role::Victoria,
@@ -33,7 +34,8 @@ pub(crate) fn recipes([tricord, victoria_traces, tempo]: [PathBuf; 3]) -> [Recip
     ]
 }
 
-/// One process on local files, without its limits; blocks are finished soon after the last span.
+/// Returns the configuration for a single Tempo process with local storage and raised limits. Blocks are
+/// completed soon after the last span.
 fn tempo_config(data: &Path, port: u16) -> String {
     let (folder, grpc, otlp) = (data.display(), port + 1, port + OTLP);
     format!(

@@ -1,5 +1,5 @@
-//! Made-up traces of a shop: services that call each other and their databases, ten attributes on each span. The same seed
-//! gives the same traces.
+//! Seeded generator of traces for a simulated online shop. Services call each other and their databases, and
+//! every span has ten attributes.
 
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
@@ -12,15 +12,14 @@ use prost::Message;
 use crate::fleet::mix;
 use crate::random::Random;
 
-/// Spans of a request, about as many as collectors send.
+/// Spans per request, which is typical of collectors.
 const SPANS_PER_REQUEST: usize = 4_000;
-/// Pods of a service.
 const PODS: usize = 3;
-/// One span in so many fails, and its callers with it.
+/// One in this many calls fails, and the error propagates to its callers.
 const ERRORS: usize = 200;
-/// One call in so many takes a hundred times as long.
+/// One in this many calls takes a hundred times as long.
 const SLOW: usize = 500;
-/// Calls below each other.
+/// Maximum nesting depth of service calls below the root span.
 const DEPTH: usize = 6;
 pub(crate) const USERS: usize = 100_000;
 
@@ -30,7 +29,7 @@ const ROUTES: [&str; 6] =
 const METHODS: [&str; 4] = ["GET", "GET", "POST", "PUT"];
 const TABLES: [&str; 5] = ["orders", "items", "users", "sessions", "prices"];
 
-/// How much there is to send, and over which time it is spread.
+/// The size and time range of a trace load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
     pub(crate) spans: usize,
@@ -39,7 +38,7 @@ pub(crate) struct Load {
     pub(crate) end_ns: u64,
 }
 
-/// What one sender sends, and the id of a trace in the middle of it.
+/// One client's request bodies, and the ID of a trace from the middle of its time range.
 #[derive(Debug, Default)]
 pub(crate) struct Part {
     pub(crate) bodies: Vec<Vec<u8>>,
@@ -47,7 +46,7 @@ pub(crate) struct Part {
     pub(crate) trace: String,
 }
 
-/// The name of a service.
+/// Returns the name of service `number`.
 pub(crate) fn service(number: usize) -> String {
     let (name, more) = (NAMES[number % NAMES.len()], number / NAMES.len());
     if more == 0 { name.to_owned() } else { format!("{name}-{more}") }
@@ -65,18 +64,19 @@ fn pair(key: &str, value: Value) -> KeyValue {
     KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(value) }), ..KeyValue::default() }
 }
 
-/// A trace in the making.
+/// Accumulates the spans of one trace.
 struct Trace<'a> {
     random: &'a mut Random,
     id: Vec<u8>,
     user: usize,
     services: usize,
-    /// With the service and its pod.
+    /// Each span with the number of its pod, which also identifies the service.
     spans: Vec<(usize, Span)>,
 }
 
 impl Trace<'_> {
-    /// A call of a service from its beginning to its end, with all that it calls.
+    /// Adds the span of a call to `service`, and the spans of its nested calls. Returns the time at which the
+    /// caller continues, and whether the call failed.
     fn call(&mut self, service: usize, parent: &[u8], start_ns: u64, depth: usize) -> (u64, bool) {
         let (pod, id) = (service * PODS + self.random.below(PODS), self.random.next().to_be_bytes().to_vec());
         let own_ns = 200_000 + self.random.below(3_000_000) as u64;
@@ -119,7 +119,8 @@ impl Trace<'_> {
         (end_ns + 50_000, fails)
     }
 
-    /// A statement to a database, which sends no spans itself.
+    /// Adds the client span of a database call, and returns the time at which the caller continues. Databases
+    /// emit no spans.
     fn statement(&mut self, pod: usize, parent: &[u8], start_ns: u64) -> u64 {
         let (id, table) = (self.random.next().to_be_bytes().to_vec(), self.random.of(&TABLES));
         let end_ns = start_ns + 50_000 + self.random.below(800_000) as u64;
@@ -164,7 +165,7 @@ impl Trace<'_> {
     }
 }
 
-/// The spans of each pod as a request.
+/// Encodes spans as an OTLP request with one resource per pod.
 fn request(mut spans: Vec<(usize, Span)>) -> Vec<u8> {
     spans.sort_by_key(|(pod, _)| *pod);
     let of_pod = spans.chunk_by(|one, other| one.0 == other.0).map(|spans| {
@@ -188,7 +189,7 @@ fn request(mut spans: Vec<(usize, Span)>) -> Vec<u8> {
 }
 
 impl Part {
-    /// The part of sender `number` of `of`.
+    /// Generates the load for one of `clients` clients.
     pub(crate) fn new(load: Load, (number, of): (usize, usize)) -> Self {
         let (mut random, mut part) = (Random::new(mix(501 + number as u64)), Self::default());
         let (target, mut waiting) = ((load.spans / of) as u64, Vec::new());

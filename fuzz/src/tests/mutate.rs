@@ -27,7 +27,8 @@ const BOUNDS: [u64; 12] = [
 const NUMBERS: [&str; 9] =
     ["-1", "-9223372036854775808", "1e309", "-0.0", "1e-400", "NaN", "9223372036.999", "0x", "00"];
 
-/// Returns the input with this number. The seeds come first; every later input is a seed after one to five mutations.
+/// Returns the input with this number. The seeds come first; every later input is a seed after one to five
+/// mutations.
 pub(super) fn input(seeds: &[Vec<u8>], number: u64) -> Vec<u8> {
     if let Some(seed) = seeds.get(usize::try_from(number).unwrap()) {
         return seed.clone();

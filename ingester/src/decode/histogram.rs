@@ -1,4 +1,4 @@
-//! Native histograms of remote write: one message for versions 1.0 and 2.0.
+//! Decodes native histograms. Remote write 1.0 and 2.0 use the same message.
 
 use tricord_model::protobuf::{Fields, Wire, WireError, unzigzag};
 use tricord_model::{BucketSpan, CounterResetHint, FloatHistogram, is_stale};
@@ -6,30 +6,30 @@ use tricord_model::{BucketSpan, CounterResetHint, FloatHistogram, is_stale};
 use super::Allowance;
 use crate::error::Error;
 
-/// The finest resolution that is stored.
+/// Highest schema (finest resolution) that is stored.
 const MAX_SCHEMA: i32 = 8;
-/// The finest one that senders may have.
+/// Highest schema that clients may send. It is reduced to the highest stored schema.
 const MAX_SENT_SCHEMA: i32 = 52;
 
-/// A decoded histogram with its times.
+/// A decoded native histogram with its timestamps.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Timed {
-    /// The populations, absolute.
+    /// The histogram, with absolute bucket counts instead of deltas.
     pub histogram: FloatHistogram,
     /// Milliseconds since the Unix epoch.
     pub t_ms: i64,
-    /// When counting began, or 0.
+    /// Start timestamp in milliseconds, or 0 if unknown.
     pub start_ms: i64,
-    /// Whether populations were sent as integers, whose sum must then be the count.
+    /// Whether the counts were sent as integers. If so, the bucket counts must add up to the total count.
     integer: bool,
 }
 
-/// Reads a histogram message.
+/// Decodes a `Histogram` message.
 ///
 /// # Errors
-/// [`Error::Invalid`] for what is not such a message, [`Error::TooLarge`] when the allowance is spent.
+/// [`Error::Invalid`] if the message is malformed, [`Error::TooLarge`] if the budget is exhausted.
 pub fn decode(bytes: &[u8], allowance: &mut Allowance) -> Result<Timed, Error> {
-    // Deltas of one byte become floats of eight.
+    // A one-byte delta becomes an eight-byte float.
     allowance.charge(size_of::<FloatHistogram>() + 8 * bytes.len())?;
     let mut timed = Timed::default();
     let mut message = Fields(bytes);
@@ -66,7 +66,7 @@ pub fn decode(bytes: &[u8], allowance: &mut Allowance) -> Result<Timed, Error> {
 }
 
 impl Timed {
-    /// Merges buckets of a resolution that is finer than any that is stored.
+    /// Merges buckets if the schema is higher than [`MAX_STORED_SCHEMA`].
     fn coarsen(&mut self) {
         let histogram = &mut self.histogram;
         if (MAX_SCHEMA + 1..=MAX_SENT_SCHEMA).contains(&histogram.schema) {
@@ -77,10 +77,10 @@ impl Timed {
         }
     }
 
-    /// Checks what Prometheus checks before it stores a histogram. A stale marker has nothing to check.
+    /// Validates the histogram as Prometheus does before storing it. Staleness markers are always valid.
     ///
     /// # Errors
-    /// A reason for people.
+    /// A human-readable rejection reason.
     pub fn check(&self) -> Result<(), String> {
         let histogram = &self.histogram;
         if is_stale(histogram.sum) {
@@ -92,7 +92,7 @@ impl Timed {
         }
         let buckets = histogram.positive_buckets.iter().chain(&histogram.negative_buckets);
         let observed = buckets.sum::<f64>() + histogram.zero_count;
-        // Observations of NaN are in the count and in no bucket.
+        // NaN observations are included in the count but not in any bucket.
         let fits =
             if histogram.sum.is_nan() { observed <= histogram.count } else { observed == histogram.count };
         if fits {
@@ -116,14 +116,15 @@ fn span(bytes: &[u8]) -> Result<BucketSpan, WireError> {
     Ok(span)
 }
 
-/// Makes one bucket of two neighbours so many times. Spans that do not fit the buckets are left for [`Timed::check`].
+/// Merges pairs of adjacent buckets, `halvings` times. If the spans do not match the buckets, changes
+/// nothing, so that [`TimestampedHistogram::validate`] reports the mismatch.
 fn merge(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: u32) {
     if spans.iter().map(|span| u64::from(span.length)).sum::<u64>() != buckets.len() as u64 {
         return;
     }
     let (mut merged, mut populations): (Vec<BucketSpan>, Vec<f64>) = (Vec::new(), Vec::new());
     let mut given = buckets.iter();
-    // The next index of what is given, and of what is merged.
+    // The next bucket index in the input and in the output.
     let (mut index, mut end) = (0i64, 0i64);
     for span in spans.iter() {
         index += i64::from(span.offset);
@@ -145,9 +146,10 @@ fn merge(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: u32) {
     (*spans, *buckets) = (merged, populations);
 }
 
-/// Differences between neighbouring populations, packed or one by one.
+/// Decodes packed or unpacked bucket deltas and appends them to `out` as absolute counts.
 fn deltas(number: u32, field: Wire<'_>, out: &mut Vec<f64>) -> Result<(), WireError> {
-    // Populations of integer histograms fit a float exactly up to 2^53, so the last one can be read back from it.
+    // A float represents integer counts exactly up to 2^53, so the running total can be restored from the
+    // last element.
     let mut population = out.last().map_or(0, |last| *last as i64);
     let mut push = |delta: i64| {
         population = population.wrapping_add(delta);

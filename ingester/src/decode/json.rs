@@ -1,13 +1,14 @@
-//! Reads JSON where it lies: one value after another, nothing built. A reader is small and copied to come back to a place.
+//! A zero-copy pull parser for JSON. It returns one token at a time and builds no tree. The reader is `Copy`,
+//! so a caller can save a position and return to it.
 
 use std::borrow::Cow;
 
 use crate::error::Error;
 
-/// How deep values may lie in one another.
+/// Maximum nesting depth.
 const MAX_DEPTH: u32 = 128;
 
-/// Why a text is not JSON.
+/// A JSON syntax error with its byte offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what} at byte {at}")]
 pub(crate) struct JsonError {
@@ -21,28 +22,28 @@ impl From<JsonError> for Error {
     }
 }
 
-/// A place in a JSON text.
+/// A cursor over a JSON document.
 #[derive(Clone, Copy)]
 pub(crate) struct Json<'a> {
     text: &'a str,
     at: usize,
 }
 
-/// A value; of an object or a list only that it begins.
+/// A scalar value, or the start of an object or array.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Value<'a> {
     Null,
     Bool(bool),
-    /// As it is written.
+    /// The number's source text.
     Number(&'a str),
     Text(Quoted<'a>),
-    /// [`Json::element`] leads through it.
+    /// Start of an array. Iterate with [`JsonReader::next_element`].
     List,
-    /// [`Json::member`] leads through it.
+    /// Start of an object. Iterate with [`JsonReader::next_member`].
     Object,
 }
 
-/// What stands between two quotes.
+/// The contents of a JSON string, with escape sequences not yet decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quoted<'a> {
     raw: &'a str,
@@ -50,12 +51,12 @@ pub(crate) struct Quoted<'a> {
 }
 
 impl<'a> Quoted<'a> {
-    /// The text, where it stands there as it is meant.
+    /// Returns the string if it contains no escape sequences.
     pub(crate) fn plain(self) -> Option<&'a str> {
         (!self.has_escapes).then_some(self.raw)
     }
 
-    /// The text.
+    /// Returns the unescaped string. Allocates only if it contains escape sequences.
     pub(crate) fn text(self) -> Cow<'a, str> {
         self.plain().map_or_else(
             || {
@@ -67,7 +68,8 @@ impl<'a> Quoted<'a> {
         )
     }
 
-    /// Appends the text. What is no escape stays as it is, and half a surrogate pair becomes U+FFFD.
+    /// Appends the unescaped string to `out`. An unknown escape yields the character after the backslash, and
+    /// a lone surrogate becomes U+FFFD.
     pub(crate) fn push_to(self, out: &mut String) {
         let mut rest = self.raw;
         while let Some(at) = memchr::memchr(b'\\', rest.as_bytes()) {
@@ -89,7 +91,7 @@ impl<'a> Quoted<'a> {
     }
 }
 
-/// Appends the character of `\u` and what follows; answers what is behind it.
+/// Decodes the hex digits that follow `\u`, appends the character to `out` and returns the remaining input.
 fn unicode<'a>(text: &'a str, out: &mut String) -> &'a str {
     let four = |text: &str| text.get(..4).and_then(|digits| u32::from_str_radix(digits, 16).ok());
     let Some(unit) = four(text) else {
@@ -109,8 +111,9 @@ fn unicode<'a>(text: &'a str, out: &mut String) -> &'a str {
     rest
 }
 
-/// Rewrites the escape of every unpaired UTF-16 surrogate to that of U+FFFD. JavaScript writes such escapes for a string that
-/// was cut inside a character. They are valid JSON, but `serde_json` rejects them. Byte offsets do not change.
+/// Rewrites the escape of every unpaired UTF-16 surrogate to that of U+FFFD. JavaScript writes such escapes
+/// for a string that was cut inside a character. They are valid JSON, but `serde_json` rejects them. Byte
+/// offsets do not change.
 pub(crate) fn replace_lone_surrogates(mut json: Cow<'_, str>) -> Cow<'_, str> {
     let code_unit = |json: &str, at: usize| {
         let digits = json.get(at..at + 6)?.strip_prefix("\\u")?;
@@ -132,7 +135,7 @@ pub(crate) fn replace_lone_surrogates(mut json: Cow<'_, str>) -> Cow<'_, str> {
 }
 
 impl<'a> Json<'a> {
-    /// Starts at a text's beginning.
+    /// Creates a reader at the start of `text`, after any byte order mark.
     pub(crate) fn new(text: &'a str) -> Self {
         Self { text: text.strip_prefix('\u{feff}').unwrap_or(text), at: 0 }
     }
@@ -141,7 +144,7 @@ impl<'a> Json<'a> {
         Err(JsonError { what, at: self.at })
     }
 
-    /// The next byte that is no space.
+    /// Skips whitespace and returns the next byte without consuming it.
     #[inline]
     fn peek(&mut self) -> Option<u8> {
         let bytes = self.text.as_bytes();
@@ -154,7 +157,7 @@ impl<'a> Json<'a> {
         None
     }
 
-    /// Reads a value, or the beginning of an object or a list.
+    /// Reads a scalar value, or the start of an object or array.
     pub(crate) fn value(&mut self) -> Result<Value<'a>, JsonError> {
         match self.peek() {
             Some(b'"') => self.quoted().map(Value::Text),
@@ -187,7 +190,7 @@ impl<'a> Json<'a> {
         let rest = &self.text[self.at..];
         let is_part = |byte: &u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
         let number = &rest[..rest.bytes().position(|byte| !is_part(&byte)).unwrap_or(rest.len())];
-        // Rust also takes what JSON does not, such as "1." and "01"; neither does harm.
+        // Rust also parses numbers that JSON forbids, such as "1." and "01". Accepting them is harmless.
         if number.len() > 1 && number.parse::<f64>().is_err() || number == "-" {
             return self.wrong("malformed number");
         }
@@ -212,8 +215,8 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// The next name of an object that has begun, or nothing where it ends; `is_first` is true for the first one and is
-    /// changed here. The member's value comes next.
+    /// Reads the next key of the current object, or returns `None` at the end of the object. The caller must
+    /// then read the value. Initialize `is_first` to true; this method clears it.
     pub(crate) fn member(&mut self, is_first: &mut bool) -> Result<Option<Quoted<'a>>, JsonError> {
         if !self.goes_on(b'}', is_first)? {
             return Ok(None);
@@ -229,7 +232,7 @@ impl<'a> Json<'a> {
         Ok(Some(name))
     }
 
-    /// Whether another value of a list that has begun comes next.
+    /// Returns whether the current array has another element, which the caller must then read.
     pub(crate) fn element(&mut self, is_first: &mut bool) -> Result<bool, JsonError> {
         self.goes_on(b']', is_first)
     }
@@ -243,7 +246,7 @@ impl<'a> Json<'a> {
             }
             Some(b',') if !is_first => {
                 self.at += 1;
-                // A comma before the end is no JSON, but there is no doubt about what it means.
+                // JSON does not allow a trailing comma.
                 match self.peek() {
                     Some(byte) if byte == end => self.wrong("a comma before the end"),
                     _ => Ok(true),
@@ -255,7 +258,7 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// Passes over a value; answers its text.
+    /// Skips a value and returns its source text.
     pub(crate) fn skip(&mut self) -> Result<&'a str, JsonError> {
         self.peek();
         let start = self.at;
@@ -282,13 +285,13 @@ impl<'a> Json<'a> {
         Ok(())
     }
 
-    /// Refuses what stands behind the last value.
+    /// Fails if anything other than whitespace remains.
     pub(crate) fn end(&mut self) -> Result<(), JsonError> {
         if self.peek().is_some() { self.wrong("something stands behind the end") } else { Ok(()) }
     }
 }
 
-/// Appends a text in quotes.
+/// Appends `text` to `out` as a JSON string.
 pub(crate) fn quote(text: &str, out: &mut String) {
     out.push('"');
     let mut rest = text;
@@ -376,7 +379,7 @@ mod tests {
             prop_assert_eq!(build(&mut json), Ok(value));
             prop_assert_eq!(json.end(), Ok(()));
             prop_assert_eq!(Json::new(&text).skip(), Ok(&*text));
-            // A cut is never read as the whole of what it was, unless it is a number.
+            // A truncated document never parses, unless it is a number.
             let end = cut.index(text.len());
             if text.is_char_boundary(end) && !text.starts_with(|c: char| c == '-' || c.is_ascii_digit()) {
                 prop_assert!(Json::new(&text[..end]).skip().is_err());

@@ -1,11 +1,11 @@
-//! Label sets as senders write them: unsorted, perhaps broken.
+//! Sorts and validates the label sets that clients send.
 
 use tricord_model::{Labels, METRIC_NAME};
 
-/// Sorts and checks the labels of a series; those without a value are taken out.
+/// Sorts and validates the labels of a series, and removes labels with empty values.
 ///
 /// # Errors
-/// A reason for people when a name is empty or given twice, or the metric name is missing.
+/// A human-readable reason if a label name is empty or duplicated, or if the metric name is missing.
 pub fn sort_series(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
     sort(pairs)?;
     if pairs.iter().any(|(name, _)| *name == METRIC_NAME) {
@@ -14,12 +14,12 @@ pub fn sort_series(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
     Err(format!("series {} has no metric name ({METRIC_NAME})", shown(pairs)))
 }
 
-/// Sorts and checks labels that need no metric name, such as an exemplar's.
+/// Like [`normalize_series_labels`], for labels that need no metric name, such as exemplar labels.
 ///
 /// # Errors
-/// A reason for people when a name is empty or given twice.
+/// A human-readable reason if a label name is empty or duplicated.
 pub fn sort(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
-    // Most senders sort, and then no name is there twice either.
+    // Most clients send sorted labels. A strict order also rules out duplicates.
     let ascends = pairs.is_sorted_by(|a, b| precedes(a.0, b.0));
     if !ascends {
         pairs.sort_unstable();
@@ -41,7 +41,7 @@ pub fn sort(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a text comes before another one: their first bytes mostly tell.
+/// Returns `a < b`, with a fast path for strings that differ in their first byte.
 #[inline]
 fn precedes(a: &str, b: &str) -> bool {
     match (a.as_bytes().first(), b.as_bytes().first()) {
@@ -50,19 +50,19 @@ fn precedes(a: &str, b: &str) -> bool {
     }
 }
 
-/// [`sort_series`], as a label set.
+/// Normalizes the labels of a series and returns them as a label set.
 ///
 /// # Errors
-/// As [`sort_series`].
+/// Same as [`normalize_series_labels`].
 pub fn series_labels(pairs: &mut Vec<(&str, &str)>) -> Result<Labels, String> {
     sort_series(pairs)?;
     finish(pairs)
 }
 
-/// [`sort`], as a label set.
+/// Normalizes labels that need no metric name and returns them as a label set.
 ///
 /// # Errors
-/// As [`sort`].
+/// Same as [`normalize_labels`].
 pub fn plain_labels(pairs: &mut Vec<(&str, &str)>) -> Result<Labels, String> {
     sort(pairs)?;
     finish(pairs)
@@ -72,12 +72,12 @@ fn finish(pairs: &[(&str, &str)]) -> Result<Labels, String> {
     Labels::from_ascending(pairs).ok_or_else(|| "labels are not sorted".to_owned())
 }
 
-/// Sorted labels, for messages.
+/// Returns the pairs as a label set for use in messages.
 pub(crate) fn shown(pairs: &[(&str, &str)]) -> Labels {
     Labels::from_pairs(pairs.iter().copied())
 }
 
-/// The first characters of a text that may be long.
+/// Returns the first 80 characters of `text`, for quoting client input in messages.
 pub(crate) fn short(text: &str) -> &str {
     match text.char_indices().nth(80) {
         Some((end, _)) => &text[..end],

@@ -1,8 +1,8 @@
-//! Log records of all protocols: what their decoders share. They put each record together out of parts of the body and hand
-//! it to a [`Records`]; nothing of a request is kept.
+//! Code shared by the decoders of all log protocols. A decoder assembles each record from slices of the
+//! request body and passes it to a [`RecordSink`], without retaining it.
 //!
-//! A stream's labels and a record's metadata have the names that LogQL can ask for. Every stream has a `service_name`, every
-//! record a `detected_level`, by the rules that Grafana's views of logs expect.
+//! Label and metadata names are valid LogQL identifiers. Every stream gets a `service_name` label and every
+//! record a `detected_level` field, following the conventions that Grafana's log views expect.
 
 pub mod bulk;
 pub(crate) mod document;
@@ -22,12 +22,12 @@ use crate::error::Error;
 
 pub(crate) use fields::{Fields, Text};
 
-/// Seconds east of UTC for `+01:00` and the like.
+/// Parses a UTC offset such as `+01:00` into seconds east of UTC.
 pub(crate) fn offset_seconds(zone: &str) -> Option<i64> {
     time::offset_seconds(zone)
 }
 
-/// Labels that name a service where `service_name` is missing; the first one counts before the others.
+/// Labels from which a missing `service_name` is derived, in order of precedence.
 const SERVICE_NAMES: [&str; 15] = [
     "service",
     "app",
@@ -42,40 +42,40 @@ const SERVICE_NAMES: [&str; 15] = [
     "workload",
     "job",
     "k8s_job_name",
-    // What shippers for Elasticsearch call them.
+    // Names used by Elasticsearch shippers.
     "kubernetes_labels_app",
     "kubernetes_container_name",
 ];
 pub(crate) const SERVICE_NAME: &str = "service_name";
-/// The `service_name` of a stream where no label names a service.
+/// The `service_name` of a stream that has none of the fallback labels.
 pub(crate) const UNKNOWN_SERVICE: &str = "unknown_service";
 pub(crate) const LEVEL: &str = tricord_model::logs::DETECTED_LEVEL;
-/// What a record takes in a batch beside its texts.
+/// Size of a record in a batch, excluding its line and fields.
 const RECORD_BYTES: usize = 32;
-/// Labels and metadata may be the same for thousands of records: then they are compared and hashed for each, but stored
-/// once. That costs less than a text, and is counted as such.
+/// Labels and metadata are charged at their size divided by this value. Thousands of records may share them,
+/// in which case they are compared and hashed for each record but stored only once.
 const PAIRS_SHARE: usize = 8;
 /// Bytes of records after which the estimated charge is compared with the memory that the sink really uses.
 const SINK_CHECK_INTERVAL_BYTES: usize = 4 << 20;
 /// Suffix, followed by a number, that distinguishes the values of fields with the same name.
 const DUPLICATE_SUFFIX: &str = "_dup";
 
-/// Pairs of a name and a value.
+/// Name and value pairs of labels or metadata.
 pub(crate) type Pairs<'a> = Vec<(&'a str, &'a str)>;
 
-/// An empty list where another one was, of which only the memory stays.
+/// Clears `pairs` and returns its allocation for reuse with a different lifetime.
 pub(crate) fn recycled<'b>(mut pairs: Pairs<'_>) -> Pairs<'b> {
     pairs.clear();
     pairs.into_iter().map(|_| ("", "")).collect()
 }
 
-/// Sorts pairs by name and keeps the last one of each.
+/// Sorts pairs by name and keeps the last pair of each name.
 pub(crate) fn tidy(pairs: &mut Pairs<'_>) {
     sort_and_dedup(pairs, |_| {});
 }
 
-/// Sorts pairs by name and keeps the last pair of each name. Passes overwritten pairs with a different value to
-/// `on_displaced`, in order.
+/// Sorts pairs by name and keeps the last pair of each name. Passes overwritten pairs with a different value
+/// to `on_displaced`, in order.
 fn sort_and_dedup<'a>(pairs: &mut Pairs<'a>, mut on_displaced: impl FnMut((&'a str, &'a str))) {
     if pairs.is_sorted_by(|a, b| a.0 < b.0) {
         return;
@@ -91,8 +91,8 @@ fn sort_and_dedup<'a>(pairs: &mut Pairs<'a>, mut on_displaced: impl FnMut((&'a s
     });
 }
 
-/// Sorts fields by name and makes the names unique without losing a value. The last value keeps the name; earlier
-/// values become `name_dup1`, `name_dup2` and so on. `duplicate_names` stores the new names.
+/// Sorts fields by name and makes the names unique without losing a value. The last value keeps the name;
+/// earlier values become `name_dup1`, `name_dup2` and so on. `duplicate_names` stores the new names.
 fn sort_fields<'a>(pairs: &mut Pairs<'a>, duplicate_names: &'a mut Vec<String>) {
     let mut displaced: Pairs<'a> = Vec::new();
     sort_and_dedup(pairs, |pair| displaced.push(pair));
@@ -123,14 +123,15 @@ fn pair_bytes(pairs: &[(&str, &str)]) -> usize {
     pairs.iter().map(|(name, value)| name.len() + value.len()).sum()
 }
 
-/// Whether LogQL can ask for a label of this name.
+/// Returns whether `name` is a valid label name in LogQL.
 pub(crate) fn is_name(name: &str) -> bool {
     !name.starts_with(|c: char| c.is_ascii_digit())
         && !name.is_empty()
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-/// Gives a stream the `service_name` that another label tells, unless it has one.
+/// Inserts a `service_name` derived from [`SERVICE_NAME_FALLBACKS`] if it is missing. `labels` must be
+/// sorted.
 pub(crate) fn name_service(labels: &mut Pairs<'_>) {
     let find = |name: &str| labels.binary_search_by(|(known, _)| (*known).cmp(name));
     if let Err(at) = find(SERVICE_NAME) {
@@ -140,7 +141,7 @@ pub(crate) fn name_service(labels: &mut Pairs<'_>) {
     }
 }
 
-/// A stream that records belong to.
+/// The validated labels of a log stream, and the log level that they specify, if any.
 #[derive(Clone, Debug)]
 pub(crate) struct Stream<'a> {
     labels: Pairs<'a>,
@@ -148,10 +149,10 @@ pub(crate) struct Stream<'a> {
 }
 
 impl<'a> Stream<'a> {
-    /// The stream with these labels; those without a value are none.
+    /// Creates a stream. Drops labels with empty values and adds `service_name` if it is missing.
     ///
     /// # Errors
-    /// A reason for people where a name is malformed or given twice.
+    /// A human-readable reason if a label name is invalid or duplicated.
     pub(crate) fn new(mut labels: Pairs<'a>) -> Result<Self, String> {
         labels.sort_unstable();
         if let Some((name, _)) = labels.iter().find(|(name, _)| !is_name(name)) {
@@ -167,13 +168,14 @@ impl<'a> Stream<'a> {
     }
 }
 
-/// Takes log records one by one, as a decoder reads them.
+/// Receives log records one at a time from a decoder.
 pub trait Records {
-    /// Takes a record of the stream with these labels, which are sorted by name and have no empty value. Answers whether it
-    /// was not refused.
+    /// Adds a record and returns whether it was accepted. The `stream` labels are sorted by name and have no
+    /// empty values.
     fn record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool;
 
-    /// Like [`Records::record`], for a record whose line is a JSON document that holds the record's fields.
+    /// Like [`RecordSink::push_record`], for a record whose line is a JSON document that holds the record's
+    /// fields.
     fn record_document(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
         self.record(stream, row)
     }
@@ -184,31 +186,32 @@ pub trait Records {
     }
 }
 
-/// Takes the records of a request from a decoder: finishes their metadata, pays for them and counts what is refused.
+/// Sits between a decoder and a [`RecordSink`]. Completes each record's metadata, charges it to the decode
+/// budget and counts rejected records.
 pub struct Recorder<'s> {
     sink: &'s mut dyn Records,
     allowance: &'s mut Allowance,
-    /// What was refused so far.
+    /// The records rejected so far.
     pub rejected: Rejected,
-    /// When the request came, for records without a time.
+    /// Arrival time of the request, used for records without a timestamp.
     pub now_ns: i64,
-    /// Memory for the next record's metadata.
+    /// Allocation that is reused for each record's metadata.
     pairs: Pairs<'static>,
     /// Bytes of records since the last call of [`Records::buffered_bytes`].
     unchecked_bytes: usize,
 }
 
 impl<'s> Recorder<'s> {
-    /// A recorder before a sink.
+    /// Creates a collector that passes records to `sink`.
     pub fn new(sink: &'s mut dyn Records, allowance: &'s mut Allowance, now_ns: i64) -> Self {
         Self { sink, allowance, rejected: Rejected::default(), now_ns, pairs: Vec::new(), unchecked_bytes: 0 }
     }
 
-    /// Passes a record to the sink and returns whether it was accepted. `shared` is metadata that other records have too.
-    /// If `own` has a field of the same name, the value in `own` keeps the name.
+    /// Passes a record to the sink and returns whether it was accepted. `shared` is metadata that other
+    /// records have too. If `fields` has a field of the same name, the value in `fields` keeps the name.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] when the allowance is spent.
+    /// [`Error::TooLarge`] if the budget is exhausted.
     pub(crate) fn record<'r>(
         &mut self,
         stream: &Stream<'r>,
@@ -237,7 +240,8 @@ impl<'s> Recorder<'s> {
         Ok(is_taken)
     }
 
-    /// Like [`Recorder::record`], for a JSON document that is stored as the line instead of as metadata.
+    /// Like [`RecordCollector::push_record`], for a JSON document that is stored as the line instead of as
+    /// metadata.
     fn record_document(&mut self, stream: &Stream<'_>, time_ns: i64, line: &str) -> Result<bool, Error> {
         let metadata = [(LEVEL, stream.level.unwrap_or_else(|| level::of(&[], line)))];
         let row = LogRow { time_ns, line, metadata: &metadata };
@@ -245,14 +249,15 @@ impl<'s> Recorder<'s> {
         Ok(self.sink.record_document(&stream.labels, &row))
     }
 
-    /// Charges for the text that `fields` generated, even if it is never stored. Returns false if they are oversized.
+    /// Charges for the text that `fields` generated, even if it is never stored. Returns false if they are
+    /// oversized.
     fn charge_fields(&mut self, fields: &Fields<'_>) -> Result<bool, Error> {
         self.allowance.charge(fields.generated_bytes() / PAIRS_SHARE)?;
         Ok(!fields.is_oversized())
     }
 
-    /// Charges for a record before the sink copies it. The estimate assumes that records share most labels and
-    /// metadata, so it is periodically raised to the memory that the sink really uses.
+    /// Charges for a record before the sink copies it. The estimate assumes that records share most labels
+    /// and metadata, so it is periodically raised to the memory that the sink really uses.
     fn charge_record(&mut self, stream: &Stream<'_>, row: &LogRow<'_>) -> Result<(), Error> {
         let field_bytes = pair_bytes(&stream.labels) + pair_bytes(row.metadata);
         self.unchecked_bytes += row.line.len() + field_bytes;
@@ -264,7 +269,7 @@ impl<'s> Recorder<'s> {
         self.allowance.charge(row.line.len() + field_bytes / PAIRS_SHARE + RECORD_BYTES)
     }
 
-    /// Counts records that are refused for good.
+    /// Counts `records` permanently rejected records.
     pub(crate) fn refuse(&mut self, records: u64, reason: impl Into<String>) {
         self.rejected.records += records;
         self.rejected.reason(reason);

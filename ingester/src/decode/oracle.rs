@@ -1,4 +1,4 @@
-//! Remote write as prost reads it, against the walkers, over random requests.
+//! Differential tests that compare the hand-written remote write decoders with prost on random requests.
 
 use proptest::prelude::*;
 use prost::Message;
@@ -7,7 +7,8 @@ use tricord_model::{Labels, Sample, Value};
 use super::Decoded;
 use super::tests::{integer_histogram, pb, v1, v1_of_bytes, v2};
 
-/// A name, or a value where it may be empty, of ASCII or not, and of any length that matters.
+/// Generates a label name or value: empty, ASCII, Unicode, invalid UTF-8, or near the 128-byte limit of a
+/// one-byte length.
 fn any_text() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         8 => "[a-z_]{0,8}".prop_map(String::into_bytes),
@@ -34,10 +35,11 @@ pub(crate) fn any_series() -> impl Strategy<Value = pb::TimeSeries> {
     })
 }
 
-/// Labels, and for each sample its time, its start and the bits of its value unless it is a histogram.
+/// The labels of a series and, for each sample, its timestamp, start timestamp and value bits (`None` for a
+/// histogram).
 type Read = (Labels, Vec<(i64, i64, Option<u64>)>);
 
-/// What a series of a message should become, by the rules as they are said: `None` where it is refused.
+/// Reference implementation of the validation rules. Returns `None` if the series must be dropped.
 fn expected(series: &pb::TimeSeries) -> Option<Read> {
     let text = |bytes: &Vec<u8>| String::from_utf8(bytes.clone()).ok();
     let mut pairs: Vec<(String, String)> = Vec::new();
@@ -68,7 +70,7 @@ fn got(decoded: &Decoded) -> Vec<Read> {
 }
 
 proptest! {
-    /// The walker reads what prost reads; each series is taken or refused by itself.
+    /// The decoder agrees with prost, and accepts or rejects each series independently.
     #[test]
     fn any_request_is_read_as_prost_reads_it(timeseries in prop::collection::vec(any_series(), 0..5)) {
         let bytes = pb::WriteRequest { timeseries, metadata: vec![] }.encode_to_vec();
@@ -80,7 +82,7 @@ proptest! {
         prop_assert_eq!(decoded.batch.samples() + decoded.rejected.samples as usize, sent);
     }
 
-    /// Bytes that prost takes are taken, bytes that it refuses for their framing are refused.
+    /// If both decoders accept a request with a corrupt byte, they return the same series.
     #[test]
     fn damaged_requests_are_judged_as_prost_judges_them(
         timeseries in prop::collection::vec(any_series(), 1..3),
@@ -92,7 +94,8 @@ proptest! {
         let at = at.index(bytes.len());
         bytes[at] = byte;
         let (Ok(read), Ok(decoded)) = (pb::WriteRequest::decode(&*bytes), v1_of_bytes(&bytes, 1 << 20)) else {
-            // Groups and fields that are not of the message are treated differently: then there is nothing to compare.
+            // The decoders treat groups and unknown fields differently, so there is nothing to compare if
+            // either fails.
             return Ok(());
         };
         let known = read.timeseries.iter().all(|series| series.histograms.is_empty());
@@ -102,7 +105,7 @@ proptest! {
         }
     }
 
-    /// Symbols name the same labels as texts do.
+    /// Symbol references in 2.0 resolve to the same labels as inline strings in 1.0.
     #[test]
     fn both_versions_read_the_same_series(timeseries in prop::collection::vec(any_series(), 0..4)) {
         let (of_one, of_two) = in_both_versions(timeseries);
@@ -112,7 +115,8 @@ proptest! {
     }
 }
 
-/// The same series of floats as a request of either version; labels that are no text are left out.
+/// Builds equivalent 1.0 and 2.0 requests from the float samples of `timeseries`. Omits labels that are not
+/// valid UTF-8.
 pub(crate) fn in_both_versions(timeseries: Vec<pb::TimeSeries>) -> (pb::WriteRequest, pb::Request) {
     let mut symbols = vec![String::new()];
     let (mut of_one, mut of_two) = (Vec::new(), Vec::new());

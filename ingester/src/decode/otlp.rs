@@ -1,4 +1,5 @@
-//! OTLP requests: JSON becomes protobuf first, protobuf is checked without building it, then each signal is read.
+//! Decodes OTLP requests. JSON is first converted to protobuf. The protobuf is validated in place, without
+//! building any structs, and then read by the decoder for its signal.
 
 pub(crate) mod build;
 mod check;
@@ -13,7 +14,7 @@ pub(crate) use repair::json_with_valid_text;
 pub use repair::with_valid_text;
 pub use traces::decode as decode_traces;
 
-/// What an OTLP request is about.
+/// The signal that an OTLP request carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Signal {
     /// `ExportMetricsServiceRequest`.
@@ -25,7 +26,7 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// The word for it in paths and metrics.
+    /// Returns the signal's name as used in URL paths and metric labels.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

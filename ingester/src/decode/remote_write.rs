@@ -1,4 +1,4 @@
-//! Remote write 1.0: `prometheus.WriteRequest`, walked in place.
+//! Decodes remote write 1.0 (`prometheus.WriteRequest`) in place.
 
 use std::sync::Arc;
 
@@ -13,11 +13,11 @@ use super::labels::{plain_labels, shown, sort_series};
 use super::{Allowance, Sink, histogram};
 use crate::error::Error;
 
-/// Decodes a request into a sink. Series that are broken by themselves are counted as rejected; the others are kept.
+/// Decodes a request into `sink`. Invalid series are counted as rejected; the others are kept.
 ///
 /// # Errors
-/// [`Error::Invalid`] when the bytes are not such a request, [`Error::TooLarge`] when the allowance is spent. The sink
-/// has a part of the request then.
+/// [`Error::Invalid`] if the request is malformed, [`Error::TooLarge`] if the budget is exhausted. In both
+/// cases, `sink` may already have received part of the request.
 pub fn decode(bytes: &[u8], allowance: &mut Allowance, sink: &mut impl Sink) -> Result<(), Error> {
     let mut message = Fields(bytes);
     let (mut pairs, mut parts) = (Vec::new(), Parts::default());
@@ -28,7 +28,7 @@ pub fn decode(bytes: &[u8], allowance: &mut Allowance, sink: &mut impl Sink) -> 
                 let leading = leading_labels(bytes);
                 pairs.clear();
                 series(bytes, leading.len(), &mut pairs, &mut parts, allowance)?;
-                // Whoever has all labels at the start may have been here before.
+                // The label cache applies only if all labels are at the start of the message.
                 let whole = pairs.is_empty() && !parts.broken_label;
                 if whole && parts.is_clean() && sink.recall(leading, &parts.data()) {
                     continue;
@@ -50,7 +50,7 @@ pub fn decode(bytes: &[u8], allowance: &mut Allowance, sink: &mut impl Sink) -> 
     Ok(())
 }
 
-/// What a `TimeSeries` message holds beside its labels. One is used for all series of a request.
+/// The contents of a `TimeSeries` message other than its labels. Reused for all series of a request.
 #[derive(Default)]
 pub(super) struct Parts {
     pub(super) samples: Vec<Sample>,
@@ -58,9 +58,10 @@ pub(super) struct Parts {
     pub(super) rejected_samples: u64,
     pub(super) rejected_exemplars: u64,
     pub(super) reasons: Vec<String>,
-    /// Labels that are not text; they take the series with them.
+    /// Whether a label is not valid UTF-8, which rejects the entire series.
     pub(super) broken_label: bool,
-    /// Whether a series without samples is refused, as version 2.0 has it. It stays over [`Parts::clear`].
+    /// Whether a series without samples is rejected, as remote write 2.0 requires. [`SeriesBuffers::clear`]
+    /// does not reset it.
     pub(super) needs_samples: bool,
 }
 
@@ -91,7 +92,7 @@ impl Parts {
         Ok(())
     }
 
-    /// Whether there is something to take, and nothing to refuse.
+    /// Returns whether the series has data and none of it was rejected.
     pub(super) fn is_clean(&self) -> bool {
         let is_empty = self.samples.is_empty() && self.exemplars.is_empty();
         !is_empty && self.rejected_samples == 0 && self.rejected_exemplars == 0 && self.reasons.is_empty()
@@ -101,8 +102,8 @@ impl Parts {
         SeriesData { samples: &self.samples, exemplars: &self.exemplars, delta: false }
     }
 
-    /// Hands the series to the sink, or counts what it held as rejected. `sent` is what the sender wrote of its labels, if
-    /// that is the whole of them and nothing else.
+    /// Passes the series to the sink, or counts its contents as rejected. `wire_labels` is set only if it
+    /// encodes exactly the labels of the series.
     pub(super) fn finish(
         &mut self,
         labels: Result<&[(&str, &str)], String>,
@@ -144,7 +145,7 @@ fn sorted(pairs: &mut Vec<(&str, &str)>, broken: bool) -> Result<(), String> {
     sort_series(pairs)
 }
 
-/// Reads a series from behind its leading labels on.
+/// Decodes the fields that follow the leading labels of a series.
 #[inline]
 fn series<'a>(
     bytes: &'a [u8],
@@ -193,7 +194,8 @@ fn any_fields<'a>(
     Ok(())
 }
 
-/// The sample of a series that has nothing else behind its labels, as most senders write it: a value, then a time.
+/// Fast path for the most common encoding: the labels are followed by exactly one sample, with its value
+/// before its timestamp.
 #[inline]
 fn only_sample(bytes: &[u8]) -> Option<Sample> {
     let [0x12, len @ 0..0x80, 0x09, rest @ ..] = bytes else { return None };
@@ -206,7 +208,7 @@ fn only_sample(bytes: &[u8]) -> Option<Sample> {
     rest.is_empty().then(|| Sample::float(t_ms as i64, f64::from_le_bytes(*value)))
 }
 
-/// Reads the leading labels of a series, in front of those that are read already.
+/// Decodes the leading labels of a series and inserts them before the labels already in `pairs`.
 fn labels<'a>(
     leading: &'a [u8],
     pairs: &mut Vec<(&'a str, &'a str)>,
@@ -254,7 +256,7 @@ fn label(bytes: &[u8]) -> Result<(&str, &str), WireError> {
     Ok((name, value))
 }
 
-/// A float sample of either version; only 2.0 sends field 3.
+/// Decodes a float sample of remote write 1.0 or 2.0. Only 2.0 has field 3, the start timestamp.
 pub(super) fn sample(bytes: &[u8]) -> Result<Sample, WireError> {
     let (mut value, mut t_ms, mut start_ms) = (0.0, 0, 0);
     let mut message = Fields(bytes);
@@ -269,7 +271,7 @@ pub(super) fn sample(bytes: &[u8]) -> Result<Sample, WireError> {
     Ok(Sample { t_ms, start_ms, value: Value::Float(value) })
 }
 
-/// An exemplar, or why its labels are refused.
+/// Decodes an exemplar. The inner error is the reason why its labels are invalid.
 fn exemplar(bytes: &[u8], allowance: &mut Allowance) -> Result<Result<Exemplar, String>, Error> {
     let (mut pairs, mut value, mut t_ms, mut broken) = (Vec::new(), 0.0, 0, false);
     allowance.charge(size_of::<Exemplar>() + 64 + bytes.len())?;
@@ -299,7 +301,7 @@ fn exemplar(bytes: &[u8], allowance: &mut Allowance) -> Result<Result<Exemplar, 
 
 fn metadata(bytes: &[u8]) -> Result<(String, MetricMetadata), WireError> {
     let (mut family, mut metadata) = (String::new(), MetricMetadata::default());
-    // Help texts are for people: a broken one is mended, not refused.
+    // Metadata is only displayed, so invalid UTF-8 is replaced instead of rejected.
     let text = |number, field: Wire<'_>| Ok(String::from_utf8_lossy(field.try_bytes(number)?).into_owned());
     let mut message = Fields(bytes);
     while let Some((number, field)) = message.try_next()? {

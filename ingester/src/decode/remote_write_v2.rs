@@ -1,4 +1,5 @@
-//! Remote write 2.0: `io.prometheus.write.v2.Request`, whose strings lie in one table, walked in place.
+//! Decodes remote write 2.0 (`io.prometheus.write.v2.Request`) in place. All strings are references into one
+//! symbol table.
 
 use foldhash::HashSet;
 use tricord_model::protobuf::{Fields, Wire, WireError};
@@ -10,10 +11,12 @@ use super::sent::{means, push_label};
 use super::{Allowance, Sink};
 use crate::error::Error;
 
-/// Labels of more bytes are not remembered: a few bytes of references may name any number of long texts.
+/// Larger label sets are not cached. The limit is needed because a few bytes of references can expand to many
+/// long strings.
 const MAX_REMEMBERED: usize = 16 << 10;
 
-/// The request's strings; `None` where one is not UTF-8, which only matters to those who refer to it.
+/// The symbol table of a request. A symbol that is not valid UTF-8 is `None`, and affects only the series
+/// that reference it.
 struct Symbols<'a>(Vec<Option<&'a str>>);
 
 impl<'a> Symbols<'a> {
@@ -25,8 +28,9 @@ impl<'a> Symbols<'a> {
         }
     }
 
-    /// Appends the labels that packed references name in the form in which they are remembered; answers the metric's name.
-    /// Nothing where they are not labels in that form.
+    /// Resolves packed label references, appends them to `wire_labels` in the label cache's encoding and
+    /// returns the metric name. Returns `None` if a reference is invalid or the labels are too long for that
+    /// encoding.
     #[inline]
     fn push_labels(&self, packed: &[u8], sent: &mut Vec<u8>) -> Option<&'a str> {
         let mut references = Fields(packed);
@@ -45,7 +49,7 @@ impl<'a> Symbols<'a> {
         Some(metric)
     }
 
-    /// Reads the pairs that a list of references names, in the sender's order.
+    /// Resolves label references into `pairs`, in input order.
     fn pairs(&self, references: &[u32], pairs: &mut Vec<(&'a str, &'a str)>) -> Result<(), String> {
         pairs.clear();
         if !references.len().is_multiple_of(2) {
@@ -61,11 +65,11 @@ impl<'a> Symbols<'a> {
     }
 }
 
-/// Decodes a request into a sink. Series that are broken by themselves are counted as rejected; the others are kept.
+/// Decodes a request into `sink`. Invalid series are counted as rejected; the others are kept.
 ///
 /// # Errors
-/// [`Error::Invalid`] when the bytes are not such a request, [`Error::TooLarge`] when the allowance is spent. The sink
-/// has a part of the request then.
+/// [`Error::Invalid`] if the request is malformed, [`Error::TooLarge`] if the budget is exhausted. In both
+/// cases, `sink` may already have received part of the request.
 pub fn decode(bytes: &[u8], allowance: &mut Allowance, sink: &mut impl Sink) -> Result<(), Error> {
     let symbols = symbols(bytes, allowance)?;
     let mut series = Series {
@@ -97,12 +101,12 @@ fn symbols<'a>(bytes: &'a [u8], allowance: &mut Allowance) -> Result<Symbols<'a>
     Ok(Symbols(symbols))
 }
 
-/// A series being read; its lists are used again for the next one.
+/// Decodes one series at a time, reusing its buffers.
 struct Series<'a> {
     symbols: &'a Symbols<'a>,
     references: Vec<u32>,
     pairs: Vec<(&'a str, &'a str)>,
-    /// The labels in the form in which they are remembered.
+    /// The labels in the label cache's encoding.
     sent: Vec<u8>,
     parts: Parts,
 }
@@ -123,7 +127,8 @@ impl Series<'_> {
         let mut message = Fields(bytes);
         while let Some((number, field)) = message.try_next()? {
             match (number, field) {
-                // All of them at once, as senders write them; they are read when it is known who needs them.
+                // Clients usually send all references in one packed field. Defer decoding it, because a cache
+                // hit does not need the list.
                 (1, Wire::Bytes(all)) if packed.is_none() && references.is_empty() => packed = Some(all),
                 (1, field) => {
                     if let Some(first) = packed.take() {
@@ -148,7 +153,7 @@ impl Series<'_> {
                 _ => {}
             }
         }
-        // Older senders give one start for the whole series.
+        // Older clients send one start timestamp for the entire series.
         for sample in parts.samples.iter_mut().filter(|sample| sample.start_ms == 0) {
             sample.start_ms = created_ms;
         }
@@ -228,7 +233,7 @@ fn exemplar(
     Ok(labels.map(|labels| Exemplar { labels, t_ms, value }).map_err(|error| format!("exemplar: {error}")))
 }
 
-/// The metadata that every series carries.
+/// The metadata of a series, with its help text and unit as symbol references.
 #[derive(Default, Clone, Copy)]
 struct Metadata {
     kind: MetricKind,
@@ -251,7 +256,7 @@ impl Metadata {
         Ok(metadata)
     }
 
-    /// Keeps it once for each family of the request.
+    /// Passes the metadata to the sink, once per metric family and request.
     fn keep(
         self,
         name: &str,
@@ -267,7 +272,7 @@ impl Metadata {
         }
         let family = family(name, self.kind);
         if !families.contains(family) {
-            // Any number of families may refer to one long text.
+            // Many families can reference the same long string, so charge for each copy.
             allowance.charge(2 * family.len() + unit.len() + help.len() + 256)?;
             families.insert(family.to_owned());
             let metadata = MetricMetadata { kind: self.kind, unit: unit.to_owned(), help: help.to_owned() };
@@ -277,7 +282,7 @@ impl Metadata {
     }
 }
 
-/// The family of a series: classic histograms and summaries put a suffix behind its name.
+/// Returns the metric family of a series, by removing the suffix of a classic histogram or summary.
 fn family(name: &str, kind: MetricKind) -> &str {
     let suffixes: &[&str] = match kind {
         MetricKind::Histogram | MetricKind::GaugeHistogram => &["_bucket", "_sum", "_count"],

@@ -1,19 +1,19 @@
-//! Labels as senders of remote write 1.0 have them: short protobuf fields of a name and a value. In that form labels are
-//! remembered, whatever protocol they came by, and are sent on to data nodes.
+//! Encodes wire labels: the remote write 1.0 label encoding, restricted to one-byte lengths. Labels from
+//! every protocol are cached and forwarded to data nodes in this encoding.
 
 use tricord_model::read_sent_labels;
 
-/// Bytes of a label beside its texts, without its own tag and length.
+/// Size of the tags and lengths of a label's name and value. Excludes the label's own tag and length.
 const INNER_BYTES: usize = 4;
-/// Labels of so many bytes are not written in that form.
+/// A label must be smaller than this, so that its length fits in one varint byte.
 const TOO_LONG: usize = 0x80;
 
-/// Appends a label, unless it is too long.
+/// Appends a label. Returns false and appends nothing if the label is too long.
 pub(crate) fn push_label(name: &str, value: &str, labels: &mut Vec<u8>) -> bool {
     push_bytes(name.as_bytes(), value.as_bytes(), labels)
 }
 
-/// As [`push_label`], of bytes that may not be text: what is none is never found among what is remembered.
+/// Like [`push_label`], for unvalidated bytes. Invalid UTF-8 is never cached, so it only causes a cache miss.
 #[inline]
 pub(crate) fn push_bytes(name: &[u8], value: &[u8], labels: &mut Vec<u8>) -> bool {
     let inner = name.len() + value.len() + INNER_BYTES;
@@ -27,8 +27,8 @@ pub(crate) fn push_bytes(name: &[u8], value: &[u8], labels: &mut Vec<u8>) -> boo
     true
 }
 
-/// As [`push_bytes`], of a name and a value that already have the tags and lengths that they get here: `0x0a`, a length,
-/// the name, `0x12`, then a length and the value.
+/// Like [`push_label_bytes`], for a name and value that already include their tags and lengths. Concatenated,
+/// they must be `0x0a`, the name's length, the name, `0x12`, the value's length and the value.
 #[inline]
 pub(crate) fn push_tagged(name: &[u8], value: &[u8], labels: &mut Vec<u8>) -> bool {
     let inner = name.len() + value.len();
@@ -41,13 +41,14 @@ pub(crate) fn push_tagged(name: &[u8], value: &[u8], labels: &mut Vec<u8>) -> bo
     true
 }
 
-/// Whether labels in that form are just these, which are sorted by name. Those without a value are none.
+/// Returns whether `encoded` decodes to exactly `labels`, which must be sorted by name. Encoded labels with
+/// empty values are ignored.
 pub(crate) fn means(sent: &[u8], labels: &[(&str, &str)]) -> bool {
     let mut pairs = Vec::with_capacity(labels.len());
     if read_sent_labels(sent, &mut pairs) != sent.len() {
         return false;
     }
-    // A name that comes again would be refused in this form, whatever its value is.
+    // A duplicate name makes the encoded labels invalid, even if its value is empty.
     pairs.sort_unstable();
     let is_twice = pairs.windows(2).any(|two| two[0].0 == two[1].0);
     pairs.retain(|(_, value)| !value.is_empty());

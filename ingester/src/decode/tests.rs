@@ -1,4 +1,4 @@
-//! Remote write: requests are built by prost from messages written down here, and read by the walkers.
+//! Tests of the remote write decoders, with requests that prost encodes from the messages defined here.
 
 use proptest::prelude::*;
 use prost::Message;
@@ -7,7 +7,7 @@ use tricord_model::{BucketSpan, CounterResetHint, Labels, MetricKind, STALE_NAN,
 
 use super::*;
 
-/// The messages of remote write, as senders have them.
+/// The remote write protobuf messages, as clients define them.
 pub(crate) mod pb {
     use prost::Message;
 
@@ -33,7 +33,7 @@ pub(crate) mod pb {
 
     #[derive(Clone, PartialEq, Message)]
     pub(crate) struct Label {
-        /// Bytes, so that tests can send what is not UTF-8.
+        /// Bytes instead of a string, so that tests can send invalid UTF-8.
         #[prost(bytes = "vec", tag = "1")]
         pub(crate) name: Vec<u8>,
         #[prost(bytes = "vec", tag = "2")]
@@ -302,7 +302,8 @@ fn a_broken_exemplar_is_counted_and_fails_nothing() {
 
 #[test]
 fn finer_histograms_are_merged_to_the_finest_resolution_that_is_stored() {
-    // Of schema 10, four buckets are one of schema 8: 1 to 4 the first, 5 to 8 the second.
+    // Four buckets of schema 10 merge into one of schema 8: buckets 1 to 4 into the first, 5 to 8 into the
+    // second.
     let fine = pb::Histogram {
         schema: 10,
         positive_spans: vec![
@@ -384,7 +385,7 @@ fn version_two_keeps_everything() {
     assert_eq!(first.samples[1].start_ms, 4);
     assert_eq!(first.exemplars[0].labels.get("trace_id"), Some("cd"));
     assert_eq!(second.samples.iter().map(|s| s.start_ms).collect::<Vec<_>>(), [11, 3]);
-    // One family, whichever series named it first.
+    // Both series belong to one metric family, whose metadata is stored once.
     let [(family, told)] = &*decoded.batch.metadata else { panic!("one family was expected") };
     assert_eq!(
         (&**family, told.kind, &*told.help, &*told.unit),
@@ -449,7 +450,7 @@ fn small_messages_cannot_cost_much_memory() {
 }
 
 proptest! {
-    /// Whatever comes: an answer, never a panic, never more than the allowance.
+    /// No decoder panics on random bytes.
     #[test]
     fn garbage_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..2000)) {
         let allowance = || Allowance::new(1 << 20);
@@ -461,7 +462,7 @@ proptest! {
         let _ = otlp::to_protobuf(otlp::Signal::Metrics, &bytes);
     }
 
-    /// A valid request with a byte changed or cut off.
+    /// Changes one byte of a valid request, or truncates it.
     #[test]
     fn damaged_requests_never_panic(at in 0usize..400, byte in any::<u8>(), cut in any::<bool>()) {
         let full = pb::TimeSeries {

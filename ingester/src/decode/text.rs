@@ -1,4 +1,5 @@
-//! The Prometheus text format 0.0.4 and OpenMetrics 1.0, line by line: a broken line is counted, the others are kept.
+//! Decodes the Prometheus text format 0.0.4 and OpenMetrics 1.0. Invalid lines are counted as rejected; the
+//! others are kept.
 
 mod cursor;
 mod saved;
@@ -10,32 +11,33 @@ use super::labels::{plain_labels, series_labels, short};
 use super::{Allowance, Decoded};
 use crate::error::Error;
 
-/// How to read a text.
+/// Options for decoding a text exposition.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// The time of samples that bring none, in milliseconds since the Unix epoch.
+    /// Timestamp for samples that have none, in milliseconds since the Unix epoch.
     pub now_ms: i64,
-    /// Whether the text is OpenMetrics, whose timestamps are seconds. A text that ends in `# EOF` always is.
+    /// Whether the input is OpenMetrics, whose timestamps are in seconds. Input that ends in `# EOF` is
+    /// always treated as OpenMetrics.
     pub openmetrics: bool,
-    /// Labels set on every series, over those of the text.
+    /// Labels to set on every series. They override labels of the same name.
     pub extra: Vec<(String, String)>,
 }
 
-/// What an answer says where everything came in one line.
+/// Rejection reason for input whose newlines appear to have been stripped.
 const ONE_LINE: &str = "the text is a single line: were its line ends lost? curl -d takes them out, --data-binary \
                         keeps them";
 
-/// Decodes an exposition.
+/// Decodes a text exposition. Invalid lines are counted in `rejected`.
 ///
 /// # Errors
-/// [`Error::TooLarge`] when the allowance is spent, [`Error::Invalid`] when the bytes are not text. Broken lines are counted
-/// in `rejected`.
+/// [`Error::Invalid`] if the character encoding is unsupported, [`Error::TooLarge`] if the budget is
+/// exhausted.
 pub fn decode(bytes: &[u8], options: &Options, allowance: &mut Allowance) -> Result<Decoded, Error> {
     let text = saved::as_utf8(bytes, allowance)?;
     let bytes = text.as_ref();
     let openmetrics = options.openmetrics || bytes.trim_ascii_end().ends_with(b"# EOF");
     let mut reader = Reader { options, openmetrics, families: Vec::new(), decoded: Decoded::default() };
-    // Some editors end lines with a carriage return alone.
+    // Some editors end lines with only a carriage return.
     let end = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
     for (at, line) in bytes.split(|byte| *byte == end).enumerate() {
         tricord_runtime::fair_scheduler::maybe_yield();
@@ -47,7 +49,7 @@ pub fn decode(bytes: &[u8], options: &Options, allowance: &mut Allowance) -> Res
         let rejected = &mut reader.decoded.rejected;
         match read {
             Ok(None) => {}
-            // The sample counts without its exemplar.
+            // The sample is kept without its exemplar.
             Ok(Some(reason)) => {
                 rejected.exemplars += 1;
                 rejected.reason(format!("line {}: exemplar: {reason}", at + 1));
@@ -60,7 +62,7 @@ pub fn decode(bytes: &[u8], options: &Options, allowance: &mut Allowance) -> Res
     }
     let Reader { mut families, mut decoded, .. } = reader;
     if !bytes.contains(&end) && is_many_lines(bytes, &decoded) {
-        // What its comments say goes on into the next lines.
+        // Discard the metadata, because a comment would include the text of the following lines.
         families.clear();
         decoded.rejected.samples = decoded.rejected.samples.max(1);
         decoded.rejected.reason(ONE_LINE);
@@ -70,7 +72,8 @@ pub fn decode(bytes: &[u8], options: &Options, allowance: &mut Allowance) -> Res
     Ok(decoded)
 }
 
-/// Whether a text without line ends was several lines once: a comment and nothing else, or more words than a sample has.
+/// Returns whether input without newlines was probably several lines: it is only a comment, or an invalid
+/// sample with too many words.
 fn is_many_lines(bytes: &[u8], decoded: &Decoded) -> bool {
     let line = bytes.trim_ascii();
     let is_comment = line.starts_with(b"#") && !line.starts_with(b"# EOF");
@@ -78,7 +81,8 @@ fn is_many_lines(bytes: &[u8], decoded: &Decoded) -> bool {
     is_comment || decoded.rejected.samples > 0 && words > 3
 }
 
-/// OpenMetrics names a counter's family without the suffix that its series have; users look it up by the series.
+/// Adds `_total` to the name of an OpenMetrics counter family. OpenMetrics omits the suffix, but users look
+/// up metadata by series name.
 fn family_name(mut family: String, metadata: &MetricMetadata, openmetrics: bool) -> String {
     if openmetrics && metadata.kind == MetricKind::Counter && !family.ends_with("_total") {
         family.push_str("_total");
@@ -89,13 +93,14 @@ fn family_name(mut family: String, metadata: &MetricMetadata, openmetrics: bool)
 struct Reader<'a> {
     options: &'a Options,
     openmetrics: bool,
-    /// In the order of their first mention; a family's lines stand together.
+    /// Metadata in input order. The lines of a metric family are expected to be adjacent.
     families: Vec<(String, MetricMetadata)>,
     decoded: Decoded,
 }
 
 impl Reader<'_> {
-    /// Reads a line; the inner error is a reason to refuse it, the inner text one to refuse its exemplar.
+    /// Parses a line. Returns `Ok(Err(reason))` if the line is rejected, and `Ok(Ok(Some(reason)))` if only
+    /// its exemplar is.
     fn line(
         &mut self,
         line: &str,
@@ -139,7 +144,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// A sample, and why its exemplar is refused if it is: the sample counts without it.
+    /// Parses a sample line. If the exemplar is invalid, returns the sample without it, together with the
+    /// reason.
     fn sample(&self, line: &str) -> Result<(SeriesBatch, Option<String>), String> {
         let mut cursor = Cursor::new(line);
         let mut owned: Vec<(String, String)> = Vec::new();
@@ -188,7 +194,7 @@ fn exemplar_of(text: &str, t_ms: i64) -> Result<Exemplar, String> {
     let mut owned = Vec::new();
     cursor.labels(&mut owned)?;
     let value = number(cursor.word("its value")?)?;
-    // An exemplar's time is in seconds, in OpenMetrics and wherever else it appears.
+    // Exemplar timestamps are always in seconds, even outside OpenMetrics.
     let t_ms = if cursor.rest().is_empty() { t_ms } else { seconds(cursor.word("its time")?)? };
     let mut pairs: Vec<_> = owned.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
     Ok(Exemplar { labels: plain_labels(&mut pairs)?, t_ms, value })
@@ -309,7 +315,7 @@ mod tests {
             assert!(decoded.rejected.samples > 0, "{kept:?}");
         }
         assert!(read(&lines.concat()).rejected.reasons[0].contains("--data-binary"));
-        // A carriage return alone ends lines, too; with others it is white space.
+        // A carriage return separates lines if there is no newline, and is whitespace otherwise.
         for end in ["\r", "\r\n", "\n"] {
             let decoded = read(&lines.join(end));
             assert_eq!((decoded.batch.series.len(), decoded.rejected.samples), (2, 0), "{end:?}");
@@ -329,7 +335,7 @@ mod tests {
             assert_eq!((decoded.batch.series.len(), decoded.rejected.samples), (2, 0), "{decoded:?}");
             assert_eq!(decoded.batch.series[0].labels.get("room"), Some("küche"));
         }
-        // Without a mark, cut, or in four bytes each.
+        // UTF-16 without a byte order mark, truncated UTF-16 and UTF-32 are rejected.
         let four: Vec<u8> = text.chars().flat_map(|c| u32::from(c).to_le_bytes()).collect();
         for bytes in [&little[2..], &big[2..], &little[..9], &four] {
             assert!(read(bytes).is_err_and(|error| error.to_string().contains("UTF-8")));

@@ -1,7 +1,7 @@
-//! Spans of Zipkin, version 2, as those of OTLP. What cannot be one is refused by itself.
+//! Converts Zipkin v2 spans to OTLP spans. An invalid span is rejected without failing the request.
 //!
-//! Client and server of a call may share a span id there. They stay two spans of one id, each with its kind, by which
-//! queries tell which of them is whose parent.
+//! In Zipkin, the client and server side of a call may share a span ID. They are stored as two spans with the
+//! same ID, and queries use the span kind to determine which is the parent.
 
 mod fragments;
 mod json;
@@ -31,7 +31,7 @@ use crate::error::Error;
 pub use json::decode as decode_json;
 pub use protobuf::decode as decode_protobuf;
 
-/// A span as Zipkin has it. Times are in microseconds, and zeros stand for nothing.
+/// A Zipkin span, independent of its encoding. Times are in microseconds, and zero means absent.
 #[derive(Debug, Default)]
 struct Sent {
     trace_id: [u8; 16],
@@ -47,7 +47,7 @@ struct Sent {
     tags: Vec<(String, Any)>,
 }
 
-/// One side of a call.
+/// The local or remote side of a call.
 #[derive(Debug, Default)]
 struct Endpoint {
     service: String,
@@ -55,20 +55,20 @@ struct Endpoint {
     port: u16,
 }
 
-/// Who spans come from: a service, and the name and version of what made them.
+/// The origin of a span: its service, and the name and version of its instrumentation scope.
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 struct Source {
     service: String,
     scope: (String, String),
 }
 
-/// Takes spans one by one.
+/// Validates and converts spans, and collects them into a request.
 struct Spans<'a> {
     allowance: &'a mut Allowance,
     decoded: Decoded,
     /// Spans without a timestamp, which [`Spans::finish`] adds to `decoded`.
     fragments: Vec<SpanRecord>,
-    /// The resources and scopes of sources, each encoded once.
+    /// The encoded resource and scope of each source, so that they are encoded only once.
     sources: HashMap<Source, (Bytes, Bytes)>,
 }
 
@@ -77,7 +77,7 @@ impl<'a> Spans<'a> {
         Self { allowance, decoded: Decoded::default(), fragments: Vec::new(), sources: HashMap::new() }
     }
 
-    /// Keeps a span, or why it is none.
+    /// Adds a span, or counts it as rejected if it is invalid.
     fn take(&mut self, span: Result<Sent, String>) -> Result<(), Error> {
         match span.and_then(checked) {
             Ok(span) => self.keep(span),
@@ -129,7 +129,7 @@ impl<'a> Spans<'a> {
     }
 }
 
-/// A span that has what it needs, or why it is refused.
+/// Rejects a span whose trace ID or span ID is missing or all zeros.
 fn checked(span: Sent) -> Result<Sent, String> {
     let refused = |why: &str| Err(format!("span {:?} {why}", short(&span.name)));
     if span.trace_id == [0; 16] {
@@ -149,7 +149,7 @@ fn text(key: &str, value: &str) -> Option<KeyValue> {
     (!value.is_empty()).then(|| attribute(key, Any::StringValue(value.to_owned())))
 }
 
-/// An endpoint's address and port, as attributes of one side of the network.
+/// Returns the `network.<side>.address` and `network.<side>.port` attributes of an endpoint.
 fn network(side: &str, endpoint: &Endpoint) -> impl Iterator<Item = KeyValue> {
     let address = endpoint
         .address
@@ -159,7 +159,7 @@ fn network(side: &str, endpoint: &Endpoint) -> impl Iterator<Item = KeyValue> {
     address.into_iter().chain(port)
 }
 
-/// Resource and scope of a source, encoded.
+/// Returns the encoded resource and scope of a source.
 fn encoded(source: &Source) -> (Bytes, Bytes) {
     let attributes = text("service.name", &source.service).into_iter().collect();
     let resource = Resource { attributes, ..Resource::default() };
@@ -168,7 +168,6 @@ fn encoded(source: &Source) -> (Bytes, Bytes) {
     (resource.encode_to_vec().into(), scope.encode_to_vec().into())
 }
 
-/// A tag's value as text.
 fn shown(value: &Any) -> Cow<'_, str> {
     match value {
         Any::StringValue(text) => text.into(),
@@ -190,7 +189,7 @@ fn translated(sent: Sent) -> (Source, Span) {
                 status.code = StatusCode::Error.into();
                 status.message = if text == "true" { String::new() } else { text.to_owned() };
             }
-            // What exporters of OpenTelemetry make of fields that Zipkin does not have.
+            // OpenTelemetry exporters use these tags for fields that Zipkin does not have.
             ("otel.status_code", "OK") => status.code = StatusCode::Ok.into(),
             ("otel.status_code", "ERROR") => status.code = StatusCode::Error.into(),
             ("otel.scope.name" | "otel.library.name", text) => source.scope.0 = text.to_owned(),

@@ -1,4 +1,4 @@
-//! Forwarding against data nodes in memory that fail in every way they may.
+//! Tests of forwarding, against in-memory data nodes with injected failures.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::*;
 use crate::testing::{Setup, Trick, map, setup};
 use crate::{Config, Decoded, Error, Outcome};
 
-/// One sample for each of so many targets, which spreads them over all shards.
+/// Returns a request with one sample per target. With enough targets, it covers all shards.
 fn decoded(targets: usize) -> Decoded {
     let series = |at: usize| SeriesBatch {
         labels: Labels::from_pairs([("__name__", "up"), ("job", "j"), ("instance", &at.to_string())]),
@@ -91,7 +91,7 @@ async fn a_shard_that_stays_away_fails_the_request_and_tells_what_is_written() {
     );
     assert_eq!(written.samples, setup.batch().samples() as u64);
     assert!(written.samples > 50 && written.samples < 100);
-    // Other shards are not written again while one is tried again.
+    // Retrying one shard does not write to the other shards again.
     assert!(*setup.nodes[1].calls.lock() > 2);
     assert!(setup.metrics.encode().contains("tricord_ingester_shard_failures_total{kind=\"unavailable\"} 1"));
 }
@@ -107,7 +107,7 @@ async fn a_node_that_hangs_costs_the_time_of_the_request_and_no_more() {
 }
 
 impl crate::testing::FakeNode {
-    /// Permits of the first node after a request.
+    /// Returns the available in-flight permits of node 1.
     fn nodes_free(&self, setup: &Setup) -> usize {
         setup.ingester.forwarder.nodes.lock()[&NodeId(1)].available_permits()
     }

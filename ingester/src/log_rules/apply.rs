@@ -1,4 +1,4 @@
-//! Log records on their way through the rules: between a decoder and what takes its records.
+//! Applies log rules to the records that a decoder produces, and passes the results to the next sink.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(super) struct Rule {
     pub(super) name: String,
     tenants: Vec<Tenant>,
     pub(super) action: Action,
-    /// Records that it has dropped or changed.
+    /// Number of records that the rule has dropped or changed.
     pub(super) records: Counter,
 }
 
@@ -32,18 +32,19 @@ pub(super) enum Action {
     Relabel(Relabel),
 }
 
-/// A rule with what one request needs to run it.
+/// A rule with its per-request state.
 #[derive(Clone, Debug)]
 pub(super) struct Step {
     pub(super) rule: Arc<Rule>,
-    /// None where it is for all records.
+    /// `None` if the rule matches all records.
     matching: Option<Matching>,
-    /// Whether it is for the request's tenant.
+    /// Whether the rule applies to the request's tenant.
     is_active: bool,
 }
 
 impl Rule {
-    /// Tricord's own records are left alone unless a rule names their tenant.
+    /// Returns whether the rule applies to a tenant. The self-monitoring tenant is exempt unless the rule
+    /// names it.
     pub(super) fn concerns(&self, tenant: &Tenant) -> bool {
         if self.tenants.is_empty() { tenant.as_str() != Tenant::OWN } else { self.tenants.contains(tenant) }
     }
@@ -78,17 +79,17 @@ impl Step {
     }
 }
 
-/// Takes the records of a request, and hands on what the rules leave of them.
+/// A sink that applies the rules to a request's records and forwards the records that remain.
 pub(crate) struct Ruled<'s> {
     rules: &'s LogRules,
     steps: Vec<Step>,
     out: Out<'s>,
 }
 
-/// What is behind the rules.
+/// The sink that follows the rules, and the state that all rules share during a request.
 struct Out<'s> {
     sink: &'s mut dyn Records,
-    /// For texts that rules make, which may be longer than those that were sent.
+    /// Limits the bytes that rules generate, because a replacement can be longer than the original value.
     allowance: Allowance,
     rejected: Rejected,
     /// Whether the current record came from [`Records::record_document`].
@@ -96,7 +97,8 @@ struct Out<'s> {
 }
 
 impl<'s> Ruled<'s> {
-    /// The rules for a tenant's request before a sink. What they make has a limit in bytes.
+    /// Creates a sink that applies a tenant's rules and forwards to `sink`. The rules may generate up to
+    /// `limit` bytes.
     pub(crate) fn new(rules: &'s LogRules, tenant: &Tenant, sink: &'s mut dyn Records, limit: usize) -> Self {
         let spare = rules.spare.lock().pop();
         let mut steps = spare.unwrap_or_else(|| rules.steps.clone());
@@ -108,7 +110,7 @@ impl<'s> Ruled<'s> {
         Self { rules, steps, out }
     }
 
-    /// What was refused since the last call.
+    /// Returns the rejections since the previous call.
     pub(crate) fn take_rejected(&mut self) -> Rejected {
         std::mem::take(&mut self.out.rejected)
     }
@@ -136,8 +138,10 @@ impl Records for Ruled<'_> {
     }
 }
 
-/// Runs a record through the rules that are left. What one of them changes goes through those behind it in a call of its own,
-/// so that all texts can stay where they lie.
+/// Applies `steps` to a record and returns whether the record was accepted.
+///
+/// A changed record is passed to the remaining steps in a recursive call, so that its strings can be borrowed
+/// instead of copied.
 fn apply(mut steps: &mut [Step], stream: &[(&str, &str)], row: &LogRow<'_>, out: &mut Out<'_>) -> bool {
     while let Some((step, behind)) = std::mem::take(&mut steps).split_first_mut() {
         steps = behind;
@@ -149,7 +153,7 @@ fn apply(mut steps: &mut [Step], stream: &[(&str, &str)], row: &LogRow<'_>, out:
             Action::Keep(sample) if sample.keeps(stream, row) => {}
             Action::Drop | Action::Keep(_) => {
                 records.inc();
-                // For its sender it is taken.
+                // The client sees a dropped record as accepted.
                 return true;
             }
             Action::Mask(mask) => {

@@ -1,4 +1,4 @@
-//! What people write: the file of rules as YAML.
+//! The YAML format of a log rule file.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,23 +8,23 @@ use serde_json::Value;
 
 use crate::decode::labels::short;
 
-/// Where the key for hashes is. The file never has the key itself.
+/// The location of the hash key. The rule file never contains the key itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeySource {
-    /// In a file of its own.
+    /// A separate file.
     File(PathBuf),
-    /// In an environment variable.
+    /// An environment variable.
     Variable(String),
 }
 
-/// The file, with rules that are not read yet: so an error can say which one is wrong.
+/// A rule file. Its rules are deserialized later, one by one, so that an error can name the invalid rule.
 #[derive(Debug)]
 pub(super) struct File {
     pub(super) hash_key: Option<KeySource>,
     pub(super) rules: Vec<Value>,
 }
 
-/// A rule.
+/// A rule as written in the file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Rule {
@@ -36,7 +36,7 @@ pub(super) struct Rule {
     pub(super) action: Action,
 }
 
-/// What a rule does.
+/// A rule's action as written in the file.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Action {
@@ -50,7 +50,7 @@ pub(super) enum Action {
     MetadataToLabels(Vec<String>),
 }
 
-/// What is masked where, and what is put in its place.
+/// A `mask` action: the pattern, the fields to search and the replacement.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Mask {
@@ -73,7 +73,7 @@ impl File {
         let Value::Object(mut fields) = value else {
             return Err("it has no list `rules`".to_owned());
         };
-        // A file that is being written may be empty for a moment, and must not count as one without rules.
+        // A file can be empty briefly while it is being written, which must not disable all rules.
         let Some(Value::Array(rules)) = fields.remove("rules") else {
             return Err("it has no list `rules`; to have none, write `rules: []`".to_owned());
         };
@@ -85,7 +85,7 @@ impl File {
     }
 }
 
-/// Reads `{file: PATH}` or `{variable: NAME}`. Whatever else stands there may be the key, and is not shown.
+/// Parses `{file: PATH}` or `{variable: NAME}`. The error omits the value, which could be the key itself.
 fn key_source(written: &Value) -> Result<KeySource, String> {
     let fields = written.as_object().filter(|fields| fields.len() == 1);
     let text = |name: &str| fields?.get(name)?.as_str().filter(|text| !text.is_empty());
@@ -96,7 +96,7 @@ fn key_source(written: &Value) -> Result<KeySource, String> {
     }
 }
 
-/// What an error calls the rule at this place.
+/// Identifies a rule in error messages: by name if it has one, otherwise by position.
 pub(super) fn name(at: usize, written: &Value) -> String {
     match written["name"].as_str() {
         Some(name) if !name.is_empty() => format!("rule {:?}", short(name)),

@@ -1,4 +1,4 @@
-//! Masking: what a regular expression finds in a record's text or in its fields is removed, replaced or hashed.
+//! The `mask` action: removes, replaces or hashes regex matches in a record's line or fields.
 
 use std::cmp::Reverse;
 
@@ -18,16 +18,16 @@ use crate::decode::logs::document::edit_fields;
 use crate::decode::logs::{Pairs, SERVICE_NAME, is_field_or_duplicate, name_service};
 use crate::error::Error;
 
-/// What a rule calls a record's text.
+/// The entry of a mask's `in` list that selects the log line.
 pub(super) const LINE: &str = "line";
-/// What it calls the text and all fields.
+/// The entry of a mask's `in` list that selects the log line and all fields.
 const ALL: &str = "*";
-/// Short keys can be found by trying.
+/// Shorter keys can be found by brute force.
 const MIN_KEY_BYTES: usize = 16;
-/// What of a hash is kept: 32 digits.
+/// Hashes are truncated to this length, which is 32 hex digits.
 const HASH_BYTES: usize = 16;
 
-/// A key for hashes, which nothing shows.
+/// The secret HMAC key for masks that hash. It must not appear in any output.
 #[derive(Clone, Debug)]
 pub(super) struct HashKey(Hmac<Sha256>);
 
@@ -49,27 +49,27 @@ impl HashKey {
     }
 }
 
-/// What takes the place of what is found.
+/// The replacement for a match.
 #[derive(Clone, Debug)]
 enum By {
     Nothing,
-    /// A text that may name groups so many times.
+    /// A replacement template and the number of capture group references in it.
     Text(String, usize),
     Hash(HashKey),
 }
 
-/// A mask that is ready to run.
+/// A compiled `mask` action.
 #[derive(Clone, Debug)]
 pub(super) struct Mask {
     find: Regex,
     by: By,
     in_line: bool,
     in_all_fields: bool,
-    /// Labels and metadata.
+    /// Names of the labels and metadata fields to mask.
     fields: Vec<String>,
 }
 
-/// Where a text of a record lies.
+/// Identifies a value in a record: the line, or a label or metadata field by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     Line,
@@ -77,7 +77,7 @@ enum Place {
     Metadata(usize),
 }
 
-/// The masked texts of a record, each with its place.
+/// The values of a record that a mask changed.
 #[derive(Debug, Default)]
 pub(super) struct Masked(Vec<(Place, String)>);
 
@@ -105,10 +105,11 @@ impl Mask {
         self.in_all_fields || self.fields.iter().any(|name| is_field_or_duplicate(field, name))
     }
 
-    /// Returns the values that the mask changes. If `is_document` is set, the line holds the record's fields as JSON.
+    /// Returns the values that the mask changes. If `is_document` is set, the line holds the record's fields
+    /// as JSON.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] when the allowance is spent.
+    /// [`Error::TooLarge`] if the decode budget is exhausted.
     pub(super) fn run(
         &self,
         stream: &[(&str, &str)],
@@ -139,7 +140,7 @@ impl Mask {
         }
         for (at, (name, value)) in stream.iter().enumerate().filter(|(_, (name, _))| self.is_in(name)) {
             let Some(text) = self.text(value, allowance)? else { continue };
-            // The name of the service may be a copy of this label.
+            // `service_name` may have been copied from this label, in which case it must be masked too.
             let copy = stream.iter().position(|pair| *pair == (SERVICE_NAME, value));
             if let Some(copy) = copy.filter(|_| *name != SERVICE_NAME && !self.is_in(SERVICE_NAME)) {
                 masked.push((Place::Label(copy), text.clone()));
@@ -149,7 +150,8 @@ impl Mask {
         Ok(Masked(masked))
     }
 
-    /// Masks the selected fields inside a JSON document, or inside the JSON value of field `outer`. Returns `None` if nothing matches.
+    /// Masks the selected fields inside a JSON document, or inside the JSON value of field `outer`. Returns
+    /// `None` if nothing matches.
     fn mask_document(
         &self,
         document: &str,
@@ -169,13 +171,14 @@ impl Mask {
         if let Some(error) = failure {
             return Err(error);
         }
-        // An earlier mask can break the JSON syntax. The unparsed rest may contain a selected field, so it is masked too.
+        // An earlier mask can break the JSON syntax. The unparsed rest may contain a selected field, so it is
+        // masked too.
         let rest = self.text(edited.unparsed, allowance)?;
         let is_changed = edited.is_changed || rest.is_some();
         Ok(is_changed.then(|| edited.text + rest.as_deref().unwrap_or(edited.unparsed)))
     }
 
-    /// The masked text; none where nothing is found.
+    /// Returns the masked value, or `None` if the regex does not match.
     fn text(&self, text: &str, allowance: &mut Allowance) -> Result<Option<String>, Error> {
         if !self.find.is_match(text) {
             return Ok(None);
@@ -183,7 +186,7 @@ impl Mask {
         let (mut masked, mut end) = (String::new(), 0);
         for found in self.find.captures_iter(text) {
             for span in self.spans(&found) {
-                // A group within another one is masked with it.
+                // Skip a nested group, which was masked with its enclosing group.
                 let (Some(between), Some(part)) = (text.get(end..span.start), text.get(span.range())) else {
                     continue;
                 };
@@ -209,8 +212,8 @@ impl Mask {
         Ok((end > 0).then_some(masked))
     }
 
-    /// What of a match is masked, in its order: what its groups hold, or all of it where they hold nothing. A text replaces
-    /// the whole match, since it can name the groups.
+    /// Returns the sorted spans to mask in a match: its non-empty capture groups, or the whole match if there
+    /// are none. A template always replaces the whole match, because it can refer to the groups.
     fn spans(&self, found: &Captures) -> Vec<Span> {
         let mut spans: Vec<Span> = match self.by {
             By::Text(..) => Vec::new(),
@@ -226,7 +229,7 @@ impl Mask {
     }
 }
 
-/// How often a text names groups, all of which the expression must have.
+/// Counts the capture group references in a template. Fails if the regex does not define one of the groups.
 fn count_groups(find: &Regex, text: &str) -> Result<usize, String> {
     let info = find.group_info();
     let (mut count, mut unknown) = (0, None);
@@ -272,7 +275,7 @@ impl Masked {
         self.fields(metadata, Place::Metadata)
     }
 
-    /// Fields with their masked values; those without a value left are none.
+    /// Returns `fields` with the masked values substituted. Fields with an empty value are removed.
     fn fields<'a>(&'a self, fields: &[(&'a str, &'a str)], place: fn(usize) -> Place) -> Pairs<'a> {
         let mut fields = fields.to_vec();
         for (at, field) in fields.iter_mut().enumerate() {

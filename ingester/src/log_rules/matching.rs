@@ -1,16 +1,17 @@
-//! Which records a rule is for, in LogQL's words.
+//! Selects the records that a rule applies to, using a LogQL log query.
 
 use tricord_logql::ast::Expr;
 use tricord_logql::pipeline::{Needs, Pipeline, Record};
 use tricord_model::{Labels, LogRow, Matcher};
 
-/// A log query that is ready to run: records match where it would return them.
+/// A compiled log query. A record matches if the query would return it.
 #[derive(Clone, Debug)]
 pub(super) struct Matching {
     selector: Vec<Matcher>,
-    /// None where a selector is all.
+    /// `None` if the query is only a stream selector.
     pipeline: Option<Pipeline>,
-    /// The last record's stream, and whether it is selected: the next one is mostly of the same.
+    /// The previous record's stream, cached with `is_selected` because consecutive records usually share a
+    /// stream.
     stream: Labels,
     is_selected: bool,
 }
@@ -27,7 +28,7 @@ impl Matching {
         Ok(Self {
             pipeline: (!log.stages.is_empty()).then_some(pipeline),
             selector: log.matchers,
-            // No selector takes a stream without labels.
+            // No selector matches a stream without labels.
             stream: Labels::empty(),
             is_selected: false,
         })

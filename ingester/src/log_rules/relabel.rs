@@ -1,29 +1,29 @@
-//! Changing the labels of a record's stream, and moving them to its metadata and back.
+//! Rule actions that change a record's stream labels or move fields between labels and metadata.
 
 use std::collections::BTreeMap;
 
 use crate::decode::labels::short;
 use crate::decode::logs::{LEVEL, Pairs, SERVICE_NAME, UNKNOWN_SERVICE, is_name, level, name_service, tidy};
 
-/// A change that is ready to run.
+/// A validated relabeling action.
 #[derive(Clone, Debug)]
 pub(super) enum Relabel {
-    /// Labels with their values, and the level that they tell.
+    /// The labels to set, and the log level that they imply.
     Set(BTreeMap<String, String>, Option<String>),
-    /// Old names with the new ones.
+    /// Maps old label names to new names.
     Rename(BTreeMap<String, String>),
     Drop(Vec<String>),
     ToMetadata(Vec<String>),
     ToLabels(Vec<String>),
 }
 
-/// What a record has afterwards.
+/// A record's labels and metadata after relabeling.
 pub(super) struct Relabelled<'a> {
     pub(super) stream: Pairs<'a>,
     pub(super) metadata: Pairs<'a>,
 }
 
-/// Refuses names that no field has.
+/// Rejects invalid field names, which could never match.
 pub(super) fn check_names<'a>(names: impl IntoIterator<Item = &'a String>) -> Result<(), String> {
     match names.into_iter().find(|name| !is_name(name)) {
         Some(name) => {
@@ -39,7 +39,7 @@ impl Relabel {
         if let Some((name, _)) = labels.iter().find(|(_, value)| value.is_empty()) {
             return Err(format!("label {name:?} gets no value: drop_labels takes labels away"));
         }
-        // It is metadata of every record, and would be there twice.
+        // Every record has `detected_level` in its metadata, so setting it as a label would duplicate it.
         let level = labels.remove(LEVEL).or_else(|| {
             let pairs: Pairs<'_> = labels.iter().map(|(name, value)| (&**name, &**value)).collect();
             level::said(&pairs).map(str::to_owned)
@@ -52,13 +52,13 @@ impl Relabel {
         Ok(Self::Rename(names))
     }
 
-    /// A change of the fields with these names.
+    /// Validates `names` and wraps them in `variant`.
     pub(super) fn of(names: Vec<String>, change: fn(Vec<String>) -> Self) -> Result<Self, String> {
         check_names(&names)?;
         Ok(change(names))
     }
 
-    /// What becomes of a record; none where it stays as it is.
+    /// Returns the record's new labels and metadata, or `None` if they are unchanged.
     pub(super) fn run<'a>(
         &'a self,
         stream: &[(&'a str, &'a str)],
@@ -84,14 +84,14 @@ impl Relabel {
         if labels == stream && own == metadata {
             return None;
         }
-        // What was not known before may have a name now.
+        // The new labels may identify a service that was unknown before.
         labels.retain(|label| *label != (SERVICE_NAME, UNKNOWN_SERVICE));
         name_service(&mut labels);
         Some(Relabelled { stream: labels, metadata: own })
     }
 }
 
-/// Moves fields, except where the other side has another value under the same name: nothing is lost.
+/// Moves the named fields. To avoid losing data, a field stays if `to` has a different value for its name.
 fn shift<'a>(names: &[String], from: &mut Pairs<'a>, to: &mut Pairs<'a>) {
     from.retain(|field| {
         let is_free = to.iter().all(|(name, value)| *name != field.0 || *value == field.1);

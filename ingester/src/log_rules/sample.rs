@@ -1,14 +1,15 @@
-//! Keeping a share of the records. What a record says decides, so a batch that is sent again loses the same ones.
+//! The `keep` action, which samples records. The decision depends on a hash of the record, so a retried batch
+//! keeps the same records.
 
 use tricord_model::LogRow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A share of all records.
+/// Keeps a fixed fraction of records.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
-    /// Records with a hash up to this one are kept.
+    /// Records with a hash up to this value are kept.
     last: u64,
-    /// Of the rule: two rules choose independently.
+    /// Derived from the rule's name, so that two rules sample independently.
     seed: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What rules make of records, as a decoder hands them over.
+//! Tests of log rules on records from the real decoders.
 
 use serde_json::json;
 
@@ -15,13 +15,14 @@ fn rules(text: &str) -> LogRules {
     LogRules::new(text, Some(&KEY)).unwrap()
 }
 
-/// One rule with an action for all records.
+/// Compiles a single rule that applies `action` to all records.
 #[track_caller]
 fn rule(action: &str) -> LogRules {
     rules(&format!("rules: [{{name: one, action: {action}}}]"))
 }
 
-/// Pushes entries to a stream; answers what is stored, as labels, line and metadata, and what is refused.
+/// Pushes entries to a stream. Returns the labels, line and metadata of each stored record, and the
+/// rejections.
 fn push(
     rules: &LogRules,
     tenant: &Tenant,
@@ -37,12 +38,12 @@ fn push(
     (taken.0.into_iter().map(|(stream, _, line, metadata)| [stream, line, metadata]).collect(), rejected)
 }
 
-/// What becomes of a record of the stream `app="shop", pod="p1"` with `id` 7.
+/// Checks how the rules change a record in the stream `app="shop", pod="p1"` with the metadata `id=7`.
 #[track_caller]
 fn check(rules: &LogRules, line: &str, expected: Option<[&str; 3]>) {
     let stream = json!({"app": "shop", "pod": "p1"});
     let entries = json!([["1", line, {"id": "7"}]]);
-    // Twice, since buffers stay.
+    // The second run reuses the pooled steps and their buffers.
     for _ in 0..2 {
         let (stored, rejected) = push(rules, &Tenant::default(), &stream, &entries);
         assert_eq!(rejected, Rejected::default());
@@ -78,7 +79,7 @@ rules:
 #[test]
 fn a_share_is_kept_by_content() {
     let stored = |rules: &LogRules| -> Vec<[String; 3]> {
-        // Metadata tells which ones are left.
+        // The metadata identifies the records that are kept.
         let entry = |at: u32| json!([at.to_string(), "the same", {"n": at.to_string()}]);
         let entries: Vec<_> = (0..10_000).map(entry).collect();
         push(rules, &Tenant::default(), &json!({"app": "shop"}), &json!(entries)).0
@@ -100,9 +101,9 @@ fn masks_remove_replace_and_hash() {
     after(r"{mask: {find: 'user=(\w)\w+', replace: 'user=${1}**'}}", "user=a** pass=x1 user=b**");
     after(r"{mask: {find: 'nothing', replace: 'x'}}", line);
     after("{mask: {find: 'x*', replace: 'y'}}", "user=ann pass=y1 user=bob");
-    // Groups in one another, and one that takes no part.
+    // Nested groups, and a group that does not participate in the match.
     after(r"{mask: {find: 'user=((a)\w+)|(z)?pass'}}", "user= =x1 user=bob");
-    // Case 1 of RFC 4231.
+    // Test case 1 of RFC 4231.
     let hashed = "b0344c61d8db38535ca8afceaf0bf12b!";
     check(&rule("{mask: {find: 'Hi There', hash: true}}"), "Hi There!", Some([STREAM, hashed, METADATA]));
     check(&rule("{mask: {find: '(?i)É+'}}"), "aéÉb", Some([STREAM, "ab", METADATA]));
@@ -120,7 +121,7 @@ fn masks_reach_fields_and_their_copies() {
     after("[id]", [STREAM, "shop 7", "detected_level=unknown id=X"]);
     after("[line, app]", ["app=X pod=p1 service_name=X", "X X", METADATA]);
     after("['*']", ["app=X pod=p1 service_name=X", "X X", "detected_level=unknown id=X"]);
-    // Nothing is left of these.
+    // Fields whose entire value is masked are removed.
     let removed = rule("{mask: {find: '.+', in: [app, id, service_name]}}");
     check(&removed, "x", Some(["pod=p1 service_name=unknown_service", "x", "detected_level=unknown"]));
 }
@@ -194,11 +195,11 @@ fn labels_change_and_move() {
         "detected_level=unknown",
     );
 
-    // A service that is known only then.
+    // The service name can be derived only after the rename.
     let named = rule("{rename_labels: {svc: service}}");
     let (stored, _) = push(&named, &Tenant::default(), &json!({"svc": "cart"}), &json!([["1", "x"]]));
     assert_eq!(stored[0][0], "service=cart service_name=cart");
-    // Two values of one name stay where they are.
+    // A label is not moved if the metadata has a different value for its name.
     let moved = rule("{labels_to_metadata: [pod]}");
     let entries = json!([["1", "x", {"pod": "p2"}], ["2", "x", {"pod": "p1"}]]);
     let (stored, _) = push(&moved, &Tenant::default(), &json!({"pod": "p1"}), &entries);

@@ -1,4 +1,4 @@
-//! Rules on trial: what would become of a line, for those who write them.
+//! Dry runs of log rules, which show a rule's author how a line would be stored.
 
 use serde_json::json;
 use tricord_model::{Labels, LogRow, Tenant};
@@ -8,14 +8,14 @@ use crate::decode::Allowance;
 use crate::decode::logs::{Recorder, Records, push};
 use crate::error::Error;
 
-/// What the rules leave of a record.
+/// A log record after all rules have been applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tried {
-    /// The labels of its stream.
+    /// The stream labels.
     pub stream: Labels,
-    /// Its metadata.
+    /// The structured metadata.
     pub metadata: Labels,
-    /// Its text.
+    /// The log line.
     pub line: String,
 }
 
@@ -29,10 +29,11 @@ impl Records for Option<Tried> {
 }
 
 impl LogRules {
-    /// What becomes of a tenant's line that is pushed to the stream `{a="b",…}`; none where a rule drops it.
+    /// Applies the rules to a line as if `tenant` had pushed it to `stream`, which has the form `{a="b",…}`.
+    /// Returns `None` if a rule drops the line.
     ///
     /// # Errors
-    /// [`Error::Invalid`] where that is no stream.
+    /// [`Error::Invalid`] if `stream` is not a valid label set or the record is rejected.
     pub fn try_line(&self, tenant: &Tenant, stream: &str, line: &str) -> Result<Option<Tried>, Error> {
         let entry = json!({"ts": "2026-01-01T00:00:00Z", "line": line});
         let body = json!({"streams": [{"labels": stream, "entries": [entry]}]}).to_string();

@@ -1,4 +1,5 @@
-//! Requests that have arrived whole: decoded into pieces, sent, and decoded once more where a shard asks for labels.
+//! Decodes, routes and forwards a fully received request. The request is decoded a second time if a shard
+//! needs the labels of a series.
 
 use std::sync::Arc;
 
@@ -12,24 +13,26 @@ use crate::label_cache::{LabelCache, Naming, Recalling};
 use crate::outcome::Outcome;
 use crate::route::{Routed, Router};
 
-/// Where a tenant's request goes, with what is remembered of earlier ones.
+/// The router and label cache that a decoder writes a tenant's request to.
 pub(super) struct Routing<'a> {
     memory: &'a LabelCache,
     tenant: &'a Tenant,
     naming: Naming,
-    /// Takes what needs no memory.
+    /// Used directly for spans and logs, which do not use the label cache.
     pub(super) router: &'a mut Router,
 }
 
 impl Routing<'_> {
-    /// Hands `work` a sink that remembers labels.
+    /// Calls `work` with a sink that looks up series in the label cache before routing them.
     pub(super) fn recalling<R>(&mut self, work: impl FnOnce(&mut Recalling<'_>) -> R) -> R {
         self.memory.with(self.tenant, self.naming, self.router, work)
     }
 }
 
-/// Routes and sends a request. `decode` puts it into the routing and answers its size once unpacked; `cost` is about what
-/// that is, in bytes.
+/// Decodes, routes and forwards a request.
+///
+/// `decode` writes the request to the routing context and returns its decompressed size. It may be called
+/// twice. `cost` is an estimate of that size in bytes.
 pub(super) async fn write<D>(
     observed: &Observed<'_>,
     tenant: &Tenant,
@@ -49,7 +52,7 @@ where
     if sent.lacks_labels() {
         match arrived.route(held, Naming::ByLabels).await {
             Ok((routed, _, _held)) => ingester.send_named(tenant, routed, deadline, &mut sent).await,
-            // Other shards may have taken their part: the answer must say so.
+            // Other shards may already have written their batches, which the response must report.
             Err(error) => sent.cannot_name(&error),
         }
     }
@@ -68,7 +71,8 @@ impl<D> Arrived<'_, D>
 where
     D: Fn(&mut Held, Routing<'_>) -> Result<usize, Error> + Send + Sync + 'static,
 {
-    /// The pieces, the size of what was unpacked, and what is held for all of it.
+    /// Decodes the request into shard batches. Returns the batches, the decompressed size and the memory
+    /// reservation.
     async fn route(&self, mut held: Held, naming: Naming) -> Result<(Routed, usize, Held), Error> {
         let ingester = self.observed.ingester;
         let mut router = ingester.router(self.tenant, self.cost, self.deadline).await?;

@@ -1,4 +1,5 @@
-//! Bodies: read within a time, unpacked within a size, paid for as they grow.
+//! Reads and decompresses request bodies, enforcing timeouts and size limits and reserving memory as the data
+//! grows.
 
 use std::cell::RefCell;
 use std::io::Read;
@@ -12,19 +13,19 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::in_flight::Held;
 
-/// How a body is packed.
+/// The compression of a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Packing {
-    /// As it is.
+    /// Uncompressed.
     None,
     Gzip,
-    /// In the format of zlib, as HTTP and gRPC mean that name.
+    /// The zlib format, which is what `deflate` means in HTTP and gRPC.
     Deflate,
     Zstd,
 }
 
 impl Packing {
-    /// The packing of that name in `Content-Encoding` or `grpc-encoding`.
+    /// Parses the value of a `Content-Encoding` or `grpc-encoding` header.
     pub(super) fn from_name(name: &str) -> Option<Self> {
         match name {
             "" | "identity" => Some(Self::None),
@@ -36,21 +37,22 @@ impl Packing {
     }
 }
 
-/// Memory is paid for in steps of at least so many bytes.
+/// Minimum size of each increase in a body's memory reservation.
 const STEP: usize = 64 << 10;
-/// Room is made for so many times what has come, at most.
+/// Buffer space is preallocated for at most this multiple of the bytes received so far.
 const TRUSTED: usize = 16;
-/// How much of a refused body is taken before its connection is closed.
+/// Maximum number of bytes to read from a rejected body before its connection is closed.
 const DISCARD_BYTES: usize = 256 << 20;
-/// The largest window a zstd stream may ask for: 2^27 bytes, what the format's tools allow.
+/// Limits the zstd window to 2^27 bytes, the default limit of the zstd tools.
 const ZSTD_WINDOW_LOG: u32 = 27;
 
-/// Refuses a body that is larger than it may be.
+/// Returns the error for a body that exceeds `limit` bytes.
 pub(super) fn too_large(limit: usize) -> Error {
     Error::TooLarge(format!("body is larger than {} MiB: send smaller requests", limit >> 20))
 }
 
-/// Extends a decoding error with the header to set, if the body as received looks like gzip or JSON and was not declared so.
+/// Extends a decoding error with the header to set, if the body as received looks like gzip or JSON and was
+/// not declared so.
 pub(super) fn with_header_hint(error: Error, body: &[u8], packing: Packing, is_json: bool) -> Error {
     let hint = match body.trim_ascii() {
         [0x1f, 0x8b, ..] if packing == Packing::None => "gzip, so set Content-Encoding: gzip",
@@ -63,7 +65,7 @@ pub(super) fn with_header_hint(error: Error, body: &[u8], packing: Packing, is_j
     }
 }
 
-/// Reads a body of at most `limit` bytes that arrives within `timeout`.
+/// Reads a complete body. Fails if it exceeds `limit` bytes or does not arrive within `timeout`.
 pub(super) async fn read(
     body: Body,
     limit: usize,
@@ -77,7 +79,8 @@ pub(super) async fn read(
         discard(body, deadline).await;
         return Err(too_large(limit));
     }
-    // Room for what is announced, which saves copies; but not more than a moderate sender needs.
+    // Preallocate the declared length to avoid copies, but cap it because the client may never send that
+    // much.
     let mut parts = BytesMut::with_capacity((announced.lower() as usize).min(STEP * 4));
     let mut paid = 0;
     loop {
@@ -102,7 +105,7 @@ pub(super) async fn read(
             paid += more;
         }
         if parts.capacity() < size {
-            // Who has sent so much of what was announced will send the rest.
+            // Trust the declared length in proportion to the data that the client has already sent.
             let left = (announced.lower() as usize).saturating_sub(parts.len());
             parts.reserve(left.min(parts.len() * TRUSTED).max(data.len()));
         }
@@ -110,8 +113,10 @@ pub(super) async fn read(
     }
 }
 
-/// Takes what a sender of too much still sends, up to a bound, and throws it away: most clients read the answer only
-/// after their last byte, and a connection that is closed before takes the answer with it.
+/// Reads and discards up to [`MAX_DISCARD_BYTES`] of an oversized body.
+///
+/// Most clients read the response only after sending the whole body, and would miss the error if the
+/// connection closed earlier.
 async fn discard(mut body: Body, deadline: Instant) {
     let mut left = DISCARD_BYTES;
     while let Ok(Some(Ok(frame))) = tokio::time::timeout_at(deadline, body.frame()).await {
@@ -122,12 +127,12 @@ async fn discard(mut body: Body, deadline: Instant) {
     }
 }
 
-/// Unpacks a body to at most `limit` bytes.
+/// Decompresses a body. Fails if the result exceeds `limit` bytes.
 pub(super) fn unpack(packing: Packing, body: Bytes, limit: usize, held: &mut Held) -> Result<Bytes, Error> {
     match packing {
         Packing::None if body.len() > limit => Err(too_large(limit)),
         Packing::None => Ok(body),
-        // An empty body is an empty request, packed or not.
+        // An empty body is an empty request, regardless of the declared compression.
         _ if body.is_empty() => Ok(body),
         Packing::Gzip => drain("gzip", flate2::read::MultiGzDecoder::new(&*body), limit, held),
         Packing::Deflate => drain("deflate", flate2::read::ZlibDecoder::new(&*body), limit, held),
@@ -140,10 +145,10 @@ pub(super) fn unpack(packing: Packing, body: Bytes, limit: usize, held: &mut Hel
     }
 }
 
-/// Reads a decompressor to its end, or until it passes the limit.
+/// Reads all output of a decompressor. Fails as soon as it exceeds `limit` bytes.
 fn drain(name: &str, decoder: impl Read, limit: usize, held: &mut Held) -> Result<Bytes, Error> {
     let mut out = Vec::new();
-    // One byte more than allowed tells a body of exactly the limit from one beyond it.
+    // Read one extra byte to distinguish a body of exactly `limit` bytes from a larger one.
     let mut decoder = decoder.take(limit as u64 + 1);
     let mut paid = 0;
     loop {
@@ -166,15 +171,16 @@ fn drain(name: &str, decoder: impl Read, limit: usize, held: &mut Held) -> Resul
 }
 
 thread_local! {
-    /// Where requests are unpacked: memory that is given back and taken again for each costs more than the unpacking.
+    /// Reused for Snappy decompression, because allocating a buffer per request costs more than
+    /// decompressing.
     static UNSNAPPED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A larger buffer is not kept for the next request.
+/// Larger decompression buffers are freed instead of reused.
 const KEPT_BYTES: usize = 2 << 20;
 
-/// Unpacks a snappy block without framing, of at most `limit` bytes once unpacked, and works on what is in it. The length
-/// that it declares is checked before anything is allocated.
+/// Decompresses a raw (unframed) Snappy block and calls `work` with the result. The block's declared length
+/// is checked against `limit` before any allocation.
 pub(super) fn unsnapped<R>(
     body: &[u8],
     limit: usize,
@@ -186,7 +192,7 @@ pub(super) fn unsnapped<R>(
     if declared > limit {
         return Err(too_large(limit));
     }
-    // Copies are the densest that snappy has: 64 bytes out of 3. A length beyond that is a lie.
+    // Snappy's best case is a 3-byte copy element that produces 64 bytes, so a higher ratio cannot be valid.
     if declared / 64 > body.len() {
         let text = format!("snappy block of {} bytes declares {declared}", body.len());
         return Err(Error::Invalid(format!("body is not a valid snappy block: {text}")));

@@ -1,5 +1,5 @@
-//! What senders are told that knock at a path which is not there: success is only for what was taken, and the answer names
-//! where it is taken.
+//! Responses for unknown paths. A write to such a path always fails, with an error that lists the supported
+//! paths.
 
 use axum::extract::Request;
 use axum::response::Response;
@@ -9,14 +9,14 @@ use http::header::CONTENT_TYPE;
 use super::header;
 use super::status::{self, Encoding};
 
-/// `NOT_FOUND` of gRPC, which OTLP's answers over HTTP carry too.
+/// The gRPC status code for "not found", which OTLP/HTTP error bodies also use.
 const NOT_FOUND: i32 = 5;
 
-/// Whether a path looks like one that somebody sends data to, here or at another product.
+/// Returns whether a path looks like an ingestion endpoint of Tricord or another product.
 #[must_use]
 pub fn is_for_writes(path: &str) -> bool {
     let last = path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-    // `push` is Mimir's and Loki's, `receive` Thanos', `import` VictoriaMetrics'.
+    // Mimir and Loki use `push`, Thanos uses `receive`, and VictoriaMetrics uses `import`.
     matches!(last, "write" | "push" | "receive" | "traces" | "spans" | "logs" | "Export" | "upload" | "_bulk")
         || last == "metrics" && path.contains("/v1/")
         || path.contains("/import")
@@ -24,7 +24,7 @@ pub fn is_for_writes(path: &str) -> bool {
         || path.contains("/otlp")
 }
 
-/// The answer for a path that no protocol here has. A gRPC client is sent to the port for that.
+/// Responds to a request for an unknown path. gRPC clients get an error that names the OTLP gRPC port.
 pub async fn not_found(request: Request) -> Response {
     let path = request.uri().path();
     if tricord_http_server::is_grpc(request.headers()) {

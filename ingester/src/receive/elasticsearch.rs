@@ -1,7 +1,8 @@
-//! Elasticsearch's API as far as shippers use it, under `/elasticsearch`: bulk requests, and what is asked at their start.
+//! The subset of the Elasticsearch API that log shippers use, served under `/elasticsearch`.
 //!
-//! Shippers go by the version, the license and templates of their server. They get answers that let them go on; nothing of
-//! what they set up is kept, since nothing here needs it.
+//! Besides sending bulk requests, shippers check the server's version and license and install templates at
+//! startup. These requests get stub responses that let the shipper continue. Tricord needs none of that
+//! configuration and does not store it.
 
 use std::sync::Arc;
 
@@ -21,9 +22,9 @@ use crate::in_flight::Held;
 use crate::ingester::Ingester;
 use crate::route::RecordIdentity;
 
-/// Where all of it lies.
+/// Path prefix of all Elasticsearch routes.
 pub(super) const PREFIX: &str = "/elasticsearch";
-/// The version of which the answers are.
+/// The Elasticsearch version that Tricord reports by default.
 const VERSION: &str = "8.17.0";
 
 pub(super) async fn serve(ingester: Arc<Ingester>, request: Request) -> Response {
@@ -38,7 +39,7 @@ pub(super) async fn serve(ingester: Arc<Ingester>, request: Request) -> Response
     response
 }
 
-/// Answers what is not a bulk request.
+/// Responds to any request other than a bulk request.
 fn asked(path: &str, request: &Request) -> Response {
     let set_up =
         ["_index_template", "_template", "_component_template", "_ilm", "_ingest", "_data_stream", "_alias"];
@@ -57,7 +58,8 @@ fn asked(path: &str, request: &Request) -> Response {
         (&Method::GET | &Method::HEAD, "_nodes") => json!({"cluster_name": "tricord", "nodes": {}}),
         (&Method::GET | &Method::HEAD, first) if set_up.contains(&first) => json!({}),
         (_, first) if set_up.contains(&first) => json!({"acknowledged": true}),
-        // With ILM, Logstash checks for its rollover alias and creates the first index. It stops its pipeline if that fails.
+        // With ILM, Logstash checks for its rollover alias and creates the first index. It stops its pipeline
+        // if that fails.
         (&Method::HEAD | &Method::PUT, _) if is_index => json!({"acknowledged": true}),
         (method, _) => {
             let text = format!("there is no {method} {PREFIX}/{path} here: logs go to POST {PREFIX}/_bulk");
@@ -72,7 +74,8 @@ fn refused(status: StatusCode, reason: &str) -> Response {
     (status, axum::Json(json!({"error": error, "status": status.as_u16()}))).into_response()
 }
 
-/// What the server is. Beats refuse one that is older than they are, so they see their own version.
+/// Returns the response body for `GET /`. Beats reject a server that is older than they are, so they get
+/// their own version.
 fn info(headers: &HeaderMap) -> serde_json::Value {
     let version = |agent: &str| {
         let (name, behind) = agent.split_once('/')?;
@@ -128,7 +131,8 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<String, E
     Ok(answer)
 }
 
-/// Which members of documents mean what: by the query string, else by headers, under the names that VictoriaLogs gave them.
+/// Reads the mapping of document fields from VictoriaLogs-compatible headers and query parameters. Parameters
+/// take precedence.
 fn names(uri: &http::Uri, headers: &HeaderMap) -> Names {
     let mut names = Names::default();
     for (header, what) in [
@@ -144,7 +148,7 @@ fn names(uri: &http::Uri, headers: &HeaderMap) -> Names {
     if let Ok(axum::extract::Query(pairs)) = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(uri)
     {
         for (what, value) in pairs {
-            // Shippers send parameters of their own, such as `filter_path`.
+            // Unknown parameters, such as `filter_path`, are ignored.
             names.set(&what, &value);
         }
     }

@@ -1,8 +1,8 @@
-//! OTLP over gRPC: the three export calls, read frame by frame.
+//! The OTLP/gRPC receiver: the three `Export` methods, with hand-written message framing.
 //!
-//! A generated service would decompress and decode before anyone here could bound either, and would answer a message
-//! that is too large with a code that clients retry. A unary call is five bytes and a message; the rest is shared with
-//! HTTP.
+//! A generated service would decompress and decode a message before the ingester could apply its limits, and
+//! would reject an oversized message with a code that clients retry. A unary call is only a five-byte header
+//! and a message, and the remaining work is shared with OTLP/HTTP.
 
 use std::sync::Arc;
 
@@ -27,12 +27,12 @@ use crate::error::Error;
 use crate::ingester::Ingester;
 use crate::outcome::Outcome;
 
-/// One byte says whether the message is packed, four how long it is.
+/// A one-byte compression flag followed by a four-byte message length.
 const PREFIX: usize = 5;
 const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
-/// The OTLP services as tonic routes, to be served beside others or alone.
+/// Returns the OTLP services as tonic routes, which can be served separately or with other services.
 pub fn routes(ingester: Arc<Ingester>) -> Routes {
     let mut routes = Routes::default();
     let router = std::mem::take(routes.axum_router_mut());
@@ -88,7 +88,7 @@ async fn received(observed: &Observed<'_>, signal: Signal, request: Request) -> 
     if !matches!(content_type, "application/grpc" | "application/grpc+proto") {
         return Err(Error::Unsupported(format!("content type {content_type:?}: use application/grpc")));
     }
-    // The header `grpc-accept-encoding` of the answer names what is known.
+    // The response lists the supported encodings in `grpc-accept-encoding`.
     let packing = Packing::from_name(header(&parts.headers, &ENCODING)).ok_or_else(|| {
         let given = header(&parts.headers, &ENCODING);
         Error::NotImplemented(format!("compression {given:?}: use none, gzip, deflate or zstd"))
@@ -110,7 +110,7 @@ async fn received(observed: &Observed<'_>, signal: Signal, request: Request) -> 
     write(observed, &tenant, signal, Encoding::Protobuf, packing, message, held).await
 }
 
-/// Takes the one message out of its frame.
+/// Parses the body of a unary call. Returns the compression flag and the message.
 fn unframe(mut body: Bytes) -> Result<(bool, Bytes), Error> {
     if body.len() < PREFIX {
         return Err(Error::Invalid("request ends before its message".to_owned()));

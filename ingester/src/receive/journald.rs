@@ -1,7 +1,8 @@
-//! `POST /journald/upload`, as `systemd-journal-upload` sends it.
+//! The receiver for `systemd-journal-upload`: `POST /journald/upload`.
 //!
-//! The first upload of a machine is its whole journal in one body, so a body is written piece by piece while it comes. A
-//! sender whose upload fails begins again where its last one succeeded: what no repetition can mend must not fail it.
+//! A host's first upload contains its entire journal in one body, so the body is written in batches while it
+//! arrives. After a failure, the client restarts from the end of its last successful upload. Records that are
+//! rejected permanently must therefore not fail the upload.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -28,10 +29,10 @@ use crate::route::RecordIdentity;
 
 /// How long one batch may wait for the tenant's rate limit before the upload fails.
 const RATE_LIMIT_TIMEOUT: Duration = Duration::from_secs(3600);
-/// How much of a body is taken apart at a time, and to how much that may be unpacked.
+/// The body is decompressed and parsed in chunks of this size.
 const STEP_BYTES: usize = 16 << 10;
 const STEP_LIMIT: usize = 16 << 20;
-/// The largest window of a packed body: 2^23 bytes, more than senders use.
+/// Limits the zstd window to 2^23 bytes, which is more than clients use.
 const ZSTD_WINDOW_LOG: u32 = 23;
 
 pub(super) async fn upload(ingester: Arc<Ingester>, request: Request) -> Response {
@@ -44,7 +45,7 @@ pub(super) async fn upload(ingester: Arc<Ingester>, request: Request) -> Respons
         Ok(_) => (StatusCode::OK, "OK\n").into_response(),
         Err(_) => logs::answer(&result),
     };
-    // By this a sender learns that its next uploads may be packed.
+    // Signals to the client that it may compress later uploads.
     response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static("zstd"));
     observed.response(response)
 }
@@ -78,10 +79,11 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, 
     Ok(all)
 }
 
-/// Unpacks a body step by step. Senders pack each of their buffers by itself, so one stream follows another.
+/// Decompresses a body incrementally. Clients compress each buffer separately, so the body is a sequence of
+/// zstd frames.
 struct Unpacker(zstd::stream::write::Decoder<'static, Room>);
 
-/// What a step is unpacked to.
+/// A size-limited buffer for the decompressed bytes of one chunk.
 #[derive(Default)]
 struct Room(Vec<u8>);
 
@@ -106,7 +108,7 @@ impl Unpacker {
         Ok(Self(decoder))
     }
 
-    /// What these bytes hold, as far as it can be told.
+    /// Feeds a chunk to the decoder and returns the output that is available so far.
     fn unpack(&mut self, step: &[u8]) -> Result<&[u8], Error> {
         self.0.get_mut().0.clear();
         let unpacked = self.0.write_all(step).and_then(|()| self.0.flush());
@@ -115,7 +117,7 @@ impl Unpacker {
     }
 }
 
-/// The next bytes of a body, which have to come in time.
+/// Returns the next data frame of a body, or `None` at its end. The body timeout applies to each frame.
 async fn next(observed: &Observed<'_>, body: &mut Body) -> Result<Option<Bytes>, Error> {
     let timeout = observed.ingester.config().body_timeout.into();
     loop {
@@ -130,10 +132,11 @@ async fn next(observed: &Observed<'_>, body: &mut Body) -> Result<Option<Bytes>,
     }
 }
 
-/// Writes a batch and adds its outcome to `all`.
+/// Writes a batch and adds its outcome to `total`.
 ///
-/// If the tenant is over its rate limit, waits without reading more of the body, which applies backpressure to the sender.
-/// Failing would restart the upload, and every attempt would spend the rate on the same first batches.
+/// If the tenant is over its rate limit, waits without reading more of the body, which applies backpressure
+/// to the client. Failing would restart the upload, and every attempt would spend the rate on the same first
+/// batches.
 async fn write(
     observed: &Observed<'_>,
     tenant: &Tenant,

@@ -1,5 +1,5 @@
-//! Refusals of tenants that are over their rate come late: a sender that tries again at once would take from others what it costs
-//! to refuse him.
+//! Delays the responses to rate-limited requests. Otherwise, a client that retries immediately would use up
+//! other tenants' resources with its rejected requests.
 
 use std::time::Duration;
 
@@ -9,21 +9,22 @@ use axum::response::Response;
 
 use crate::error::Error;
 
-/// No sender waits longer than that for a refusal; their own limits are 5 seconds and more.
+/// Well below client timeouts, which are at least 5 seconds.
 const MOST: Duration = Duration::from_secs(1);
 
-/// How long an answer waits.
+/// A response extension that [`apply_delay`] reads.
 #[derive(Clone, Copy)]
 struct Late(Duration);
 
-/// Has the answer wait if its sender is over the rate, until trying again makes sense.
+/// If `error` is a rate limit error, marks the response to be delayed until a retry can succeed, but by at
+/// most [`MAX_DELAY`].
 pub(super) fn mark(response: &mut Response, error: &Error) {
     if let Error::RateLimited { retry_after, .. } = error {
         response.extensions_mut().insert(Late((*retry_after).min(MOST)));
     }
 }
 
-/// Gives answers when they are due. Nothing of their requests is held any more.
+/// Middleware that delays marked responses. The request's memory has been released before the delay starts.
 pub(super) async fn answer(request: Request, next: Next) -> Response {
     let response = next.run(request).await;
     if let Some(Late(wait)) = response.extensions().get() {

@@ -1,4 +1,4 @@
-//! What the receivers of log records share: from a decoder into a request's routing, and the answers in plain text.
+//! Code shared by the log receivers: routing of decoded records, and plain-text responses.
 
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
@@ -11,7 +11,8 @@ use crate::in_flight::Held;
 use crate::outcome::{Outcome, Rejected};
 use crate::route::RecordIdentity;
 
-/// Hands a decoder of a body of so many bytes what takes its records, and reserves what those take.
+/// Runs `decode` with a recorder that routes each record, and reserves memory for the result. `size` is the
+/// body size in bytes.
 pub(super) fn record<R>(
     identity: RecordIdentity,
     size: usize,
@@ -20,15 +21,17 @@ pub(super) fn record<R>(
     routing: Routing<'_>,
     decode: impl FnOnce(&mut Recorder<'_>) -> Result<R, Error>,
 ) -> Result<R, Error> {
-    // Chunks are mostly smaller than the request; what is beyond is reserved once known.
+    // The chunks are usually smaller than the body. Any excess is reserved after decoding.
     held.grow(size)?;
     let result = routing.router.records(identity, decoded_limit, decode)?;
     held.grow(routing.router.bytes().saturating_sub(size))?;
     Ok(result)
 }
 
-/// The answer for shippers that read a status and perhaps a text. What may succeed later is 503, what never will is 400:
-/// some of them repeat everything else for ever, 413 and 415 among it.
+/// Builds the plain-text response for log shippers.
+///
+/// Transient failures get 503 and permanent failures get 400, because some shippers retry other statuses
+/// indefinitely, including 413 and 415.
 pub(super) fn answer(result: &Result<Outcome, Error>) -> Response {
     let error = match result {
         Ok(Outcome { rejected, .. }) if !rejected.fails() => return StatusCode::NO_CONTENT.into_response(),
@@ -41,7 +44,7 @@ pub(super) fn answer(result: &Result<Outcome, Error>) -> Response {
     failed(error, (status(error), format!("{error}\n")))
 }
 
-/// The status of an error for shippers.
+/// Returns the HTTP status that log shippers get for an error.
 pub(super) fn status(error: &Error) -> StatusCode {
     match error {
         Error::Nothing(_) | Error::Internal(_) => error.http_status(),
@@ -50,7 +53,7 @@ pub(super) fn status(error: &Error) -> StatusCode {
     }
 }
 
-/// How many records were refused, and why.
+/// Formats the number of rejected records and the reasons.
 pub(super) fn refused(rejected: &Rejected) -> String {
     format!("{} refused: {}", rejected.records, rejected.reasons.join("; "))
 }

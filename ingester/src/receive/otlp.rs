@@ -1,4 +1,4 @@
-//! OTLP over HTTP, and what it shares with gRPC.
+//! The OTLP/HTTP receiver, and the write path that it shares with OTLP/gRPC.
 
 use std::sync::Arc;
 
@@ -22,11 +22,11 @@ use crate::outcome::Outcome;
 use crate::route::RecordIdentity;
 use crate::translate::{Translation, translate};
 
-/// `POST /v1/{metrics,traces,logs}`.
+/// Handles `POST /v1/{metrics,traces,logs}`.
 pub(super) async fn export(ingester: Arc<Ingester>, signal: Signal, request: Request) -> Response {
     let observed = Observed::new(&ingester, "otlp_http");
     let encoding = Encoding::from_content_type(header(request.headers(), &CONTENT_TYPE));
-    // Who sends neither is most likely a person, who reads JSON.
+    // A request with an unsupported content type was probably sent by hand, so respond in JSON.
     let answer_in = encoding.unwrap_or(Encoding::Json);
     let response = match received(&observed, signal, encoding, request).await {
         Ok(outcome) => status::accepted(signal, &outcome.rejected, answer_in),
@@ -57,16 +57,17 @@ async fn received(
     result.map_err(|error| body::with_header_hint(error, &body, packing, encoding == Encoding::Json))
 }
 
-/// The packing of an OTLP body.
+/// Parses a `Content-Encoding` header for the receivers that do not support Snappy.
 pub(super) fn otlp_packing(name: &str) -> Result<Packing, Error> {
-    // Only remote write is packed that way.
+    // A client that uses Snappy is probably sending remote write.
     let meant = if name == "snappy" { "; remote write goes to /api/v1/write" } else { "" };
     Packing::from_name(name).ok_or_else(|| {
         Error::Unsupported(format!("encoding {name:?}: use none, gzip, deflate or zstd{meant}"))
     })
 }
 
-/// Unpacks, decodes and writes a body that has arrived.
+/// Decompresses, decodes and writes a complete body. If decoding fails because of invalid UTF-8, repairs the
+/// body and tries again.
 pub(super) async fn write(
     observed: &Observed<'_>,
     tenant: &Tenant,
@@ -91,7 +92,8 @@ pub(super) async fn write(
     Err(Error::Invalid(reason))
 }
 
-/// A refused body with valid text, and what is held for it; nothing where its text is not what is wrong.
+/// Replaces invalid UTF-8 in a rejected body. Returns the repaired body and its memory reservation, or `None`
+/// if invalid UTF-8 did not cause the rejection.
 async fn repaired(
     ingester: &Ingester,
     tenant: &Tenant,
@@ -104,7 +106,7 @@ async fn repaired(
     held.grow(body.len())?;
     let work = move || {
         let body = body::unpack(packing, body, limit, &mut held)?;
-        // One byte may become three.
+        // Each invalid byte can become a three-byte U+FFFD.
         held.grow(body.len().saturating_mul(3))?;
         let valid = match encoding {
             Encoding::Json => json_with_valid_text(&body),
@@ -112,7 +114,7 @@ async fn repaired(
         };
         Ok(valid.map(|body| (Bytes::from(body), held)))
     };
-    // Seldom, and nothing that others should wait for.
+    // The maximum cost moves this rare work to the blocking pool, so that it does not delay other requests.
     ingester.compute(tenant, usize::MAX, work).await
 }
 
@@ -130,7 +132,7 @@ async fn write_as_sent(
     let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
     let translation = config.otlp.clone();
     let size = body.len();
-    // Packed bodies grow by a factor of about ten.
+    // Estimate the decompressed size. The compression ratio is typically about 10.
     let cost = if packing == Packing::None { size } else { size.saturating_mul(8) };
     let decode = move |held: &mut Held, routing: Routing<'_>| {
         let body = body::unpack(packing, body.clone(), limit, held)?;
@@ -142,7 +144,7 @@ async fn write_as_sent(
     arrived::write(observed, tenant, cost, held, decode).await
 }
 
-/// Decodes a protobuf request and reserves what it takes.
+/// Decodes and routes a protobuf request, and reserves memory for the result.
 fn decode(
     signal: Signal,
     body: &Bytes,
@@ -154,7 +156,7 @@ fn decode(
     let mut allowance = Allowance::new(decoded_limit);
     match signal {
         Signal::Metrics => {
-            // Pieces are mostly smaller than the request; what is beyond is reserved once known.
+            // The batches are usually smaller than the body. Any excess is reserved after decoding.
             let expected = body.len();
             held.grow(expected)?;
             let reserve = &mut |bytes: usize| held.grow(bytes);
@@ -164,7 +166,7 @@ fn decode(
         Signal::Traces => {
             held.grow(body.len())?;
             let decoded = decode_traces(body, &mut allowance)?;
-            // Routing copies resources and scopes, which can take far more than the request.
+            // Routing copies resources and scopes, which can use far more memory than the body.
             held.grow(allowance.used().saturating_sub(body.len()))?;
             routing.router.take(decoded);
             Ok(())

@@ -1,4 +1,4 @@
-//! `POST /loki/api/v1/push`, as Alloy, Promtail, Fluent Bit and Vector send it.
+//! The Loki push receiver, `POST /loki/api/v1/push`, used by Alloy, Promtail, Fluent Bit and Vector.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, 
     let ingester = observed.ingester;
     let config = ingester.config();
     let (parts, body) = request.into_parts();
-    // Whoever says nothing means protobuf.
+    // The default format is protobuf.
     let is_json = header(&parts.headers, &CONTENT_TYPE).to_ascii_lowercase().starts_with("application/json");
     let packing = packing(header(&parts.headers, &CONTENT_ENCODING), is_json)?;
     let tenant = tenant(&parts.headers)?;
@@ -57,12 +57,13 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, 
     result.map_err(|error| body::with_header_hint(error, &raw_body, packing, is_json))
 }
 
-/// The size of a request that has a stream.
+/// Returns `size`, or an error if the request has no streams.
 fn some(streams: usize, size: usize) -> Result<usize, Error> {
     if streams > 0 { Ok(size) } else { Err(Error::Nothing("request has no stream".to_owned())) }
 }
 
-/// How the body is packed. Protobuf always is a block of snappy, whether it is said or not.
+/// Parses the `Content-Encoding` header. A protobuf body is always a Snappy block, with or without the
+/// header.
 fn packing(name: &str, is_json: bool) -> Result<Packing, Error> {
     match Packing::from_name(name) {
         Some(packing) if is_json || packing == Packing::None => Ok(packing),

@@ -1,4 +1,4 @@
-//! Prometheus remote write 1.0 and 2.0.
+//! The receiver for Prometheus remote write 1.0 and 2.0.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::in_flight::Held;
 use crate::ingester::Ingester;
 use crate::outcome::{Outcome, Written};
 
-/// The message that a request carries.
+/// The protocol version, which determines the protobuf message in the body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Version {
     /// `prometheus.WriteRequest`.
@@ -26,7 +26,8 @@ pub(super) enum Version {
 }
 
 impl Version {
-    /// The message of a content type. Without a `proto` parameter, or without a content type, it is 1.0.
+    /// Returns the version that a content type specifies. The default is 1.0 if the content type or its
+    /// `proto` parameter is missing.
     pub(super) fn from_content_type(text: &str) -> Option<Self> {
         let mut parts = text.split(';').map(str::trim);
         let kind = parts.next().unwrap_or_default();
@@ -45,7 +46,7 @@ impl Version {
     }
 }
 
-/// `POST /api/v1/write`.
+/// Handles `POST /api/v1/write`.
 pub(super) async fn write(ingester: Arc<Ingester>, request: Request) -> Response {
     let version = Version::from_content_type(header(request.headers(), &CONTENT_TYPE));
     let protocol = if version == Some(Version::V2) { "remote_write_v2" } else { "remote_write" };
@@ -75,12 +76,12 @@ async fn received(
     let limit = config.max_remote_write_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut held).await?;
     let decoded_limit = config.max_decoded_bytes.as_usize();
-    // Four times is what snappy makes of most requests.
+    // Snappy compresses most requests by a factor of about 4.
     let cost = body.len().saturating_mul(4);
     let decode = move |held: &mut Held, mut routing: Routing<'_>| {
         body::unsnapped(&body, limit, held, |body, held| {
             let mut allowance = Allowance::new(decoded_limit);
-            // Pieces are mostly smaller than the request; what is beyond is reserved once known.
+            // The batches are usually smaller than the body. Any excess is reserved after decoding.
             held.grow(body.len())?;
             routing.recalling(|sink| match version {
                 Version::V1 => remote_write::decode(body, &mut allowance, sink),
@@ -93,7 +94,8 @@ async fn received(
     arrived::write(observed, &tenant, cost, held, decode).await
 }
 
-/// Remote write has one encoding; senders that leave the header out mean it too.
+/// Checks that the content encoding is Snappy, the only one that remote write supports. A missing header also
+/// means Snappy.
 fn snappy(headers: &HeaderMap) -> Result<(), Error> {
     match header(headers, &CONTENT_ENCODING) {
         "" => Ok(()),
@@ -110,7 +112,7 @@ fn answer(version: Option<Version>, result: Result<Outcome, Error>) -> Response 
             (StatusCode::NO_CONTENT.into_response(), *written)
         }
         Ok(Outcome { written, rejected }) => {
-            // The valid part is written; senders drop the request, people read why.
+            // The valid data has been written. On a 400, the client drops the request and logs the reasons.
             let text = format!(
                 "{} samples and {} exemplars were refused: {}\n",
                 rejected.samples,

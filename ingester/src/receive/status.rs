@@ -1,4 +1,4 @@
-//! `google.rpc.Status` and OTLP's answers, in both encodings.
+//! Encodes OTLP responses and `google.rpc.Status` as protobuf or JSON.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -11,7 +11,7 @@ use crate::decode::otlp::Signal;
 use crate::error::Error;
 use crate::outcome::Rejected;
 
-/// How an OTLP body is written.
+/// The serialization format of an OTLP body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Encoding {
     Protobuf,
@@ -19,7 +19,7 @@ pub(super) enum Encoding {
 }
 
 impl Encoding {
-    /// The encoding of a content type; its parameters do not matter.
+    /// Returns the encoding for a content type, ignoring its parameters.
     pub(super) fn from_content_type(text: &str) -> Option<Self> {
         match text.split(';').next().unwrap_or_default().trim() {
             t if t.eq_ignore_ascii_case("application/x-protobuf") => Some(Self::Protobuf),
@@ -43,7 +43,7 @@ impl Encoding {
     }
 }
 
-/// The HTTP answer with a `google.rpc.Status` of that code and text.
+/// Builds an HTTP response whose body is a `google.rpc.Status`.
 pub(super) fn refused(status: StatusCode, code: i32, text: &str, encoding: Encoding) -> Response {
     let body = match encoding {
         Encoding::Protobuf => begin(code, text),
@@ -52,7 +52,7 @@ pub(super) fn refused(status: StatusCode, code: i32, text: &str, encoding: Encod
     encoding.response(status, body)
 }
 
-/// The HTTP answer for an error.
+/// Builds the HTTP response for an error.
 pub(super) fn failed(error: &Error, encoding: Encoding) -> Response {
     let answer = match encoding {
         Encoding::Protobuf => encoding.response(error.http_status(), status(error)),
@@ -63,7 +63,7 @@ pub(super) fn failed(error: &Error, encoding: Encoding) -> Response {
     super::failed(error, answer)
 }
 
-/// The HTTP answer for a write that was acknowledged, perhaps in part.
+/// Builds the HTTP response for a successful or partially successful write.
 pub(super) fn accepted(signal: Signal, rejected: &Rejected, encoding: Encoding) -> Response {
     let body = match encoding {
         Encoding::Protobuf => answer(signal, rejected),
@@ -74,7 +74,7 @@ pub(super) fn accepted(signal: Signal, rejected: &Rejected, encoding: Encoding) 
                 Signal::Traces => "rejectedSpans",
                 Signal::Logs => "rejectedLogRecords",
             };
-            // 64-bit integers are text in protobuf's JSON.
+            // The protobuf JSON mapping encodes 64-bit integers as strings.
             let partial = serde_json::json!({name: count(signal, rejected).to_string(), "errorMessage": text(rejected)});
             serde_json::json!({ "partialSuccess": partial }).to_string().into_bytes()
         }
@@ -82,7 +82,8 @@ pub(super) fn accepted(signal: Signal, rejected: &Rejected, encoding: Encoding) 
     encoding.response(StatusCode::OK, body)
 }
 
-/// `Export…ServiceResponse` as protobuf; `partial_success` is only there when something was refused.
+/// Encodes an `Export…ServiceResponse` as protobuf. `partial_success` is set only if there are rejections or
+/// warnings.
 pub(super) fn answer(signal: Signal, rejected: &Rejected) -> Vec<u8> {
     let mut out = Vec::new();
     if !rejected.is_empty() {
@@ -106,7 +107,7 @@ fn text(rejected: &Rejected) -> String {
     rejected.reasons.join("; ")
 }
 
-/// `google.rpc.Status` as protobuf, without details.
+/// Encodes a `google.rpc.Status` without details as protobuf.
 fn begin(code: i32, text: &str) -> Vec<u8> {
     let mut out = Vec::new();
     put::varint(1, code as u64, &mut out);
@@ -114,7 +115,7 @@ fn begin(code: i32, text: &str) -> Vec<u8> {
     out
 }
 
-/// `google.rpc.Status` as protobuf, with RetryInfo where the request may be sent again.
+/// Encodes an error as a protobuf `google.rpc.Status`, with `RetryInfo` if the request can be retried.
 pub(super) fn status(error: &Error) -> Vec<u8> {
     let mut out = begin(error.grpc_code() as i32, &error.to_string());
     if let Some(wait) = error.retry_after() {
@@ -129,7 +130,7 @@ pub(super) fn status(error: &Error) -> Vec<u8> {
     out
 }
 
-/// The error as gRPC says it.
+/// Converts an error to a gRPC status.
 pub(super) fn grpc(error: &Error) -> tonic::Status {
     tonic::Status::with_details(error.grpc_code(), error.to_string(), Bytes::from(status(error)))
 }

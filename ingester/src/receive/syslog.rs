@@ -1,7 +1,7 @@
-//! Syslog over TCP and UDP, on one address for each tenant.
+//! The syslog receiver for TCP and UDP. Each listen address belongs to one tenant.
 //!
-//! Messages of an address wait in one bounded queue and are written many at a time. When it is full, senders over TCP have to wait, as TCP
-//! does it; what comes over UDP is dropped and counted.
+//! The messages for an address go through one bounded queue and are written in batches. When the queue is
+//! full, TCP clients get backpressure, and UDP messages are dropped and counted.
 
 mod frames;
 
@@ -28,39 +28,40 @@ use crate::ingester::Ingester;
 use crate::outcome::{Outcome, Rejected};
 use crate::route::RecordIdentity;
 
-/// What may wait, with what each message takes beside its text. A burst of this size passes whatever the store does.
+/// Capacity of the queue, including the per-message overhead. A burst of this size is accepted even if writes
+/// are stalled.
 const QUEUE_BYTES: u32 = 32 << 20;
 const MESSAGE_BYTES: usize = 64;
-/// What is written at once.
+/// A batch is written when it reaches this size.
 const BATCH_BYTES: usize = 4 << 20;
-/// How long the first message of a batch waits for others.
+/// Maximum time that the first message of a batch waits for more messages.
 const GATHER: Duration = Duration::from_millis(200);
-/// Connections at a time; each has a buffer of its own.
+/// Maximum number of concurrent TCP connections. Each has its own read buffer.
 const MAX_CONNECTIONS: usize = 1024;
-/// What one read takes.
 const READ_BYTES: usize = 16 << 10;
 const MAX_DATAGRAM_BYTES: usize = 64 << 10;
-/// Who has been silent for so long gives way while fewer places are free.
+/// A connection that is idle for this long is closed if at most [`MIN_FREE_CONNECTIONS`] connection slots are
+/// free.
 const SILENCE: Duration = Duration::from_secs(10);
 const FREE_CONNECTIONS: usize = MAX_CONNECTIONS / 8;
-/// How long a socket that fails is left alone.
+/// Delay before retrying after a socket error.
 const AFTER_ERROR: Duration = Duration::from_millis(100);
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// Where syslog comes for a tenant, as settings say it: `HOST:PORT`, or `TENANT@HOST:PORT`.
+/// A syslog listen address and its tenant, configured as `HOST:PORT` or `TENANT@HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyslogAddress {
-    /// Whose it is: messages have no place for a tenant.
+    /// The tenant for all messages on this address, because syslog messages cannot specify a tenant.
     pub tenant: Tenant,
     /// `HOST:PORT`.
     pub address: String,
 }
 
 impl SyslogAddress {
-    /// Reads any number of them, with commas between.
+    /// Parses a comma-separated list of addresses.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a tenant that cannot be written to.
+    /// [`Error::Invalid`] if a tenant name is invalid or reserved.
     pub fn read_all(text: &str) -> Result<Vec<Self>, Error> {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
         let read = |part: &str| {
@@ -74,7 +75,7 @@ impl SyslogAddress {
     }
 }
 
-/// The sockets that take syslog for a tenant.
+/// The TCP and UDP sockets that receive syslog for one tenant.
 pub struct SyslogListener {
     tenant: Tenant,
     tcp: TcpListener,
@@ -82,30 +83,30 @@ pub struct SyslogListener {
 }
 
 impl SyslogListener {
-    /// Listens on an address for both.
+    /// Binds a TCP and a UDP socket to the same address.
     ///
     /// # Errors
-    /// When either cannot be had.
+    /// Returns an error if either socket cannot be bound.
     pub async fn bind(of: SyslogAddress) -> Result<Self, tricord_http_server::Error> {
         const FLAG: &str = "--syslog-listen";
         let SyslogAddress { tenant, address } = of;
         let tcp = tricord_http_server::bind(&address, FLAG).await?;
-        // Of port 0 there are two free ones otherwise.
+        // Use the bound TCP address, so that both sockets get the same port if port 0 was requested.
         let udp = async { UdpSocket::bind(tcp.local_addr()?).await }.await;
         let refused = |source| tricord_http_server::Error::Listen { flag: FLAG, address, source };
         Ok(Self { tenant, udp: udp.map_err(refused)?, tcp })
     }
 
-    /// Where it listens.
+    /// Returns the bound address.
     ///
     /// # Errors
-    /// When the system does not say.
+    /// Returns an error if the operating system cannot report the address.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.tcp.local_addr()
     }
 }
 
-/// A message that waits, and its place in the queue.
+/// A queued message. Dropping it releases its queue capacity.
 struct Waiting {
     frame: Frame,
     from: IpAddr,
@@ -126,7 +127,7 @@ struct MessageBatch {
     accepted_ms: Option<RangeInclusive<i64>>,
 }
 
-/// The end of the queue where messages come in.
+/// The sending side of the message queue.
 #[derive(Clone)]
 struct Queue {
     room: Arc<Semaphore>,
@@ -135,7 +136,7 @@ struct Queue {
 
 impl Queue {
     fn new() -> (Self, UnboundedReceiver<Waiting>) {
-        // Its bound is the room, which counts bytes.
+        // The semaphore bounds the queue in bytes, so the channel can be unbounded.
         let (to, from) = unbounded_channel();
         (Self { room: Arc::new(Semaphore::new(QUEUE_BYTES as usize)), to }, from)
     }
@@ -144,15 +145,15 @@ impl Queue {
         u32::try_from(text.len() + MESSAGE_BYTES).unwrap_or(QUEUE_BYTES).min(QUEUE_BYTES)
     }
 
-    /// Waits for room.
+    /// Enqueues a message, waiting for capacity if necessary.
     async fn push(&self, frame: Frame, from: IpAddr) {
         if let Ok(place) = Arc::clone(&self.room).acquire_many_owned(Self::size(&frame.bytes)).await {
-            // Nobody takes messages any more at the end of the process.
+            // Sending fails only during shutdown, after the receiver has been dropped.
             let _ = self.to.send(Waiting { frame, from, _place: place });
         }
     }
 
-    /// Answers whether there was room.
+    /// Enqueues a message if there is capacity, and returns whether it was enqueued.
     fn try_push(&self, text: &[u8], from: IpAddr) -> bool {
         let place = Arc::clone(&self.room).try_acquire_many_owned(Self::size(text));
         place.is_ok_and(|place| {
@@ -162,7 +163,7 @@ impl Queue {
     }
 }
 
-/// Takes syslog until shutdown; what has come by then is written.
+/// Receives syslog until shutdown, and then writes the messages that are still queued.
 pub(crate) async fn run_syslog(ingester: Arc<Ingester>, listener: SyslogListener, shutdown: Shutdown) {
     let (queue, waiting) = Queue::new();
     let writing = write_all(Arc::clone(&ingester), listener.tenant, waiting, shutdown.clone());
@@ -173,7 +174,7 @@ pub(crate) async fn run_syslog(ingester: Arc<Ingester>, listener: SyslogListener
             () = shutdown.cancelled() => {}
         }
     };
-    // Writing ends when no reader is left.
+    // The writer finishes after all readers have dropped their queue senders.
     tokio::join!(reading, writing);
 }
 
@@ -196,20 +197,20 @@ async fn accept(listener: &TcpListener, queue: &Queue, shutdown: &Shutdown) {
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot take a syslog connection");
-                // Mostly there are too many open files, which takes a moment to change.
+                // The usual cause is the open file limit, so an immediate retry would fail too.
                 tokio::time::sleep(AFTER_ERROR).await;
             }
         }
     }
 }
 
-/// Takes the messages of a connection until it ends.
+/// Enqueues the messages from a TCP connection until it closes.
 async fn messages(mut stream: TcpStream, from: IpAddr, queue: &Queue, is_full: impl Fn() -> bool) {
     let (mut frames, mut buffer) = (frames::Frames::default(), vec![0; READ_BYTES]);
     loop {
         let read = match tokio::time::timeout(SILENCE, stream.read(&mut buffer)).await {
             Ok(Ok(read @ 1..)) => read,
-            // Senders may have nothing to say for days.
+            // Clients can be idle for days, so keep the connection unless slots are running out.
             Err(_) if !is_full() => continue,
             _ => break,
         };
@@ -223,7 +224,8 @@ async fn messages(mut stream: TcpStream, from: IpAddr, queue: &Queue, is_full: i
     }
 }
 
-/// The messages of a stream that comes in parts of so many bytes: for random input.
+/// Splits a TCP stream into messages, feeding it to the decoder in chunks of `chunk_len` bytes. Exported for
+/// fuzzing.
 #[doc(hidden)]
 #[must_use]
 pub fn split_messages(stream: &[u8], part: usize) -> Vec<Vec<u8>> {
@@ -252,7 +254,7 @@ async fn datagrams(ingester: &Ingester, socket: &UdpSocket, queue: &Queue) {
     }
 }
 
-/// Writes what waits, until the queue is closed and empty.
+/// Writes queued messages in batches until the queue is closed and empty.
 async fn write_all(
     ingester: Arc<Ingester>,
     tenant: Tenant,
@@ -277,8 +279,8 @@ async fn write_all(
             accepted_ms: None,
         };
         match write_with_retries(&ingester, &tenant, &batch, &failed, &shutdown).await {
-            // Only data nodes know the tenant's retention. Messages that they reject as too old, typically from a device
-            // whose clock was never set, are written again with the arrival time.
+            // Only data nodes know the tenant's retention. Messages that they reject as too old, typically
+            // from a device whose clock was never set, are written again with the arrival time.
             Ok(Outcome { rejected, .. }) if rejected.records > 0 && rejected.accepted_logs.is_some() => {
                 batch.accepted_ms = rejected.accepted_logs;
                 // A failure is logged, and the first write has already counted these messages as rejected.

@@ -1,4 +1,5 @@
-//! The protocols through the router: what clients send, what they get, and what arrives at the data nodes.
+//! Tests of the receivers through the HTTP router, checking both the responses and the data that reaches the
+//! data nodes.
 
 use std::io::Write;
 
@@ -133,7 +134,7 @@ async fn series_go_by_fingerprint_until_a_data_node_asks_for_labels() {
     let before = calls();
     setup.nodes.iter().for_each(|node| node.known.lock().clear());
     send().await;
-    // Both series are of one shard, which was asked twice.
+    // Both series are on one shard, which was called twice.
     let again: usize = calls().iter().sum::<usize>() - before.iter().sum::<usize>();
     assert_eq!(again, 2);
     let all = setup.batch().series;
@@ -224,7 +225,7 @@ async fn bombs_are_refused_before_they_go_off() {
     let zeros = vec![0u8; 64 << 20];
     let answer = remote_write(&setup, V1, &zeros).await;
     assert_eq!(answer.status, StatusCode::PAYLOAD_TOO_LARGE);
-    // A block of a few bytes that declares a mebibyte, and one that declares four gibibytes.
+    // Tiny Snappy blocks that declare 1 MiB and 4 GiB.
     for declared in [1u64 << 20, u64::from(u32::MAX)] {
         let mut liar = Vec::new();
         put::raw_varint(declared, &mut liar);
@@ -258,7 +259,7 @@ async fn a_half_sent_body_ends_the_request() {
     };
     let answer = post(&setup, "/v1/traces", &[("content-type", "application/json")], never()).await;
     assert!(answer.text().contains("did not arrive within"), "{}", answer.text());
-    // Prometheus and the Collector drop what gets 408.
+    // The status is 503 because Prometheus and the Collector drop the data on 408.
     for answer in [answer, post(&setup, "/api/v1/write", &[], never()).await] {
         assert_eq!((answer.status, answer.header("retry-after")), (StatusCode::SERVICE_UNAVAILABLE, "1"));
     }
@@ -324,7 +325,7 @@ async fn otlp_answers_in_the_encoding_it_was_asked_in() {
 
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse as ExportTrace;
 
-/// `google.rpc.Status`, as clients read it.
+/// `google.rpc.Status`, for decoding responses as a client would.
 #[derive(Clone, PartialEq, Message)]
 struct RpcStatus {
     #[prost(int32, tag = "1")]

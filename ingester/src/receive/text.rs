@@ -1,4 +1,5 @@
-//! `POST /api/v1/import/prometheus`: the text format, for tries with curl.
+//! The receiver for the Prometheus text format, `POST /api/v1/import/prometheus`. It is intended for
+//! experiments with curl.
 
 use std::sync::Arc;
 
@@ -16,7 +17,10 @@ use crate::error::Error;
 use crate::ingester::Ingester;
 use crate::outcome::Outcome;
 
-/// Takes an exposition. `timestamp` (milliseconds) stands in for missing times, `extra_label=name=value` is set on all.
+/// Imports samples in the text exposition format.
+///
+/// The query parameter `timestamp`, in milliseconds, applies to samples without a timestamp.
+/// `extra_label=name=value` adds a label to every series.
 pub(super) async fn import(ingester: Arc<Ingester>, request: Request) -> Response {
     let observed = Observed::new(&ingester, "text");
     let response = match received(&observed, request).await {
@@ -47,7 +51,7 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, 
     let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
     let body = body::read(body, limit, config.body_timeout.into(), &mut held).await?;
     ingester.check_held_back(&tenant)?;
-    // Text takes far longer than as many bytes of protobuf.
+    // Text is much slower to parse than the same amount of protobuf.
     let cost = body.len().saturating_mul(32);
     let work = move || {
         let result = body::unpack(packing, body, limit, &mut held).and_then(|body| {

@@ -1,4 +1,4 @@
-//! `POST /api/v2/spans`: spans of Zipkin's tracers, as JSON or protobuf.
+//! The Zipkin receiver, `POST /api/v2/spans`, which accepts JSON and protobuf.
 
 use std::sync::Arc;
 
@@ -19,7 +19,8 @@ use crate::in_flight::Held;
 use crate::ingester::Ingester;
 use crate::outcome::Outcome;
 
-/// Takes a list of spans. What is refused of it is told; only where all are, the request fails.
+/// Writes a list of spans. The response body reports rejected spans, but the status is an error only if no
+/// span was written.
 pub(super) async fn spans(ingester: Arc<Ingester>, request: Request) -> Response {
     let observed = Observed::new(&ingester, "zipkin");
     let response = match received(&observed, request).await {
@@ -46,7 +47,7 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, 
             "content type {content_type:?}: send version 2 of Zipkin's format, as JSON or protobuf"
         )));
     }
-    // Whoever says nothing, or something else, means JSON.
+    // A missing or unknown content type means JSON.
     let is_protobuf = content_type.contains("protobuf");
     let packing = otlp_packing(header(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant(&parts.headers)?;
@@ -62,7 +63,7 @@ async fn received(observed: &Observed<'_>, request: Request) -> Result<Outcome, 
             true => decode_protobuf(&body, arrival_ns, &mut allowance)?,
             false => decode_json(&String::from_utf8_lossy(&body), arrival_ns, &mut allowance)?,
         };
-        // The spans, and the pieces that they are sent in.
+        // Reserve memory for both the decoded spans and their encoded batches.
         held.grow(allowance.used().saturating_mul(2))?;
         routing.router.take(decoded);
         Ok(body.len())

@@ -1,15 +1,16 @@
 //! Decides when two equal log records are the same record.
 //!
-//! A shard detects a retry by the hash of one stream's records in one chunk, and drops these records. Content alone
-//! cannot identify a retry, because equal lines with equal timestamps are common in real logs. The ingester therefore
-//! salts the hash with an ID of the request. Data nodes treat the hash as opaque.
+//! A shard detects a retry by the hash of one stream's records in one chunk, and drops these records. The
+//! content is not enough to identify a retry, because equal lines with equal timestamps are common in real
+//! logs. The ingester therefore salts the hash with a request ID. Data nodes treat the hash as opaque.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// How the log records of a request are identified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum RecordIdentity {
-    /// Records with equal stream, timestamp, line and metadata are one record, as Loki's push protocol defines.
+    /// Records with equal stream, timestamp, line and metadata are one record, as Loki's push protocol
+    /// defines.
     #[default]
     Content,
     /// Every record is stored, unless a request with this ID already delivered it.
@@ -22,13 +23,13 @@ impl RecordIdentity {
         Self::Request(xxh3_64(body))
     }
 
-    /// Returns a random request ID, for protocols whose senders never retry.
+    /// Returns a random request ID, for protocols whose clients never retry.
     pub(crate) fn unique() -> Self {
         Self::Request(rand::random())
     }
 
-    /// Returns the salt for the stream hashes of a chunk. `chunk_index` counts the request's chunks for one shard, so
-    /// that equal chunks of a large request are not mistaken for retries of each other.
+    /// Returns the salt for the stream hashes of a chunk. `chunk_index` counts the request's chunks for one
+    /// shard, so that equal chunks of a large request are not mistaken for retries of each other.
     pub(super) fn salt(self, chunk_index: u64) -> Option<u64> {
         match self {
             Self::Content => None,

@@ -1,4 +1,5 @@
-//! Log records on their way into the pieces of their shards: each shard's records become chunks, compressed here.
+//! Routes log records. The records for each shard are collected into chunks, which are compressed and added
+//! to the shard's batches.
 
 use tricord_model::codec::Writer;
 use tricord_model::{LogRow, LogsWriter, ShardId};
@@ -15,32 +16,34 @@ use crate::limits::misshapen_label;
 use crate::log_rules::Ruled;
 use crate::outcome::Rejected;
 
-/// Text that a chunk takes before the next one begins.
+/// A new chunk is started when a record would make the uncompressed size exceed this limit.
 const CHUNK_BYTES: usize = 4 << 20;
-/// What one record may take: it has to fit a message between roles whole.
+/// A record cannot be split, so it must fit into one RPC message.
 const MAX_RECORD_BYTES: usize = 8 << 20;
 
-/// The chunks of a request that still grow.
+/// The open chunks of a request, at most one per shard.
 #[derive(Debug, Default)]
 pub(super) struct Chunks {
     open: Vec<Open>,
     identity: RecordIdentity,
-    /// The labels of the last record's stream, each text behind its length: the next one is mostly of the same.
+    /// The previous record's stream labels as length-prefixed strings. Consecutive records usually share a
+    /// stream.
     last: Vec<u8>,
-    /// That stream's own shard; none where its labels pass a limit.
+    /// The shard that the previous stream's labels hash to, or `None` if they exceed a limit.
     own: Option<ShardId>,
-    /// The slice of time of the last record, and the chunk that the stream's records of it belong to.
+    /// The previous record's time slice. `chunk_index` is the position in `open` of the chunk for that stream
+    /// and slice.
     slice: i64,
     place: Option<usize>,
 }
 
-/// A shard's chunk that still grows.
+/// The chunk that is currently being written for a shard.
 struct Open {
     shard: ShardId,
     chunk: LogsWriter,
     /// Number of earlier chunks of this request for the same shard.
     index: u64,
-    /// How many records it took, repeated ones among them.
+    /// Number of records added, including duplicates.
     records: u64,
 }
 
@@ -54,7 +57,7 @@ impl std::fmt::Debug for Open {
 }
 
 impl Chunks {
-    /// Bytes taken so far.
+    /// Returns the total size of the open chunks in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.open.iter().map(|open| open.chunk.bytes()).sum()
     }
@@ -80,7 +83,7 @@ impl Chunks {
     }
 }
 
-/// Why a stream's labels pass a limit.
+/// Returns the rejection reason if a stream's labels exceed a limit.
 fn misshapen_stream(stream: &[(&str, &str)], limits: &TenantLimits) -> Option<String> {
     let name = || {
         let name = stream.iter().find(|(name, _)| *name == "service_name");
@@ -96,14 +99,15 @@ fn misshapen_stream(stream: &[(&str, &str)], limits: &TenantLimits) -> Option<St
     misshapen_label(stream, limits, name)
 }
 
-/// Runs a decoder before a sink; answers what was refused, too.
+/// Runs a decoder that writes to `sink`. Returns the decoder's result and rejections.
 fn record<R>(
     sink: &mut dyn Records,
     limit: usize,
     decode: impl FnOnce(&mut Recorder<'_>) -> Result<R, Error>,
 ) -> Result<(R, Rejected), Error> {
     let mut allowance = Allowance::new(limit);
-    // Full precision: for equal requests without timestamps, only the arrival time shows that they are not retries.
+    // Full precision: for equal requests without timestamps, only the arrival time shows that they are not
+    // retries.
     let now_ns = i64::try_from(since_epoch().as_nanos()).unwrap_or(i64::MAX);
     let mut recorder = Recorder::new(sink, &mut allowance, now_ns);
     let result = decode(&mut recorder)?;
@@ -111,7 +115,8 @@ fn record<R>(
 }
 
 impl Router {
-    /// Hands a decoder what takes its records, each at once. What they take once decoded has a limit in bytes.
+    /// Runs `decode` with a recorder that applies the log rules and routes each record immediately. `limit`
+    /// is the maximum decoded size in bytes.
     pub(crate) fn records<R>(
         &mut self,
         identity: RecordIdentity,
@@ -132,7 +137,8 @@ impl Router {
         Ok(result)
     }
 
-    /// The place of the chunk that a stream's record goes to, unless its labels pass a limit.
+    /// Returns the index of the open chunk for a record, creating the chunk if needed. Returns `None` if the
+    /// stream's labels exceed a limit.
     fn place_of_record(&mut self, stream: &[(&str, &str)], time_ns: i64) -> Option<usize> {
         let slice = if self.spreading.is_some() { slice_of(time_ns) } else { 0 };
         if !self.chunks.is_last(stream) {
@@ -163,7 +169,7 @@ impl Router {
         self.chunks.place
     }
 
-    /// Closes a shard's chunk.
+    /// Compresses a chunk and adds it to its shard's batch.
     fn close_chunk(&mut self, Open { shard, mut chunk, index, records }: Open) {
         if records > 0 {
             if let Some(salt) = self.chunks.identity.salt(index) {
@@ -175,7 +181,7 @@ impl Router {
         }
     }
 
-    /// Closes all chunks.
+    /// Closes all open chunks.
     pub(super) fn close_chunks(&mut self) {
         if let Some(spreading) = &mut self.spreading {
             spreading.finish_stream();

@@ -1,5 +1,7 @@
-//! Tells the shards of other traces that their messages were taken: the two halves of an edge meet in the log of the sender's
-//! shard.
+//! Routes receipts for consumer spans that link to messages from other traces.
+//!
+//! A receipt goes to the shard of the producer's trace, so that both halves of a service graph edge are in
+//! the same shard's WAL.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +10,7 @@ use tricord_model::{Receipt, ReceiptsWriter, ShardId, SpanRecord};
 use super::{PIECE_BYTES, Router};
 
 impl Router {
-    /// Adds the receipts of spans to the pieces of the shards that they are for.
+    /// Adds a receipt for each cross-trace link of a consumer span to the batch for the linked trace's shard.
     pub(super) fn receipts(&mut self, spans: &[SpanRecord]) {
         let mut by_shard: BTreeMap<ShardId, ReceiptsWriter> = BTreeMap::new();
         for receipt in spans.iter().flat_map(Receipt::of) {
@@ -40,7 +42,7 @@ mod tests {
     use crate::config::TenantLimits;
     use crate::decode::Decoded;
 
-    /// A span of trace 1 that is linked to others.
+    /// Returns a span of trace 1 with links to the traces in `links`.
     fn span(kind: i32, links: &[u8]) -> SpanRecord {
         let link = |trace: &u8| Link { trace_id: vec![*trace; 16], span_id: vec![9; 8], ..Link::default() };
         let sent = Span {

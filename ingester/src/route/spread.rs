@@ -1,8 +1,11 @@
-//! Which shards the lines of a heavy stream go to. A stream lies on one shard by its labels; one that brings more than a
-//! shard should take is spread over 2, 4, 8 … of them, by the time of its lines.
+//! Spreads high-volume log streams over several shards.
 //!
-//! Senders repeat what was not answered, and a shard knows a part of a request again only where it gets the same lines of
-//! a stream as before. So the time of a line alone decides: a change holds from a time on that no line has had yet.
+//! A stream is normally stored on the home shard that its labels hash to. If its rate exceeds the per-shard
+//! limit, its lines are spread by timestamp over 2, 4, 8 or more adjacent shards.
+//!
+//! A shard detects a retried request only if it receives the same lines of a stream again. The shard for a
+//! line must therefore depend only on its timestamp, so a change in the shard count applies only to
+//! timestamps later than any seen so far.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -13,67 +16,72 @@ use prometheus_client::metrics::counter::Counter;
 use tricord_model::ShardId;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Lines of a stream within so much time stay together, and so mostly do those of a request.
+/// Length of a time slice. A stream's lines in one slice go to the same shard, so most requests are not
+/// split.
 const SLICE_NS: i64 = 100_000_000;
-/// Streams are counted by a hash of their labels. A light one that shares its place with a heavy one is spread as well,
-/// which does no harm.
+/// Number of rate counters. Streams are assigned to them by label hash. A low-volume stream that collides
+/// with a high-volume stream is also spread, which is harmless.
 const PLACES: usize = 1 << 12;
-/// The most shards of a stream, as a power of two.
+/// Base-2 logarithm of the maximum number of shards per stream.
 const MAX_POWER: u8 = 5;
-/// How long bytes are counted before their rate is looked at.
+/// Minimum interval over which a rate is measured.
 const COUNTED: Duration = Duration::from_secs(1);
-/// A stream that could do with fewer shards for so long gets half as many.
+/// A stream's shard count is halved after it has been higher than necessary for this long.
 const CALM: Duration = Duration::from_secs(600);
-/// Changes that are remembered. Once a stream has grown there is one in ten minutes at most, so they reach back twenty.
+/// Number of shard count changes to keep. After scaling up, a stream changes at most once per ten minutes, so
+/// the history covers at least twenty minutes.
 const MAX_CHANGES: usize = 8;
-/// Data nodes refuse what lies further ahead than ten minutes: such a time must not put off a change.
+/// Data nodes reject timestamps more than ten minutes in the future, so such timestamps must not postpone a
+/// change.
 const MAX_AHEAD_NS: i64 = 11 * 60 * 1_000_000_000;
 
-/// The slice that a time in nanoseconds belongs to.
+/// Returns the time slice that contains a timestamp.
 pub(super) fn slice_of(time_ns: i64) -> i64 {
     time_ns.div_euclid(SLICE_NS)
 }
 
-/// How far streams are spread, for all requests.
+/// The rates and shard counts of all streams, shared by all requests.
 #[derive(Debug)]
 pub(crate) struct Spread {
     places: Box<[Mutex<Heavy>]>,
-    /// What one stream may bring a shard per second.
+    /// Maximum rate of one stream on one shard.
     bytes_per_s: f64,
-    /// Records that went to another shard than their stream's own.
+    /// Counts the records routed to a shard other than their stream's home shard.
     away: Counter,
 }
 
 impl Spread {
-    /// Spreads streams that bring more bytes per second than given; none where that is 0.
+    /// Creates a spreader for streams above `max_bytes_per_s`. Returns `None` if that is 0, which disables
+    /// spreading.
     pub(crate) fn new(bytes_per_s: u64, away: Counter) -> Option<Arc<Self>> {
         let places = (0..PLACES).map(|_| Mutex::default()).collect();
         (bytes_per_s > 0).then(|| Arc::new(Self { places, bytes_per_s: bytes_per_s as f64, away }))
     }
 
-    /// What a request needs that comes now: on the clock of rates, and in nanoseconds since 1970.
+    /// Returns the spreader for one request. `now` is a monotonic time for measuring rates, and `now_ns` is
+    /// the Unix time.
     pub(crate) fn request(self: &Arc<Self>, shards: u32, now: Duration, now_ns: i64) -> Spreading {
         let last = slice_of(now_ns.saturating_add(MAX_AHEAD_NS));
         Spreading { spread: Arc::clone(self), shards, now, last, place: 0, bytes: 0, away: 0 }
     }
 }
 
-/// How much the streams of a place bring, and how far they are spread.
+/// The rate and shard count history of the streams in one hash slot.
 #[derive(Debug, Default)]
 struct Heavy {
-    /// The latest slice that a line has had.
+    /// The latest time slice of any line so far.
     latest: Option<i64>,
-    /// From which slices on there are how many shards, as powers of two; one shard before the first.
+    /// Shard count changes as (first slice, base-2 logarithm of the count). Earlier slices use one shard.
     changes: Vec<(i64, u8)>,
-    /// Bytes since a time.
+    /// Bytes received since `interval_start`.
     bytes: u64,
     since: Duration,
-    /// When as many shards as now were last needed.
+    /// When the current shard count was last needed or changed.
     needed: Duration,
 }
 
 impl Heavy {
-    /// How many shards there are for a slice, as a power of two.
+    /// Returns the base-2 logarithm of the shard count for a time slice.
     fn power(&self, slice: i64) -> u8 {
         self.changes.iter().rev().find(|(from, _)| *from <= slice).map_or(0, |(_, power)| *power)
     }
@@ -110,23 +118,23 @@ pub(crate) struct Spreading {
     spread: Arc<Spread>,
     shards: u32,
     now: Duration,
-    /// The last slice that data nodes take.
+    /// The latest time slice that data nodes may accept.
     last: i64,
-    /// That of the stream at hand, and what it had so far.
+    /// The current stream's hash slot. The counts below have not been added to the shared state yet.
     place: usize,
     bytes: u64,
     away: u64,
 }
 
 impl Spreading {
-    /// The records that follow are of the stream with these labels, in any form that is always the same.
+    /// Switches to the stream with these labels. Any encoding of the labels works if it is deterministic.
     pub(super) fn set_stream(&mut self, labels: &[u8]) {
         self.finish_stream();
         self.finish_stream();
         self.place = xxh3_64(labels) as usize % PLACES;
     }
 
-    /// Counts what the stream had.
+    /// Adds the current stream's counts to the shared state.
     pub(super) fn finish_stream(&mut self) {
         let (bytes, away) = (std::mem::take(&mut self.bytes), std::mem::take(&mut self.away));
         if bytes > 0 {
@@ -135,19 +143,20 @@ impl Spreading {
         }
     }
 
-    /// The shard for a slice of the stream, of which one shard is its own.
+    /// Returns the shard for a time slice of the current stream.
     pub(super) fn shard(&self, own: ShardId, slice: i64) -> ShardId {
         let mut heavy = self.spread.places[self.place].lock();
         if slice <= self.last {
             heavy.latest = heavy.latest.max(Some(slice));
         }
-        // Of twice as many shards, half of the slices keep theirs. Neighbours mostly have their primaries on other nodes.
+        // When the shard count doubles, half of the slices keep their shard. Adjacent shards usually have
+        // their primaries on different nodes.
         let mixed = (slice as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
         let more = mixed & ((1 << heavy.power(slice)) - 1);
         ShardId(((u64::from(own.0) + more) % u64::from(self.shards.max(1))) as u32)
     }
 
-    /// Notes a record of the stream.
+    /// Counts a record of the current stream. `is_spread` is set if it was not routed to the home shard.
     pub(super) fn add(&mut self, bytes: usize, is_away: bool) {
         self.bytes += bytes as u64;
         self.away += u64::from(is_away);

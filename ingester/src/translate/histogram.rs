@@ -1,22 +1,22 @@
-//! Exponential histograms as native ones, and those with explicit bounds as native ones with custom bounds.
+//! Converts OTLP exponential and explicit-bucket histograms to native histograms.
 
 use opentelemetry_proto::tonic::metrics::v1::exponential_histogram_data_point::Buckets;
 use opentelemetry_proto::tonic::metrics::v1::{ExponentialHistogramDataPoint, HistogramDataPoint};
 use tricord_model::{BucketSpan, CUSTOM_BUCKETS_SCHEMA, FloatHistogram};
 
-/// The finest resolution that native histograms have; finer ones are merged down to it.
+/// The highest resolution of native histograms. Histograms with a higher scale are downscaled.
 const MAX_SCALE: i32 = 8;
-/// The coarsest one.
+/// The lowest resolution of native histograms.
 const MIN_SCALE: i32 = -4;
-/// Half the width of the zero bucket where the sender names none.
+/// Used if the data point has no zero threshold.
 const DEFAULT_ZERO_THRESHOLD: f64 = 1e-128;
-/// Gaps of so few empty buckets are kept as zeros, as a span costs more.
+/// Runs of up to this many empty buckets are stored as zeros, which is cheaper than starting a new span.
 const MAX_GAP: i64 = 2;
 
-/// A native histogram from an exponential one.
+/// Converts an exponential histogram to a native histogram.
 ///
 /// # Errors
-/// A reason for people when the scale or an offset is out of range.
+/// Returns a rejection reason if the scale or a bucket index is out of range, or the histogram is invalid.
 pub(super) fn native(point: &ExponentialHistogramDataPoint) -> Result<FloatHistogram, String> {
     if point.scale < MIN_SCALE {
         return Err(format!("exponential histogram with scale {}: use {MIN_SCALE} or finer", point.scale));
@@ -44,13 +44,14 @@ pub(super) fn native(point: &ExponentialHistogramDataPoint) -> Result<FloatHisto
     Ok(histogram)
 }
 
-/// A native histogram with custom bounds from one with explicit bounds, whose counts fit them.
+/// Converts an explicit-bucket histogram to a native histogram with custom buckets. The caller must have
+/// checked that the number of buckets matches the bounds.
 ///
 /// # Errors
-/// A reason for people when the bounds do not ascend.
+/// Returns a rejection reason if the histogram is invalid, for example if its bounds are not increasing.
 pub(super) fn custom(point: &HistogramDataPoint) -> Result<FloatHistogram, String> {
     let (positive_spans, positive_buckets) = layout((0..).zip(&point.bucket_counts))?;
-    // The last bucket has no bound, whether or not the sender says so.
+    // The `+Inf` bound of the last bucket is implicit, even if the client sends it.
     let bounds = point.explicit_bounds.iter().filter(|bound| **bound != f64::INFINITY);
     let histogram = FloatHistogram {
         schema: CUSTOM_BUCKETS_SCHEMA,
@@ -65,18 +66,20 @@ pub(super) fn custom(point: &HistogramDataPoint) -> Result<FloatHistogram, Strin
     Ok(histogram)
 }
 
-/// Spans and populations; `coarser` halvings of the resolution merge neighbours.
+/// Converts OTLP buckets to spans and counts. Each step of `scale_reduction` merges pairs of adjacent
+/// buckets.
 fn buckets(buckets: Option<&Buckets>, coarser: u32) -> Result<(Vec<BucketSpan>, Vec<f64>), String> {
     let Some(buckets) = buckets else { return Ok(Default::default()) };
-    // OTLP numbers buckets by their lower bound, native histograms by their upper.
+    // OTLP indexes buckets by their lower bound, and native histograms by their upper bound.
     let index = |at: i64| ((i64::from(buckets.offset) + at) >> coarser.min(63)) + 1;
     layout((0..).map(index).zip(&buckets.bucket_counts))
 }
 
-/// Spans and populations of buckets with their indexes, which ascend; those of one index are one bucket.
+/// Builds spans and counts from (index, count) pairs that are sorted by index. Counts with the same index are
+/// summed.
 fn layout<'a>(buckets: impl Iterator<Item = (i64, &'a u64)>) -> Result<(Vec<BucketSpan>, Vec<f64>), String> {
     let (mut spans, mut populations): (Vec<BucketSpan>, Vec<f64>) = (Vec::new(), Vec::new());
-    // The index behind the last bucket written.
+    // The index after the last bucket written.
     let mut end: i64 = 0;
     for (index, count) in buckets.filter(|(_, count)| **count > 0) {
         let gap = index - end;

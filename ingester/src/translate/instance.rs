@@ -1,10 +1,12 @@
 //! Derives the `instance` label of a resource that has no service identity.
 //!
-//! Infrastructure receivers of the OpenTelemetry Collector (hostmetrics, kubeletstats, k8s_cluster) identify a host, pod or
-//! volume only by resource attributes. Without a label for those, all such resources would write to the same series.
+//! Infrastructure receivers of the OpenTelemetry Collector (hostmetrics, kubeletstats, k8s_cluster) identify
+//! a host, pod or volume only by resource attributes. Without a label for those, all such resources would
+//! write to the same series.
 //!
-//! The label is a path such as `node-1/shop/web-0/volume/data`. It omits descriptive attributes (versions, images, pod
-//! labels), so that a change in them does not start a new series. Changing these rules changes the identity of series.
+//! The label is a path such as `node-1/shop/web-0/volume/data`. It omits descriptive attributes (versions,
+//! images, pod labels), so that a change in them does not start a new series. Changing these rules changes
+//! the identity of series.
 
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use xxhash_rust::xxh3::xxh3_64;
@@ -13,8 +15,8 @@ use super::labels::text;
 
 const POD_KEYS: &[&str] = &["k8s.pod.name", "k8s.pod.uid"];
 
-/// Segments of the path, outermost first: an optional kind to put before the value, and the attributes that can supply the
-/// value, in order of preference.
+/// Segments of the path, outermost first: an optional kind to put before the value, and the attributes that
+/// can supply the value, in order of preference.
 const SEGMENTS: [(Option<&str>, &[&str]); 9] = [
     (None, &["k8s.cluster.name"]),
     (None, &["k8s.node.name", "host.name", "host.id"]),
@@ -30,7 +32,8 @@ const SEGMENTS: [(Option<&str>, &[&str]); 9] = [
 /// Attribute namespaces whose `*.name` attributes describe a resource and do not identify it.
 const DESCRIPTIVE_PREFIXES: [&str; 5] = ["container.", "host.", "os.", "process.", "telemetry."];
 
-/// Longest `instance` value that the label cache can hold. Longer labels would put every point on the slow path.
+/// Longest `instance` value that the label cache can hold. Longer labels would put every point on the slow
+/// path.
 const MAX_INSTANCE_BYTES: usize = 115;
 
 /// Length of the `~` and the 16 hex digits that end a truncated value.
@@ -66,10 +69,12 @@ pub(super) fn derive_instance(attributes: &[KeyValue]) -> String {
     truncate_with_hash(path)
 }
 
-/// Returns the kind of object that an attribute names (`table` for `postgresql.table.name`), if it adds to the identity.
+/// Returns the kind of object that an attribute names (`table` for `postgresql.table.name`), if it adds to
+/// the identity.
 fn object_kind(key: &str, is_pod: bool) -> Option<&str> {
     let object = key.strip_suffix(".name")?;
-    // A pod's name is unique in its namespace, and its owners are added only if a processor has already seen the pod.
+    // A pod's name is unique in its namespace, and its owners are added only if a processor has already seen
+    // the pod.
     let is_redundant = (is_pod && key.starts_with("k8s."))
         || SEGMENTS.iter().any(|(_, keys)| keys.contains(&key))
         || DESCRIPTIVE_PREFIXES.iter().any(|prefix| key.starts_with(*prefix));

@@ -1,4 +1,4 @@
-//! Attributes as labels.
+//! Converts OTLP attributes to labels.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,11 +13,12 @@ use crate::decode::json::format_float;
 use crate::decode::labels::{short, sort};
 use crate::decode::sent::push_label;
 
-/// Labels without a metric name, sorted by name, no name twice. What the request says as a label says it is borrowed.
+/// A label set without a metric name, sorted by name and with unique names. Strings that need no conversion
+/// are borrowed from the request.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pairs<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
 
-/// Attributes of which nothing is left under the names that labels may have.
+/// Returns the rejection reason for an attribute key that cannot be converted to a label name.
 pub(super) fn unusable_key(key: &str) -> String {
     if key.is_empty() {
         return "an attribute has an empty key".to_owned();
@@ -32,7 +33,7 @@ fn sorted_by_key<'a>(attributes: impl IntoIterator<Item = &'a KeyValue>) -> Vec<
 }
 
 impl<'a> Pairs<'a> {
-    /// Attributes as labels. Where two names become one, the values are joined with `;` in the order of the keys.
+    /// Converts attributes to labels. If names collide, the values are joined with `;` in key order.
     pub(super) fn from_attributes(
         attributes: impl IntoIterator<Item = &'a KeyValue>,
         strategy: Strategy,
@@ -46,7 +47,7 @@ impl<'a> Pairs<'a> {
             }
             pairs.push((name, text(attribute.value.as_ref())));
         }
-        // Names that became equal stay in the order of their keys.
+        // The sort is stable, so colliding names stay in key order.
         pairs.sort_by(|(a, _), (b, _)| a.cmp(b));
         pairs.dedup_by(|(later, more), (name, value)| {
             let is_same = later == name;
@@ -59,12 +60,13 @@ impl<'a> Pairs<'a> {
             }
             is_same
         });
-        // No value is no label, and does not keep out what the resource lends.
+        // An empty value means that the label is absent, so it must not hide a promoted resource attribute.
         pairs.retain(|(_, value)| !value.is_empty());
         Ok(Self(pairs))
     }
 
-    /// Converts promoted resource attributes to labels. If names collide, different values are joined with `;` in key order.
+    /// Converts promoted resource attributes to labels. If names collide, different values are joined with
+    /// `;` in key order.
     pub(super) fn promoted(
         attributes: impl IntoIterator<Item = &'a KeyValue>,
         strategy: Strategy,
@@ -81,7 +83,7 @@ impl<'a> Pairs<'a> {
         Ok(pairs)
     }
 
-    /// Whether there is a label with this name and a value.
+    /// Returns whether the label exists and has a non-empty value.
     pub(super) fn has(&self, name: &str) -> bool {
         self.find(name).is_ok_and(|at| !self.0[at].1.is_empty())
     }
@@ -90,7 +92,7 @@ impl<'a> Pairs<'a> {
         self.0.binary_search_by(|(known, _)| (**known).cmp(name))
     }
 
-    /// Sets a label over what is there.
+    /// Sets a label, replacing any existing value.
     pub(super) fn set(&mut self, name: impl Into<Cow<'a, str>>, value: impl Into<Cow<'a, str>>) {
         let name = name.into();
         match self.find(&name) {
@@ -114,7 +116,7 @@ impl<'a> Pairs<'a> {
         }
     }
 
-    /// Sets the labels that are not there yet.
+    /// Adds the labels of `other` whose names are not present yet.
     pub(super) fn fill(&mut self, others: &'a Pairs<'_>) {
         for (name, value) in &others.0 {
             if let Err(at) = self.find(name) {
@@ -123,24 +125,26 @@ impl<'a> Pairs<'a> {
         }
     }
 
-    /// Sets labels over what is there; one without a value takes it away.
+    /// Sets all labels of `other`, replacing existing values. An empty value removes the label from the
+    /// series.
     pub(super) fn overlay(&mut self, others: &'a Pairs<'_>) {
         for (name, value) in &others.0 {
             self.set(&**name, &**value);
         }
     }
 
-    /// The bytes of all names and values.
+    /// Returns the approximate memory size of the labels in bytes.
     pub(super) fn size(&self) -> usize {
         self.0.iter().map(|(name, value)| name.len() + value.len() + 16).sum()
     }
 
-    /// The characters of all names and values.
+    /// Returns the total number of characters in all names and values.
     pub(super) fn chars(&self) -> usize {
         self.0.iter().map(|(name, value)| name.chars().count() + value.chars().count()).sum()
     }
 
-    /// The labels of a series with this metric name and perhaps one label more (`le`, `quantile`), sorted by name.
+    /// Returns the sorted labels of a series, including the metric name and an optional extra label (`le` or
+    /// `quantile`).
     pub(super) fn series<'s>(
         &'s self,
         metric: &'s str,
@@ -157,26 +161,28 @@ impl<'a> Pairs<'a> {
         Ok(pairs)
     }
 
-    /// Appends the labels in the form in which they are remembered, unless one is too long.
+    /// Appends the labels to a label cache key. Returns `false` if a label is too long to cache.
     pub(super) fn push_to(&self, labels: &mut Vec<u8>) -> bool {
         self.0.iter().all(|(name, value)| push_label(name, value, labels))
     }
 
-    /// Appends what [`Pairs::series`] answers in the form in which labels are remembered, unless one is too long.
+    /// Appends the labels that [`LabelPairs::series_labels`] would return to a label cache key. Returns
+    /// `false` if a label is too long to cache.
     pub(super) fn push_series(&self, metric: &str, more: Option<(&str, &str)>, labels: &mut Vec<u8>) -> bool {
         push_label(METRIC_NAME, metric, labels)
             && more.is_none_or(|(name, value)| push_label(name, value, labels))
             && self.push_to(labels)
     }
 
-    /// The labels as an exemplar has them.
+    /// Returns an owned copy of the labels, for use in an exemplar.
     pub(super) fn plain(&self) -> Labels {
         Labels::from_pairs(self.0.iter().map(|(name, value)| (&**name, &**value)))
     }
 }
 
-/// The labels of a scope, which one without a name does not have. Those without a value are there too: what a point says
-/// under their names does not count.
+/// Returns the `otel_scope_…` labels of an instrumentation scope, or no labels if the scope has no name.
+///
+/// Labels with empty values are included, so that they override data point attributes with the same names.
 pub(super) fn scope<'a>(
     scope: Option<&'a InstrumentationScope>,
     schema_url: &'a str,
@@ -194,7 +200,7 @@ pub(super) fn scope<'a>(
     pairs
 }
 
-/// An attribute's value as text; lists and maps as JSON.
+/// Formats an attribute value as a label value. Arrays and maps are formatted as JSON.
 pub(super) fn text(value: Option<&AnyValue>) -> Cow<'_, str> {
     match value.and_then(|value| value.value.as_ref()) {
         Some(Value::StringValue(text)) => Cow::Borrowed(text),
@@ -204,15 +210,16 @@ pub(super) fn text(value: Option<&AnyValue>) -> Cow<'_, str> {
         Some(Value::BytesValue(bytes)) => Cow::Owned(BASE64_STANDARD.encode(bytes)),
         Some(value @ (Value::ArrayValue(_) | Value::KvlistValue(_))) => {
             let mut out = String::new();
-            // JSON has no infinity and no NaN, and a value that holds one has no text.
+            // JSON cannot represent infinity or NaN, so a value that contains either becomes an empty string.
             Cow::Owned(json(Some(value), &mut out).map_or(String::new(), |()| out))
         }
         _ => Cow::Borrowed(""),
     }
 }
 
-/// Appends a value as JSON, objects in the order of their keys; nothing where it cannot be written. Nesting is bounded by the
-/// check that every request passes.
+/// Appends a value as JSON, with object keys sorted. Returns `None` if the value contains infinity or NaN.
+///
+/// The recursion is bounded because request validation limits the nesting depth.
 fn json(value: Option<&Value>, out: &mut String) -> Option<()> {
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     match value {
@@ -230,7 +237,7 @@ fn json(value: Option<&Value>, out: &mut String) -> Option<()> {
             out.push(']');
         }
         Some(Value::KvlistValue(map)) => {
-            // Of two values under one key the last one counts.
+            // For duplicate keys, the last value wins.
             let members: BTreeMap<&str, Option<&AnyValue>> =
                 map.values.iter().map(|pair| (&*pair.key, pair.value.as_ref())).collect();
             out.push('{');

@@ -1,4 +1,4 @@
-//! The five kinds of OTLP metrics as series, from messages that prost has built.
+//! Translates all five OTLP metric types to series, from messages that prost has decoded.
 
 use std::sync::Arc;
 
@@ -21,55 +21,55 @@ use crate::decode::sent::means;
 use crate::decode::{Allowance, Sink};
 use crate::error::Error;
 
-/// The flag of a point that only says that nothing was recorded.
+/// The data point flag that marks a missing value. Such a point becomes a staleness marker.
 pub(super) const NO_RECORDED_VALUE: u32 = 1;
 
-/// Characters that an exemplar's labels have at most, as OpenMetrics says: with more of them its attributes are left out.
+/// The OpenMetrics limit for the total length of an exemplar's labels. An exemplar that exceeds it keeps only
+/// its trace and span IDs.
 const MAX_EXEMPLAR_CHARS: usize = 128;
 
-/// What is known while a request is translated.
+/// Translates the metrics of one request and writes the series to a sink.
 pub(super) struct Output<'a, S> {
     pub(super) translation: &'a Translation,
     pub(super) allowance: &'a mut Allowance,
     pub(super) sink: &'a mut S,
     families: HashSet<String>,
-    /// The labels of a part in the form in which they are remembered.
+    /// Reusable buffer for the label cache key of a series.
     sent: Vec<u8>,
 }
 
-/// What a metric says of itself.
+/// The properties of an OTLP metric other than its data points.
 pub(super) struct Told<'a> {
     pub(super) name: &'a str,
     pub(super) description: &'a str,
     pub(super) unit: &'a str,
     pub(super) shape: MetricShape,
     pub(super) kind: MetricKind,
-    /// Where its kind has one.
+    /// `None` for gauges and summaries.
     pub(super) temporality: Option<i32>,
-    /// How many points it has.
     pub(super) points: usize,
 }
 
-/// What every point of a metric shares.
+/// The translated properties that all data points of a metric share.
 pub(super) struct Family<'a> {
     pub(super) name: String,
     scope: &'a Pairs<'a>,
     pub(super) delta: bool,
-    /// Whether start times mean anything.
+    /// Whether the start times of the data points are meaningful and should be stored.
     pub(super) started: bool,
 }
 
-/// What every kind of point has.
+/// The fields that all data point types have.
 struct Point<'a> {
     attributes: &'a [KeyValue],
     start_ns: u64,
     time_ns: u64,
     flags: u32,
-    /// Its labels as a sender of remote write has them, where it has but one series and they may be remembered.
+    /// The label cache key, if the point produces a single series and the caller has already built the key.
     sent: Option<&'a [u8]>,
 }
 
-/// Every kind of data point has these fields, without a type that they share.
+/// The data point types have the same fields but no common trait, so a macro generates the conversions.
 macro_rules! points {
     ($($kind:ty),*) => {$(
         impl<'a> From<&'a $kind> for Point<'a> {
@@ -87,7 +87,7 @@ macro_rules! points {
 }
 points!(NumberDataPoint, ExponentialHistogramDataPoint, HistogramDataPoint, SummaryDataPoint);
 
-/// One series' part of a point.
+/// The sample that a data point contributes to one series, such as one bucket of a histogram.
 struct Part<'a> {
     suffix: &'a str,
     label: Option<(&'a str, &'a str)>,
@@ -135,7 +135,7 @@ impl<S: Sink> Output<'_, S> {
         scoped.metrics.iter().try_for_each(|metric| self.metric(metric, &lent, target))
     }
 
-    /// Writes what describes a target whose points are all read.
+    /// Writes a target's `target_info` series. Call this after all of the target's data points.
     pub(super) fn finish(&mut self, target: Target<'_>) -> Result<(), Error> {
         let samples = target.info_samples();
         self.allowance.charge(256 + samples * size_of::<Sample>())?;
@@ -193,7 +193,8 @@ impl<S: Sink> Output<'_, S> {
         }
     }
 
-    /// What a metric's points share, or nothing where all of them are refused. The family's metadata goes to the sink.
+    /// Translates a metric's name and writes its metadata to the sink, once per family. Returns `None` if the
+    /// whole metric is rejected.
     pub(super) fn family<'f>(
         &mut self,
         told: &Told<'_>,
@@ -221,7 +222,8 @@ impl<S: Sink> Output<'_, S> {
         Ok(Some(Family { name, scope, delta, started: kind != MetricKind::Gauge || delta }))
     }
 
-    /// Writes a number; `sent` are its labels as a sender of remote write has them, if they were seen for the first time.
+    /// Writes a gauge or sum data point. `cache_key` is set if the caller looked up the point in the label
+    /// cache and missed.
     pub(super) fn number(
         &mut self,
         point: &NumberDataPoint,
@@ -250,7 +252,7 @@ impl<S: Sink> Output<'_, S> {
         self.histogram(histogram::native(point), Point::from(point), exemplars, family, target)
     }
 
-    /// Writes a native histogram, or refuses its point.
+    /// Writes a converted native histogram, or rejects the data point if the conversion failed.
     fn histogram(
         &mut self,
         native: Result<FloatHistogram, String>,
@@ -293,7 +295,7 @@ impl<S: Sink> Output<'_, S> {
         if self.translation.convert_histograms_to_nhcb {
             return self.histogram(histogram::custom(point), Point::from(point), exemplars, family, target);
         }
-        // Each exemplar goes to the first bucket that holds its value.
+        // Each exemplar is attached to the lowest bucket that contains its value.
         let mut up_to = |bound: f64| -> Vec<Exemplar> {
             let (inside, rest) = std::mem::take(&mut exemplars).into_iter().partition(|e| e.value <= bound);
             exemplars = rest;
@@ -341,8 +343,10 @@ impl<S: Sink> Output<'_, S> {
         self.write(&common, family, target, totals.into_iter().chain(quantiles), true).map(drop)
     }
 
-    /// Writes the parts of a point, each to its series; answers whether the point can be translated. The last part stands
-    /// for the point, where nothing follows after these (`ends`).
+    /// Writes the series of a data point and returns whether the point could be translated.
+    ///
+    /// If `completes_point` is set, the last series represents the data point in rejection counts. All other
+    /// series are auxiliary.
     fn write<'p>(
         &mut self,
         point: &Point<'_>,
@@ -398,7 +402,8 @@ impl<S: Sink> Output<'_, S> {
         Ok(true)
     }
 
-    /// The exemplars of a point of this time; one without a value says nothing, and is counted.
+    /// Converts the exemplars of a data point with the timestamp `time_ns`. Exemplars without a value are
+    /// counted as rejected.
     fn exemplars(&mut self, given: &[pb::Exemplar], time_ns: u64) -> Vec<Exemplar> {
         let read: Vec<Exemplar> = given.iter().filter_map(|given| exemplar(given, time_ns)).collect();
         let rejected = (given.len() - read.len()) as u64;
@@ -410,7 +415,7 @@ impl<S: Sink> Output<'_, S> {
     }
 }
 
-/// An exemplar, whose attributes keep their names; `None` where it has no value.
+/// Converts an exemplar without translating its attribute names. Returns `None` if it has no value.
 fn exemplar(given: &pb::Exemplar, time_ns: u64) -> Option<Exemplar> {
     let value = match given.value.as_ref()? {
         pb::exemplar::Value::AsDouble(value) => *value,
@@ -421,7 +426,7 @@ fn exemplar(given: &pb::Exemplar, time_ns: u64) -> Option<Exemplar> {
         .filter(|(_, id)| id.iter().any(|byte| *byte != 0))
         .map(|(name, id)| (name, hex::encode(id)))
         .collect();
-    // An attribute with an empty key is no reason to lose the exemplar's trace.
+    // Skip attributes with an empty key instead of rejecting the exemplar and losing its trace ID.
     let named = given.filtered_attributes.iter().filter(|attribute| !attribute.key.is_empty());
     let mut pairs = Pairs::default();
     named.for_each(|attribute| pairs.set(&*attribute.key, text(attribute.value.as_ref())));
@@ -434,7 +439,7 @@ fn exemplar(given: &pb::Exemplar, time_ns: u64) -> Option<Exemplar> {
     Some(Exemplar { labels: pairs.plain(), t_ms, value })
 }
 
-/// A bound or a quantile as a label says it.
+/// Formats the value of an `le` or `quantile` label.
 fn decimal(value: f64) -> String {
     if value.is_infinite() {
         return if value > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
@@ -442,7 +447,6 @@ fn decimal(value: f64) -> String {
     value.to_string()
 }
 
-/// Nanoseconds since the Unix epoch as milliseconds.
 pub(super) fn millis(ns: u64) -> i64 {
     (ns / 1_000_000) as i64
 }

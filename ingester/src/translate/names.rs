@@ -1,21 +1,21 @@
-//! Metric and label names.
+//! Translates OTLP metric names, attribute keys and units to their Prometheus equivalents.
 
 use std::borrow::Cow;
 
 use super::Strategy;
 
-/// What a name's suffixes depend on.
+/// The metric type, as far as it determines the suffix of the metric name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MetricShape {
-    /// A sum that only grows.
+    /// A monotonic sum, which gets the suffix `_total`.
     MonotonicSum,
-    /// A gauge.
+    /// A gauge, which gets the suffix `_ratio` if its unit is `1`.
     Gauge,
-    /// Anything else.
+    /// Any other type.
     Other,
 }
 
-/// Units by their UCUM code; a unit that is not listed is appended as it is.
+/// Unit names by UCUM code. Other units are used unchanged.
 const UNITS: &[(&str, &str)] = &[
     ("d", "days"),
     ("h", "hours"),
@@ -45,7 +45,7 @@ const UNITS: &[(&str, &str)] = &[
     ("%", "percent"),
 ];
 
-/// Units behind a slash.
+/// Names of the units that follow a slash, such as the `s` in `By/s`.
 const PER_UNITS: &[(&str, &str)] = &[
     ("s", "second"),
     ("m", "minute"),
@@ -56,7 +56,7 @@ const PER_UNITS: &[(&str, &str)] = &[
     ("y", "year"),
 ];
 
-/// The metric name for an OTLP metric; empty when nothing of the name can be kept.
+/// Returns the Prometheus name for an OTLP metric, or an empty string if the name cannot be translated.
 #[must_use]
 pub fn metric_name(name: &str, unit: &str, shape: MetricShape, strategy: Strategy) -> String {
     // Only the suffixes would remain of a non-Latin name, so all such counters would be stored as `total`.
@@ -69,11 +69,11 @@ pub fn metric_name(name: &str, unit: &str, shape: MetricShape, strategy: Strateg
         (false, true) => plain_with_suffixes(name, unit, shape),
         (false, false) => name.to_owned(),
     };
-    // What is left of other scripts says nothing, and many names would become one.
+    // Reject a name that escaping reduced to underscores, because many different names would collide.
     if strategy.escapes() && made != name && is_blank(&made) { String::new() } else { made }
 }
 
-/// The label name for an OTLP attribute; empty when nothing of the name can be kept.
+/// Returns the label name for an OTLP attribute key, or an empty string if the key cannot be translated.
 #[must_use]
 pub fn label_name(name: &str, strategy: Strategy) -> Cow<'_, str> {
     let is_fine = name.starts_with(|c: char| c.is_ascii_alphabetic())
@@ -93,7 +93,7 @@ pub fn label_name(name: &str, strategy: Strategy) -> Cow<'_, str> {
     }
 }
 
-/// A unit as metadata has it: in words where they are known.
+/// Returns the unit for metric metadata, with known UCUM codes spelled out.
 #[must_use]
 pub fn unit_name(unit: &str) -> String {
     let (main, per) = unit_words(unit);
@@ -127,12 +127,12 @@ fn escaped_with_suffixes(name: &str, unit: &str, shape: MetricShape) -> String {
     if !main.is_empty() && !tokens.contains(&&*main) {
         tokens.push(if per.is_empty() { &main } else { main.strip_suffix('_').unwrap_or(&main) });
     }
-    // Also where the name says it itself.
+    // Unlike the main unit, this suffix is appended even if the name already contains it.
     if !per.is_empty() {
         tokens.push(per);
     }
     if let Some(last) = last_word(unit, shape) {
-        // It moves to the end when the name has it already.
+        // If the name already contains the suffix, move it to the end.
         tokens.retain(|token| *token != last);
         tokens.push(last);
     }
@@ -152,7 +152,7 @@ fn plain_with_suffixes(name: &str, unit: &str, shape: MetricShape) -> String {
     out
 }
 
-/// A name without a suffix and the character before it, if anything is left then.
+/// Removes `suffix` and the character before it, unless the result would be empty.
 fn without_suffix<'a>(name: &'a str, suffix: &str) -> &'a str {
     let mut shorter = name.strip_suffix(suffix).filter(|_| !suffix.is_empty()).unwrap_or("").chars();
     shorter.next_back();
@@ -167,7 +167,8 @@ fn last_word(unit: &str, shape: MetricShape) -> Option<&'static str> {
     }
 }
 
-/// The words for a unit and for what stands behind its slash, with `per_` before that; annotations in braces have none.
+/// Returns the names of the main unit and of the unit after the slash, the latter prefixed with `per_`.
+/// Annotations in braces produce an empty name.
 fn unit_words(unit: &str) -> (String, String) {
     let word = |code: &str, table: &[(&str, &str)]| {
         let code = code.trim();
@@ -181,7 +182,7 @@ fn unit_words(unit: &str) -> (String, String) {
     (word(main, UNITS), if per.is_empty() { per } else { format!("per_{per}") })
 }
 
-/// A unit as part of a name: each run of other characters becomes one underscore, and none is at its start.
+/// Replaces each run of invalid characters in a unit with one underscore. A leading run is removed.
 fn clean_unit(unit: &str) -> String {
     let mut clean = tokens(unit, is_name_char).join("_");
     if !clean.is_empty() && !unit.ends_with(is_name_char) {

@@ -1,7 +1,8 @@
-//! A point's attributes in the form in which labels are remembered.
+//! Builds the label cache key for a data point directly from its encoded attributes.
 //!
-//! This is not where attributes become labels: where names collide, or a value is no short text, whole number or truth,
-//! the point is left to `labels`; and what is written here is remembered only once it was seen to mean the same.
+//! This fast path handles only short strings, integers and booleans. The `labels` module performs the actual
+//! translation, including name collisions and other value types. A key is cached only after it has been
+//! verified to match the translated labels.
 
 use std::io::Write as _;
 
@@ -10,7 +11,7 @@ use tricord_model::protobuf::{Fields, Wire};
 use super::{Strategy, label_name};
 use crate::decode::sent::{push_bytes, push_tagged};
 
-/// What a number's point holds beside its attributes.
+/// The fields of a gauge or sum data point other than its attributes.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Point {
     pub(super) start_ns: u64,
@@ -20,8 +21,8 @@ pub(super) struct Point {
 }
 
 impl Point {
-    /// Reads a point, and appends its attributes as labels. Nothing where it has more than that (exemplars), or is
-    /// written in another way than most.
+    /// Parses a data point and appends its attributes to `cache_key`. Returns `None` if the point has
+    /// exemplars or an unusual encoding, and needs the slow path.
     #[inline]
     pub(super) fn read(bytes: &[u8], strategy: Strategy, labels: &mut Vec<u8>) -> Option<Self> {
         let mut point = Self::default();
@@ -42,7 +43,8 @@ impl Point {
     }
 }
 
-/// Appends an attribute as a label.
+/// Appends an encoded attribute to `cache_key` as a label. Returns `None` if the fast path does not support
+/// it.
 #[inline]
 fn push_attribute(bytes: &[u8], strategy: Strategy, labels: &mut Vec<u8>) -> Option<()> {
     let [0x0a, key_len @ 0..0x80, rest @ ..] = bytes else { return None };
@@ -56,7 +58,8 @@ fn push_attribute(bytes: &[u8], strategy: Strategy, labels: &mut Vec<u8>) -> Opt
     let value = match any {
         [0x0a, len @ 0..0x80, text @ ..] if usize::from(*len) == text.len() => {
             if is_plain {
-                // Both forms have the same tags around the texts.
+                // OTLP and remote write use the same protobuf tags for these strings, so the bytes can be
+                // copied unchanged.
                 let name = bytes.get(..key.len() + 3)?;
                 return push_tagged(name, &any[1..], labels).then_some(());
             }
@@ -76,7 +79,7 @@ fn push_attribute(bytes: &[u8], strategy: Strategy, labels: &mut Vec<u8>) -> Opt
     pushed.then_some(())
 }
 
-/// The text of a value that is a whole number and nothing else.
+/// Formats an encoded `AnyValue` into `digits`. Returns `None` unless its only field is an integer.
 fn whole_number<'d>(any: &[u8], digits: &'d mut [u8; 20]) -> Option<&'d [u8]> {
     let mut message = Fields(any);
     let Ok(Some((3, Wire::Varint(whole)))) = message.try_next() else { return None };
@@ -89,7 +92,7 @@ fn whole_number<'d>(any: &[u8], digits: &'d mut [u8; 20]) -> Option<&'d [u8]> {
     digits.get(..len)
 }
 
-/// Whether a key is a label's name as it is.
+/// Returns whether an attribute key is a valid label name without translation.
 #[inline]
 fn is_plain(key: &[u8]) -> bool {
     key.first().is_some_and(u8::is_ascii_alphabetic)

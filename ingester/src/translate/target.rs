@@ -1,4 +1,5 @@
-//! What sent the metrics: `job`, `instance`, the labels it lends to its series, and its `target_info`.
+//! Translates an OTLP resource to a Prometheus target: `job`, `instance`, promoted labels and the
+//! `target_info` series.
 
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::resource::v1::Resource;
@@ -10,30 +11,32 @@ use super::{Translation, label_name};
 use crate::decode::Sink;
 use crate::decode::sent::push_label;
 
-/// Attributes that are in `job` and `instance` already.
+/// The resource attributes from which `job` and `instance` are derived.
 const IDENTIFYING: [&str; 3] = ["service.namespace", "service.name", "service.instance.id"];
-/// Queries look back five minutes; a description every half of that never goes missing.
+/// Interval between `target_info` samples. It is half of the five-minute query lookback, so that the series
+/// has no gaps.
 const INFO_INTERVAL_MS: i64 = 150_000;
-/// How many descriptions one request may write for a target; older points have those of earlier requests.
+/// Maximum number of intervals that one request writes `target_info` samples for. Older points rely on
+/// samples from earlier requests.
 const MAX_INFO: i64 = 48;
-/// The series that describes a target.
+/// Name of the series whose labels are the resource attributes.
 pub(super) const INFO: &str = "target_info";
 
-/// A resource as the labels that it gives.
+/// The labels that an OTLP resource contributes to its series and to `target_info`.
 #[derive(Default)]
 pub(super) struct Target<'a> {
     job: String,
     instance: String,
-    /// The `instance` for series that would otherwise have neither `job` nor `instance`. Empty if the resource supplies one
-    /// of these labels or has no identifying attribute.
+    /// The `instance` for series that would otherwise have neither `job` nor `instance`. Empty if the
+    /// resource supplies one of these labels or has no identifying attribute.
     derived_instance: String,
     promoted: Pairs<'a>,
     info: Pairs<'a>,
-    /// Whether there is anything to tell beside `job` and `instance`.
+    /// Whether the resource has attributes other than the identifying attributes.
     is_described: bool,
-    /// Why an attribute is not on `target_info`.
+    /// The warning for an attribute that is omitted from `target_info` because its key is invalid.
     unusable: Option<String>,
-    /// The oldest and newest point seen.
+    /// Timestamps of the oldest and newest data points so far.
     range_ms: Option<(i64, i64)>,
 }
 
@@ -53,7 +56,8 @@ impl<'a> Target<'a> {
                 false => translation.promote_resource_attributes.contains(&attribute.key),
             });
         let identifying = |attribute: &&KeyValue| IDENTIFYING.contains(&attribute.key.as_str());
-        // An attribute that cannot be a label is missing on the description alone.
+        // An attribute with an invalid key is omitted from `target_info`, and causes no rejection unless it
+        // is promoted.
         let is_usable = |attribute: &&KeyValue| !label_name(&attribute.key, translation.strategy).is_empty();
         let unusable = attributes.iter().find(|attribute| !is_usable(attribute));
         let told = attributes
@@ -75,8 +79,10 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// The labels of a point: its attributes, what the resource lends where they say nothing, then `job`, `instance` and the
-    /// scope over all.
+    /// Adds the resource and scope labels to a data point's labels.
+    ///
+    /// The point's attributes take precedence over promoted resource attributes. `job`, `instance` and the
+    /// scope labels override both.
     pub(super) fn lend<'p>(&'p self, pairs: &mut Pairs<'p>, scope: &'p Pairs<'_>) {
         pairs.fill(&self.promoted);
         if !self.job.is_empty() {
@@ -91,12 +97,12 @@ impl<'a> Target<'a> {
         pairs.overlay(scope);
     }
 
-    /// Appends what every point is lent, in the form in which labels are remembered, unless one is too long. That a
-    /// point's own labels come first is left out.
+    /// Appends the resource labels to a label cache key, without applying the precedence rules of
+    /// [`Self::merge_resource_labels`]. Returns `false` if a label is too long to cache.
     pub(super) fn push_lent(&self, labels: &mut Vec<u8>) -> bool {
         if !self.derived_instance.is_empty() {
-            // A point with its own `job` does not get the derived instance. The empty `job` makes the name appear twice for
-            // such a point, and a label set with a repeated name is never cached.
+            // A point with its own `job` does not get the derived instance. The empty `job` makes the name
+            // appear twice for such a point, and a label set with a repeated name is never cached.
             return push_label("job", "", labels)
                 && push_label("instance", &self.derived_instance, labels)
                 && self.promoted.push_to(labels);
@@ -106,14 +112,13 @@ impl<'a> Target<'a> {
         own.all(|(name, value)| push_label(name, value, labels)) && self.promoted.push_to(labels)
     }
 
-    /// Notes a point's time.
+    /// Extends the time range that `target_info` must cover.
     pub(super) fn seen(&mut self, t_ms: i64) {
         let (oldest, newest) = self.range_ms.unwrap_or((t_ms, t_ms));
         self.range_ms = Some((oldest.min(t_ms), newest.max(t_ms)));
     }
 
-    /// How many samples the series has that describes the target over the time of its points; 0 where there is nothing to
-    /// tell.
+    /// Returns the number of samples that [`Self::write_info`] will write.
     pub(super) fn info_samples(&self) -> usize {
         self.info_times().count()
     }
@@ -123,7 +128,7 @@ impl<'a> Target<'a> {
             [&self.job, &self.instance, &self.derived_instance].iter().any(|name| !name.is_empty())
                 || has_identity(&self.info);
         let range = self.range_ms.filter(|_| self.is_described && is_known);
-        // From the first point on, and with the last one.
+        // One sample per interval, starting at the oldest point, and a final sample at the newest point.
         range.into_iter().flat_map(|(oldest, newest)| {
             let steps = newest.saturating_sub(oldest).saturating_add(INFO_INTERVAL_MS - 1) / INFO_INTERVAL_MS;
             let before = (steps - MAX_INFO).max(0)..steps;
@@ -131,7 +136,8 @@ impl<'a> Target<'a> {
         })
     }
 
-    /// Writes the series that describes the target, where there is something to tell.
+    /// Writes the `target_info` series, if the resource has an identity, additional attributes and at least
+    /// one data point.
     pub(super) fn write_info(mut self, sink: &mut impl Sink) {
         let samples: Vec<Sample> = self.info_times().map(|t_ms| Sample::float(t_ms, 1.0)).collect();
         if samples.is_empty() {
@@ -145,7 +151,7 @@ impl<'a> Target<'a> {
         let no_scope = Pairs::default();
         self.lend(&mut info, &no_scope);
         if let Ok(labels) = info.series(INFO, None) {
-            // The points are stored whether it is or not.
+            // The series is auxiliary: if it is rejected, no data point counts as rejected.
             sink.sides(true);
             sink.series(&labels, None, &SeriesData { samples: &samples, ..SeriesData::default() });
             sink.sides(false);

@@ -1,4 +1,4 @@
-//! The walk against prost, over random requests, sound and damaged ones.
+//! Compares the zero-copy walker with prost on random requests, both valid and corrupt.
 
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
@@ -20,7 +20,7 @@ use crate::label_cache::{LabelCache, Naming};
 use crate::route::{Routed, Router};
 use crate::{Error, TenantLimits};
 
-/// A request as it is read in production, in memory.
+/// Translates a request into memory with the production decoder and the default settings.
 pub(crate) fn walked(bytes: &[u8], allowance: &mut Allowance) -> Result<Decoded, Error> {
     walked_as(bytes, &Translation::default(), allowance)
 }
@@ -31,7 +31,7 @@ fn walked_as(bytes: &[u8], translation: &Translation, allowance: &mut Allowance)
     Ok(decoded)
 }
 
-/// The same by prost alone.
+/// The reference implementation, which decodes the whole request with prost.
 fn built(bytes: &[u8], translation: &Translation, allowance: &mut Allowance) -> Result<Decoded, Error> {
     let request = build::request(bytes, allowance)?;
     let mut decoded = Decoded::default();
@@ -40,7 +40,7 @@ fn built(bytes: &[u8], translation: &Translation, allowance: &mut Allowance) -> 
     Ok(decoded)
 }
 
-/// Series with the bits of their values, so that NaN are compared too.
+/// Formats decoded data for comparison. Floats are formatted as bits, so that NaN values are compared too.
 fn shown(decoded: &Decoded) -> String {
     let bits = |sample: &tricord_model::Sample| match &sample.value {
         tricord_model::Value::Float(value) => (sample.t_ms, sample.start_ms, value.to_bits(), String::new()),
@@ -53,7 +53,7 @@ fn shown(decoded: &Decoded) -> String {
     format!("{:?} {:?} {:?}", series.collect::<Vec<_>>(), decoded.batch.metadata, decoded.rejected)
 }
 
-/// The walk's answer, once it is seen to be that of prost.
+/// Asserts that the walker and prost produce the same result, and returns the walker's result.
 #[track_caller]
 pub(crate) fn both(
     bytes: &[u8],
@@ -202,7 +202,7 @@ fn routed(memory: &LabelCache, bytes: &[u8], translation: &Translation) -> Resul
     Ok(router.finish())
 }
 
-/// What a request's pieces hold.
+/// Returns the shard and formatted contents of each batch.
 fn content(routed: &Routed) -> Vec<(u32, String)> {
     let pieces = routed.rounds.iter().flatten();
     let read = |piece: &crate::route::Piece| {
@@ -213,13 +213,11 @@ fn content(routed: &Routed) -> Vec<(u32, String)> {
 }
 
 proptest! {
-    /// The walk reads what prost reads.
     #[test]
     fn any_request_is_translated_as_by_prost(request in any_request(), translation in any_translation()) {
         prop_assert!(both(&request.encode_to_vec(), &translation, &mut Allowance::new(64 << 20)).is_ok());
     }
 
-    /// Points whose labels are remembered are the same as those that are read again.
     #[test]
     fn memory_changes_nothing(request in any_request(), translation in any_translation()) {
         let bytes = request.encode_to_vec();
@@ -232,7 +230,8 @@ proptest! {
         }
     }
 
-    /// A byte changed or cut off is judged as prost judges it, whether what it was before is remembered or not.
+    /// Changes one byte or truncates the request. The result must not depend on whether the original request
+    /// is in the label cache.
     #[test]
     fn damaged_requests_are_judged_as_by_prost(
         request in any_request(),

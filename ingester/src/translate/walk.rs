@@ -1,9 +1,9 @@
-//! OTLP metrics walked where they lie: gauges and sums are read point by point, and a point whose labels were seen before
-//! costs no more than a hash of them.
+//! The zero-copy decoder for OTLP metrics. It reads gauges and sums in place, so a data point whose labels
+//! are cached costs only a hash of those labels.
 //!
-//! Whatever is not as nearly all senders write it is built by prost, in the smallest piece that holds it, and goes the way
-//! of `metrics`; that is also where broken pieces are named. Nothing of a piece reaches the sink before it is known which
-//! way it goes.
+//! For other metric types and unusual encodings, prost decodes the smallest enclosing message, and the
+//! `metrics` module translates it. That slow path also produces the errors for malformed input. The path for
+//! a message is chosen before any of its data reaches the sink.
 
 use tricord_model::protobuf::Fields;
 use tricord_model::{METRIC_NAME, MetricKind, STALE_NAN, Sample, SeriesBatch, SeriesData, Value};
@@ -18,15 +18,18 @@ use crate::decode::sent::push_label;
 use crate::decode::{Allowance, Sink};
 use crate::error::Error;
 
-/// Points of so many bytes are reserved for before they are built.
+/// Memory is reserved for a data point that prost decodes only if its encoding has at least this size.
 const LARGE_POINT: usize = 4 << 10;
 
-/// Reads a request (`ExportMetricsServiceRequest`) into a sink. Points that cannot be translated are counted as rejected;
-/// the others are kept. `reserve` is told how much memory is about to be taken beside the request and the sink.
+/// Translates an encoded `ExportMetricsServiceRequest` and writes the series to `sink`.
+///
+/// Data points that cannot be translated are counted as rejected, and the others are kept. `reserve` is
+/// called with the number of bytes that decoding uses in addition to the request and the sink.
 ///
 /// # Errors
-/// [`Error::Invalid`] for what is not such a request, [`Error::TooLarge`] when the allowance is spent (a point with many
-/// buckets repeats its labels for each), and what `reserve` says. The sink has a part of the request then.
+/// [`Error::Invalid`] if the request is malformed, [`Error::TooLarge`] if the decode budget is exhausted (a
+/// histogram repeats its labels for every bucket), or any error from `reserve`. After an error, the sink may
+/// contain part of the request.
 pub fn translate(
     bytes: &[u8],
     translation: &Translation,
@@ -35,7 +38,7 @@ pub fn translate(
     sink: &mut impl Sink,
 ) -> Result<(), Error> {
     if !is_sound(bytes, 1) {
-        // Here it is said what is wrong.
+        // Let prost produce a descriptive error.
         return build::request(bytes, allowance).map(|_| ());
     }
     let mut walk = Walk { output: Output::new(translation, allowance, sink), reserve, sent: Vec::new() };
@@ -45,11 +48,13 @@ pub fn translate(
 struct Walk<'a, S> {
     output: Output<'a, S>,
     reserve: &'a mut dyn FnMut(usize) -> Result<(), Error>,
-    /// Labels as a sender of remote write has them: those of the metric at hand, then those of the point.
+    /// The current label cache key: the labels that the metric's data points share, followed by those of the
+    /// current point.
     sent: Vec<u8>,
 }
 
-/// Whether a message can be walked, and all its fields of that number are messages.
+/// Returns whether all fields of a message can be parsed, and every field with `field_number` is
+/// length-delimited.
 fn is_sound(bytes: &[u8], wanted: u32) -> bool {
     let mut message = Fields(bytes);
     loop {
@@ -61,7 +66,8 @@ fn is_sound(bytes: &[u8], wanted: u32) -> bool {
     }
 }
 
-/// The messages in one field of a message that can be walked. They are not gathered: two bytes of a request may be one.
+/// Iterates over a repeated message field of a well-formed message. The elements are not collected, because a
+/// request can contain one in every two bytes.
 fn each(bytes: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> {
     let mut message = Fields(bytes);
     let fields = std::iter::from_fn(move || message.try_next().ok().flatten());
@@ -69,8 +75,8 @@ fn each(bytes: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> {
         .filter_map(move |(number, field)| if number == wanted { field.try_bytes(number).ok() } else { None })
 }
 
-/// The parts of `ResourceMetrics` and of `ScopeMetrics`, which are alike: one head, many members (field 2), a schema's
-/// address.
+/// A `ResourceMetrics` or `ScopeMetrics` message. Both consist of a header (the resource or scope), repeated
+/// children in field 2, and a schema URL.
 #[derive(Default)]
 struct Group<'a> {
     head: Option<&'a [u8]>,
@@ -84,7 +90,7 @@ impl<'a> Group<'a> {
         let (mut group, mut message) = (Self::default(), Fields(bytes));
         while let Some((number, field)) = message.try_next().ok()? {
             match number {
-                // Two would be merged.
+                // Protobuf merges repeated occurrences of a message field, so leave this case to prost.
                 1 if group.head.is_some() => return None,
                 1 => group.head = Some(field.try_bytes(number).ok()?),
                 Self::MEMBERS => drop(field.try_bytes(number).ok()?),
@@ -96,12 +102,12 @@ impl<'a> Group<'a> {
     }
 }
 
-/// A gauge or a sum, with the texts of its metric.
+/// A gauge or sum whose data points have not been decoded yet.
 struct Numbers<'a> {
     told: Told<'a>,
-    /// Whether the metric has attributes of its own.
+    /// Whether the metric has `metadata` attributes.
     has_metadata: bool,
-    /// Where the points are.
+    /// The encoded `Gauge` or `Sum` message, which contains the data points.
     data: &'a [u8],
 }
 
@@ -109,7 +115,7 @@ impl<'a> Numbers<'a> {
     const METADATA: u32 = 12;
     const POINTS: u32 = 1;
 
-    /// Reads a metric; nothing where it is of another kind.
+    /// Parses a metric. Returns `None` if it is malformed or is not a single gauge or sum.
     fn read(bytes: &'a [u8]) -> Option<Self> {
         let (mut name, mut description, mut unit) = ("", "", "");
         let (mut has_metadata, mut data) = (false, None);
@@ -151,7 +157,7 @@ impl<'a> Numbers<'a> {
 }
 
 impl<S: Sink> Walk<'_, S> {
-    /// Builds a piece that is not walked, and reserves what it takes.
+    /// Decodes a message with prost and reserves the memory that it uses.
     fn build<M>(
         &mut self,
         piece: impl FnOnce(&[u8], &mut Allowance) -> Result<M, Error>,
@@ -170,7 +176,7 @@ impl<S: Sink> Walk<'_, S> {
         };
         let head = group.head.map(|head| build::resource(head, self.output.allowance)).transpose()?;
         let Ok(mut target) = Target::new(head.as_ref(), self.output.translation) else {
-            // All its points are refused, and counted.
+            // The resource is invalid. The slow path counts all of its data points as rejected.
             let built = self.build(build::resource_metrics, bytes)?;
             return self.output.resource(&built);
         };
@@ -203,7 +209,7 @@ impl<S: Sink> Walk<'_, S> {
         }
         let mut points = each(numbers.data, Numbers::POINTS);
         let Some(family) = self.output.family(&numbers.told, scope)? else {
-            // Its points are refused and counted, but they must be sound.
+            // The data points have been counted as rejected, but a malformed one must still fail the request.
             return points.try_for_each(|point| self.build(build::number_point, point).map(|_| ()));
         };
         self.sent.clear();
@@ -226,7 +232,7 @@ impl<S: Sink> Walk<'_, S> {
         Point::read(bytes, self.output.translation.strategy, &mut self.sent)
     }
 
-    /// Takes a point by its labels if they are remembered.
+    /// Writes a data point through the label cache, or through the slow path on a cache miss.
     fn point(
         &mut self,
         bytes: &[u8],
@@ -249,7 +255,8 @@ impl<S: Sink> Walk<'_, S> {
         self.output.allowance.charge(cost)
     }
 
-    /// Builds a point; with `is_sent` the labels that were read of it are to be remembered if they are the same.
+    /// Decodes a data point with prost and writes it. If `has_cache_key` is set, the current key is cached,
+    /// provided that it matches the translated labels.
     fn build_point(
         &mut self,
         bytes: &[u8],

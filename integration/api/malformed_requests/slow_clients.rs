@@ -1,4 +1,4 @@
-//! Clients that are slow or want much, on all ports at once: others are served meanwhile, and nothing of them is left behind.
+//! Slow and abusive clients on all ports neither block other clients nor leak connections or memory.
 
 use std::time::{Duration, Instant};
 
@@ -14,45 +14,43 @@ use crate::security::web_config::{https, write_certificate};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const LIMIT: Duration = Duration::from_secs(90);
-/// How long a good client waits for an answer.
+/// Request timeout of the well-behaved client.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// What all of them together may take of the server's memory, in MiB.
+/// Limit on the additional server memory that all misbehaving clients may cause.
 const MAX_MIB: u64 = 512;
 
-/// The test needs a file for each connection too.
+/// The test process also needs one file descriptor per connection.
 fn have_files() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
-/// How many connections and other sockets a process has.
+/// Returns the number of open sockets of a process.
 fn sockets(pid: u32) -> Result<usize> {
     let files = std::fs::read_dir(format!("/proc/{pid}/fd"))?;
     let links = files.filter_map(|file| std::fs::read_link(file.ok()?.path()).ok());
     Ok(links.filter(|link| link.to_string_lossy().starts_with("socket:")).count())
 }
 
-/// The memory that a process has now, in MiB.
 fn mib(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
     Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? >> 10)
 }
 
-/// Sends some bytes on a new connection.
 async fn begin(address: &str, bytes: &[u8]) -> Result<TcpStream> {
     let mut stream = TcpStream::connect(address).await?;
-    // Who sends too much may find the connection closed.
+    // The server may close the connection if the request is too large.
     let _ = stream.write_all(bytes).await;
     Ok(stream)
 }
 
-/// Waits until the server ends a connection, in order or not.
+/// Waits until the server closes or resets the connection.
 async fn is_ended(mut stream: TcpStream) {
     let _ = stream.read_to_end(&mut Vec::new()).await;
 }
 
-/// Sends the head of a request byte by byte until the server has enough of it.
+/// Sends request headers one byte at a time until the server closes the connection.
 async fn drip(address: String) -> Result<()> {
     let (mut reader, mut writer) = begin(&address, b"GET / HTTP/1.1\r\nX: ").await?.into_split();
     let dripping = async {
@@ -68,7 +66,7 @@ async fn drip(address: String) -> Result<()> {
     Ok(())
 }
 
-/// Begins a body, and waits for what the server says to the silence that follows.
+/// Sends the start of a request body, then waits for the server's response to the stall.
 async fn stop_in_the_body(address: String) -> Result<()> {
     let head =
         "POST /api/v1/import/prometheus HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\nhalf 1\n";
@@ -79,13 +77,13 @@ async fn stop_in_the_body(address: String) -> Result<()> {
     Ok(())
 }
 
-/// A frame of HTTP/2.
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = (payload.len() as u32).to_be_bytes();
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// A connection of HTTP/2 with many requests that are cancelled at once, and many whose bodies never come.
+/// Returns the bytes of an HTTP/2 connection with many requests that are reset immediately, and many whose
+/// bodies never arrive.
 fn streams() -> Vec<u8> {
     const HEADERS: u8 = 1;
     const RESET: u8 = 3;
@@ -103,7 +101,7 @@ fn streams() -> Vec<u8> {
     sent
 }
 
-/// Writes something and reads it.
+/// Checks that a write and a query succeed in time.
 async fn is_served(client: &Client, round: usize) -> Result<()> {
     let started = Instant::now();
     client.import(&format!("round {round}\n")).await.with_context(|| format!("round {round}"))?;
@@ -123,9 +121,9 @@ async fn others_are_served_beside_slow_and_greedy_clients() -> Result<()> {
     is_served(&client, 0).await?;
     let (sockets_before, mib_before) = (sockets(pid)?, mib(pid)?);
 
-    // These go on until the server ends them.
+    // Clients that the server must disconnect.
     let mut slow = JoinSet::new();
-    // And these for as long as they like.
+    // Connections that the test holds until the end.
     let mut held = Vec::new();
     let ports = [tricord.http(), tricord.otlp_http(), tricord.otlp_grpc(), tricord.rpc()];
     for address in ports {
@@ -154,7 +152,7 @@ async fn others_are_served_beside_slow_and_greedy_clients() -> Result<()> {
     for _ in 0..20 {
         held.push(begin(tricord.http(), &unread).await?);
     }
-    // More than there are places for.
+    // Exceed the syslog connection limit.
     for _ in 0..1100 {
         held.push(TcpStream::connect(&syslog).await?);
     }
@@ -181,7 +179,7 @@ async fn others_are_served_beside_slow_and_greedy_clients() -> Result<()> {
 
     patient.shutdown().await?;
     drop((held, patient));
-    // What a good client keeps open for its next request is none of theirs.
+    // Allow for the keep-alive connections of the well-behaved client.
     let gone = || async {
         let left = sockets(pid)?.saturating_sub(sockets_before);
         ensure!(left < 10, "{left} connections are left");

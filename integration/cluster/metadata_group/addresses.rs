@@ -1,4 +1,5 @@
-//! Wrong `--metadata`: every role says what it tried and what came back, in its log and where its readiness is asked for.
+//! With a wrong `--metadata` address, every role reports the address and the error in its log and its
+//! readiness endpoint.
 
 use std::time::Instant;
 
@@ -16,7 +17,7 @@ async fn a_wrong_metadata_address_is_told_by_every_role() -> Result<()> {
         let member = cluster.member(name)?;
         if rpc { member.rpc.clone().context("no address") } else { Ok(member.http.clone()) }
     };
-    // A port where nobody listens, one of another kind, and that of another role.
+    // A closed port, an HTTP port, and the RPC port of another role.
     let nobody = "127.0.0.1:9".to_owned();
     let wrong = [
         (nobody, "Connection refused"),
@@ -35,7 +36,7 @@ async fn a_wrong_metadata_address_is_told_by_every_role() -> Result<()> {
     for (address, back) in &wrong[..2] {
         tell(&mut cluster, "querier-1", address, back).await?;
     }
-    // One wrong address among the right ones is passed over.
+    // A wrong address is skipped if the list also has correct ones.
     let mixed = format!("--metadata={},{}", wrong[1].0, cluster.metadata_addresses());
     cluster.kill("querier-1").await?;
     for name in ["querier-1", "ingester-1", "proxy-1"] {
@@ -45,7 +46,7 @@ async fn a_wrong_metadata_address_is_told_by_every_role() -> Result<()> {
         cluster.restart_with(name, &[], &[&mixed]).await.with_context(|| format!("{name} with {mixed}"))?;
     }
 
-    // A member of another cluster.
+    // The address belongs to a member of another cluster.
     let other = LocalCluster::start(BINARY, &shape).await?;
     let strange = other.metadata_addresses();
     cluster.kill("querier-1").await?;
@@ -57,7 +58,8 @@ async fn a_wrong_metadata_address_is_told_by_every_role() -> Result<()> {
     cluster.restart_with("querier-1", &[], &[&mixed]).await
 }
 
-/// Starts a process with a wrong address, and reads what it says.
+/// Restarts a process with a wrong address, and checks that its readiness endpoint and its log report
+/// `expected_error`.
 async fn tell(cluster: &mut LocalCluster, name: &str, address: &str, back: &str) -> Result<()> {
     cluster.kill(name).await?;
     cluster.start_again(name, &[], &[&format!("--metadata={address}")])?;

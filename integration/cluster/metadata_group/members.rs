@@ -1,4 +1,4 @@
-//! Members with lost disks, as a pod with a new volume has one, and members that are new.
+//! Metadata members that start with an empty disk, either at bootstrap or after losing their volume.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -12,7 +12,7 @@ async fn status(metadata: &str) -> Result<Value> {
     Ok(serde_json::from_str(&said)?)
 }
 
-/// The ids of the members that vote.
+/// Returns the IDs of the voting members.
 async fn voters(metadata: &str) -> Result<Vec<u64>> {
     let status = status(metadata).await?;
     let members = status["members"].as_array().context("no members")?;
@@ -35,7 +35,8 @@ async fn lost_disks_are_replaced_at_their_addresses_and_never_make_a_second_clus
         lose(&mut cluster, name).await?;
         cluster.start_again(name, &[], &[])?;
         let http = Client::new(&cluster.member(name)?.http);
-        // It hears of the cluster itself, and says so to whoever looks.
+        // The wiped member discovers the existing cluster, and its readiness endpoint suggests the `replace`
+        // command.
         eventually(LIMIT, || async {
             let ready = http.get("/health/ready", &[]).await?.text();
             let wanted = format!("tricord cluster replace {member} {address}");
@@ -45,13 +46,14 @@ async fn lost_disks_are_replaced_at_their_addresses_and_never_make_a_second_clus
         .await?;
         ensure!(cluster.process(name)?.log().contains("has member"), "the log does not say so");
 
-        // Whatever its log said before: a bootstrap through it finds the cluster, with or without the others' names.
+        // `init` through the wiped member finds the existing cluster, with or without the addresses of the
+        // other members.
         let others = metadata.split(',').filter(|other| *other != address);
         let first = std::iter::once(address.as_str()).chain(others).collect::<Vec<_>>().join(",");
         eventually(LIMIT, || async {
             let there = succeeds(&["init", "--if-absent", "--metadata", &first]).await?;
             ensure!(there.contains(&format!("cluster {id} exists already")), "{there}");
-            // It was heard a moment ago.
+            // Retry, because the lost member still counts as reachable shortly after its last heartbeat.
             ensure!(there.contains("does not answer"), "the lost member is not told: {there}");
             Ok(())
         })
@@ -63,7 +65,7 @@ async fn lost_disks_are_replaced_at_their_addresses_and_never_make_a_second_clus
         let refused = fails(&["join", &address, "--metadata", &metadata]).await?;
         ensure!(refused.contains(&format!("tricord cluster replace {member} {address}")), "{refused}");
 
-        // Three vote again, each time with a new one; run again it changes nothing.
+        // The replacement gets a new ID and restores three voters. Running the command again changes nothing.
         for _ in 0..2 {
             let said = succeeds(&["replace", &member.to_string(), &address, "--metadata", &metadata]).await?;
             ensure!(said.contains("3 members vote, and 1 may be lost"), "{said}");
@@ -77,7 +79,7 @@ async fn lost_disks_are_replaced_at_their_addresses_and_never_make_a_second_clus
     }
     ensure!(status(&metadata).await?["cluster_id"] == id.as_str(), "another cluster");
 
-    // A member is not taken out where those that would be left could not go on.
+    // Removing a member is rejected if the remaining members would have no quorum.
     cluster.kill("metadata-1").await?;
     let refused = fails(&["remove", "5", "--metadata", &metadata]).await?;
     ensure!(refused.contains("4 would not answer"), "{refused}");
@@ -89,7 +91,7 @@ async fn lost_disks_are_replaced_at_their_addresses_and_never_make_a_second_clus
     eventually(LIMIT, || written.check_kept(&proxy)).await
 }
 
-/// Members that are to create the cluster do so once, whoever of them is started when.
+/// Members with `--create-cluster` create exactly one cluster, regardless of when each of them starts.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_created_by_its_members() -> Result<()> {
     let (dir, port) = (tempfile::tempdir()?, tricord_testkit::free_base_port(6)?);
@@ -121,7 +123,7 @@ async fn a_cluster_is_created_by_its_members() -> Result<()> {
     members.push(start(2)?);
     let created = eventually(LIMIT, status).await?["cluster_id"].clone();
     ensure!(created.as_str().is_some_and(|id| !id.is_empty()), "{created}");
-    // The one that created it comes back without its disk: there is no second cluster.
+    // The member that created the cluster restarts with an empty disk. It must not create a second cluster.
     members[0].kill().await?;
     std::fs::remove_dir_all(dir.path().join("0"))?;
     members[0] = start(0)?;

@@ -1,5 +1,5 @@
-//! A metadata majority whose disks are gone: a backup from the data nodes alone, a new group from what they know, and the old
-//! group when it returns.
+//! Permanent loss of the metadata quorum: backing up directly from the data nodes, rebuilding the group from
+//! their state, and fencing the old group if it returns.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::faults::oracle::{Writer, Written, acknowledges, now_ms, written};
 
 const MEMBERS: [&str; 3] = ["metadata-1", "metadata-2", "metadata-3"];
 
-/// Takes a member's disk away, or brings it back.
+/// Changes the suffix of a member's data directory, to simulate removing or reattaching its disk.
 fn change_disk(cluster: &LocalCluster, name: &str, from: &str, to: &str) -> Result<()> {
     let at = |place: &str| cluster.data_dir().join(format!("{name}{place}"));
     std::fs::rename(at(from), at(to)).with_context(|| format!("the disk of {name}"))
@@ -26,7 +26,7 @@ async fn a_cluster_gets_a_new_metadata_group_from_its_data_nodes() -> Result<()>
     let before = Writer::start(ingester.clone());
     eventually(LIMIT, || written(proxy.clone())).await?;
     let before = before.finish().await?;
-    // What the next writer sends lies behind it.
+    // Wait until the timestamps of the next writer cannot overlap those of the first.
     let end_ms = before.start_ms + before.acknowledged.last().map_or(0, |serial| *serial as i64);
     eventually(LIMIT, || async {
         ensure!(now_ms() > end_ms, "not yet");
@@ -41,7 +41,7 @@ async fn a_cluster_gets_a_new_metadata_group_from_its_data_nodes() -> Result<()>
         change_disk(&cluster, name, "", ".old")?;
         cluster.start_again(name, &[], &[])?;
     }
-    // The data nodes serve, and give a whole backup.
+    // The data nodes keep serving and can supply a complete backup.
     let dir = tempfile::tempdir()?;
     let into = dir.path().join("backup");
     let into = into.to_string_lossy();
@@ -49,7 +49,7 @@ async fn a_cluster_gets_a_new_metadata_group_from_its_data_nodes() -> Result<()>
     ensure!(said.contains("16 shards"), "{said}");
     comes_back(&into, &before).await?;
 
-    // No way leads to a second cluster, and none past what is left of the old group.
+    // `init` must not create a second cluster, and `recover` must not bypass the surviving member.
     let lost = metadata.split(',').take(2).collect::<Vec<_>>().join(",");
     let refused = eventually(LIMIT, || async { fails(&["init", "--metadata", &lost]).await }).await?;
     ensure!(refused.contains("exists already"), "{refused}");
@@ -59,7 +59,7 @@ async fn a_cluster_gets_a_new_metadata_group_from_its_data_nodes() -> Result<()>
     change_disk(&cluster, MEMBERS[2], "", ".old")?;
     cluster.start_again(MEMBERS[2], &[], &[])?;
 
-    // Without a word for it nothing is changed.
+    // Without `--confirm`, nothing changes.
     let told = eventually(LIMIT, || async {
         let told = fails(&recover).await?;
         ensure!(told.contains("nothing is changed yet"), "{told}");
@@ -74,13 +74,13 @@ async fn a_cluster_gets_a_new_metadata_group_from_its_data_nodes() -> Result<()>
     let refused = fails(&[&recover[..], &["--confirm", &id]].concat()).await?;
     ensure!(refused.contains("has the directory of member 1001"), "{refused}");
 
-    // It does what a metadata group is for.
+    // The new group handles a failover and registers a new node.
     cluster.kill("querier-1").await?;
     eventually(LIMIT, || acknowledges(&ingester)).await.context("writing without querier-1")?;
     cluster.restart("querier-1").await?;
     cluster.add_node().await?;
 
-    // The old group returns with its disks, and gives way for good.
+    // The old members return with their disks and are permanently fenced.
     for name in &MEMBERS[..2] {
         cluster.kill(name).await?;
         change_disk(&cluster, name, "", ".new")?;
@@ -124,7 +124,7 @@ async fn a_local_cluster_that_lost_its_metadata_while_it_was_off_stays_the_same(
     for name in MEMBERS {
         change_disk(&cluster, name, "", ".old")?;
     }
-    // Data nodes that wait for metadata tell what is on their disks.
+    // Data nodes report the state on their disks while they wait for the metadata group.
     let recover = ["recover", "--metadata", &metadata, "--data-nodes", &node, "--confirm", id];
     let formed = eventually(LIMIT, || succeeds(&recover));
     let (started, formed) = tokio::join!(cluster.restart_all(), formed);
@@ -177,7 +177,7 @@ async fn recovery_replaces_the_cluster_that_members_created_on_empty_disks() -> 
     Ok(())
 }
 
-/// A backup, restored into a single process, has what was acknowledged before it was taken.
+/// Restores a backup into a single process, and checks that it contains all writes in `ack_log`.
 async fn comes_back(from: &str, written: &Written) -> Result<()> {
     let checked = std::process::Command::new(BINARY).arg("check").arg(Path::new(from)).output()?;
     ensure!(checked.status.success(), "{}", text(&checked));

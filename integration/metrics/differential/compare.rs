@@ -1,4 +1,4 @@
-//! What an answer holds, and whether two answers are the same.
+//! Parses query responses and compares them.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,14 @@ use serde_json::Value;
 use tricord_promql::ast::Expr;
 use tricord_promql::functions::Function;
 
-/// Sums may be added up in another order, and sine and its kin are not rounded alike everywhere.
+/// Allows for a different summation order, and for math libraries that round trigonometric functions
+/// differently.
 const TOLERANCE: f64 = 1e-9;
 
-/// What may be left where values of some thousands, in eighths, cancel each other.
+/// Allows for the rounding error that remains when values in the thousands cancel out.
 const REST: f64 = 1e-11;
 
-/// A float or a native histogram at a time in milliseconds.
+/// The value of one point.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Point {
     Float(f64),
@@ -22,18 +23,17 @@ pub(super) enum Point {
 
 type Points = Vec<(i64, Point)>;
 
-/// What one side says to a query.
+/// One server's response to a query.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Answer {
-    /// The type of the result, and its series in the order of the answer.
+    /// The result type and the series, in response order.
     Series(String, Vec<(String, Points)>),
     Text(String),
-    /// The type of the error and its text.
+    /// The error type and message.
     Refused(String, String),
 }
 
 impl Answer {
-    /// Reads an API answer.
     pub(super) fn read(answer: &Value) -> Result<Self> {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         if answer["status"] == "error" {
@@ -75,7 +75,7 @@ fn float(pair: &Value) -> Result<(i64, Point)> {
     Ok((time(pair)?, Point::Float(text.parse().with_context(|| text.to_owned())?)))
 }
 
-/// How the answers differ, if they do.
+/// Describes how the two responses differ, or returns `None` if they match.
 pub(super) fn difference(expr: Option<&Expr>, ours: &Answer, theirs: &Answer) -> Option<String> {
     match (ours, theirs) {
         (Answer::Series(our_kind, our), Answer::Series(their_kind, their)) => {
@@ -95,15 +95,15 @@ pub(super) fn difference(expr: Option<&Expr>, ours: &Answer, theirs: &Answer) ->
     }
 }
 
-/// The part of an error's text that depends neither on the order of series nor on the API: 2.42 names the parameter for
-/// instant queries only.
+/// Strips the parts of an error message that depend on series order or on the endpoint. Prometheus 2.42 names
+/// the invalid parameter only for instant queries.
 fn comparable(text: &str) -> &str {
     let text = text.strip_prefix("invalid parameter \"query\": ").unwrap_or(text);
     let cut = ["found duplicate series for the match group", "multiple matches for labels"];
     cut.iter().find_map(|known| text.find(known).map(|at| &text[..at + known.len()])).unwrap_or(text)
 }
 
-/// Whether the order of the result means something.
+/// Whether the query defines the order of its result.
 fn is_sorted(expr: &Expr) -> bool {
     match &expr.without_parens().kind {
         tricord_promql::ast::ExprKind::Call(call) => {
@@ -115,7 +115,7 @@ fn is_sorted(expr: &Expr) -> bool {
 
 fn different_series(ours: &[(String, Points)], theirs: &[(String, Points)], sorted: bool) -> Option<String> {
     if sorted {
-        // Series of one value may stand in any order.
+        // Series with equal values may appear in any order.
         let values = |list: &[(String, Points)]| {
             list.iter().flat_map(|(_, points)| points.clone()).collect::<Points>()
         };
@@ -161,7 +161,7 @@ pub(super) fn close(a: f64, b: f64) -> bool {
     (a.is_nan() && b.is_nan()) || a == b || (a - b).abs() <= (TOLERANCE * a.abs().max(b.abs())).max(REST)
 }
 
-/// The JSON of two histograms: texts of numbers are compared as numbers.
+/// Compares the JSON of two histograms. Numeric strings are compared as numbers, within the tolerance.
 fn close_values(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Array(a), Value::Array(b)) => {

@@ -1,8 +1,9 @@
-//! Random data sets: gauges, counters, classic and native histograms, with everything that makes series awkward.
+//! Generates random data sets: gauges, counters, and classic and native histograms, with gaps, jitter, resets
+//! and stale markers.
 //!
-//! Values are small multiples of 1/8 wherever nothing else is wanted, so that sums of them are exact in any order.
-//! Sample times lie off whole seconds, and every question is asked at whole seconds: so it does not matter that ranges
-//! and lookback are left-open since Prometheus 3.0.
+//! Most values are small multiples of 1/8, so their sums are exact in any order. Samples never fall on a full
+//! second, and queries are always evaluated at one. It therefore does not matter that ranges and the lookback
+//! window became left-open in Prometheus 3.0.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,18 +12,18 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-/// Seconds: where the data begins, a whole minute.
+/// Start of the data in Unix seconds, on a full minute.
 pub(crate) const START_S: i64 = 1_600_000_020;
 
-/// Seconds from the first to the last sample. Prometheus' head takes an hour in any order of series.
+/// Time range of the data. It stays below one hour, so that Prometheus' head block accepts the series in any
+/// order.
 pub(crate) const SPAN_S: i64 = 2_700;
 
-/// The value of a stale marker.
 pub(crate) fn stale() -> f64 {
     f64::from_bits(0x7ff0_0000_0000_0002)
 }
 
-/// A native histogram with whole counts.
+/// A native histogram with integer counts.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Native {
     pub(crate) schema: i32,
@@ -42,15 +43,14 @@ impl Native {
 /// A series of floats, or of native histograms.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Series {
-    /// Label names and values in order.
     pub(crate) labels: BTreeMap<String, String>,
-    /// Milliseconds and values.
+    /// Timestamps in milliseconds, with their values.
     pub(crate) floats: Vec<(i64, f64)>,
-    /// Milliseconds and histograms.
+    /// Timestamps in milliseconds, with their histograms.
     pub(crate) histograms: Vec<(i64, Native)>,
 }
 
-/// Everything that both sides hold.
+/// The series that are written to both servers.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct DataSet(pub(crate) Vec<Series>);
 
@@ -79,7 +79,7 @@ impl DataSet {
     }
 }
 
-/// One line per series: labels, then seconds since [`START_S`] with values.
+/// Prints one line per series: its labels, then `seconds:value` pairs relative to [`START_S`].
 impl fmt::Display for DataSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = |t_ms: i64| (t_ms - START_S * 1000) as f64 / 1000.0;
@@ -105,7 +105,7 @@ fn labels(name: &str, pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     named.iter().chain(pairs).map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-/// The label sets of one metric: some of the combinations of `a` and `b`, now and then with a label `c`.
+/// Returns a random subset of the combinations of labels `a` and `b`. Some label sets also get a label `c`.
 fn labelled(rng: &mut StdRng, name: &str) -> Vec<BTreeMap<String, String>> {
     let mut all = Vec::new();
     for a in ["x", "y", "z"] {
@@ -125,7 +125,7 @@ fn labelled(rng: &mut StdRng, name: &str) -> Vec<BTreeMap<String, String>> {
     all
 }
 
-/// Sample times, with jitter, gaps, and now and then a late start or an early end.
+/// Returns sample timestamps, sometimes with jitter, gaps, a late start or an early end.
 fn times(rng: &mut StdRng) -> Vec<i64> {
     let interval_ms = *[10_000, 15_000, 30_000, 60_000].choose(rng).unwrap_or(&15_000);
     let jitter = if rng.random_bool(0.3) { interval_ms / 4 } else { 0 };
@@ -142,7 +142,7 @@ fn times(rng: &mut StdRng) -> Vec<i64> {
     let mut t_ms = from + rng.random_range(0..interval_ms);
     while t_ms < until {
         let jittered = t_ms + if jitter > 0 { rng.random_range(0..jitter) } else { 0 };
-        // Off whole seconds.
+        // Avoid full seconds.
         all.push(jittered - jittered.rem_euclid(1000) + rng.random_range(1..1000));
         t_ms += interval_ms;
         if gaps > 0.0 && rng.random_bool(gaps) {
@@ -157,7 +157,7 @@ fn steady(value: f64) -> Vec<(i64, f64)> {
     (0..SPAN_S / 15).map(|i| (START_S * 1000 + i * 15_000 + 500, value)).collect()
 }
 
-/// Puts stale markers in, one at most per twenty samples.
+/// Replaces about 5% of the values with stale markers, in 30% of the series.
 fn with_stale_markers(rng: &mut StdRng, mut floats: Vec<(i64, f64)>) -> Vec<(i64, f64)> {
     if rng.random_bool(0.3) {
         for (_, value) in &mut floats {
@@ -203,7 +203,7 @@ fn counter(rng: &mut StdRng, labels: BTreeMap<String, String>) -> Series {
     Series { labels, floats: with_stale_markers(rng, floats), ..Series::default() }
 }
 
-/// The buckets of a classic histogram as series; now and then malformed as real ones are.
+/// Returns the bucket series of a classic histogram. Some are malformed in ways that occur in practice.
 fn classic(rng: &mut StdRng, a: &str) -> Vec<Series> {
     let mut bounds = vec!["0.1", "0.5", "1", "2.5", "10", "+Inf"];
     match rng.random_range(0..10) {

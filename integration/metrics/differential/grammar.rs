@@ -1,7 +1,7 @@
-//! Random expressions: trees of the types that PromQL allows, and now and then of one that it does not.
+//! Generates random PromQL expressions, optionally with type errors.
 //!
-//! Only what Prometheus 2.42 knows is made. Ranges of subqueries get odd milliseconds: then no step of one lies on its
-//! left border, which belongs to the range before Prometheus 3.0 only.
+//! Only features of Prometheus 2.42 are generated. Subquery ranges get a few extra milliseconds, so that no
+//! step falls on the left boundary, which is inclusive before Prometheus 3.0 and exclusive since.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -15,13 +15,13 @@ use tricord_promql::functions::Function;
 
 use super::data::{SPAN_S, START_S};
 
-/// What lets subqueries miss their left border.
+/// Added to each subquery range so that no step falls on its left boundary.
 const ODD_MS: i64 = 137;
 
-/// Metrics that data sets have, and one that they do not.
+/// The metrics of a data set, and one name that matches nothing.
 const METRICS: [&str; 8] = ["g0", "g1", "c0_total", "c1_total", "h_bucket", "n0", "one", "none"];
 
-/// Functions of one vector.
+/// Functions that take one instant vector.
 const MAPS: [Function; 34] = {
     use Function as F;
     [
@@ -62,7 +62,7 @@ const MAPS: [Function; 34] = {
     ]
 };
 
-/// Functions of one range vector.
+/// Functions that take one range vector.
 const WINDOWS: [Function; 20] = {
     use Function as F;
     [
@@ -89,7 +89,7 @@ const WINDOWS: [Function; 20] = {
     ]
 };
 
-/// A node without a place.
+/// Builds an expression without a source position.
 pub(super) fn node(kind: ExprKind) -> Expr {
     Expr { pos: Default::default(), kind }
 }
@@ -98,12 +98,13 @@ pub(super) fn number(value: f64) -> Expr {
     node(ExprKind::Number(NumberLiteral { value, duration: false }))
 }
 
-/// Makes expressions.
+/// Generator of random expressions. Each method generates one production of the grammar.
 pub(super) struct Grammar<'a> {
     pub(super) rng: &'a mut StdRng,
-    /// How likely an operand of a wrong type is.
+    /// Probability that an operand gets a random type instead of the required type.
     pub(super) ill_typed: f64,
-    /// Whether a range selector or a subquery is above: what is inside is evaluated often.
+    /// Number of enclosing subqueries. Subqueries are not nested, because that would multiply the evaluation
+    /// cost.
     windows: usize,
 }
 
@@ -112,7 +113,7 @@ impl<'a> Grammar<'a> {
         Self { rng, ill_typed, windows: 0 }
     }
 
-    /// A whole query: mostly a vector.
+    /// Generates a complete query, usually an instant vector.
     pub(super) fn query(&mut self) -> Expr {
         let depth = self.rng.random_range(1..=4);
         match self.rng.random_range(0..40) {
@@ -140,7 +141,7 @@ impl<'a> Grammar<'a> {
         node(ExprKind::Call(Call { func, args }))
     }
 
-    /// An expression of that type, or now and then of another one.
+    /// Generates an expression of the given type, unless a type error is injected.
     pub(super) fn of_type(&mut self, wanted: ValueType, depth: usize) -> Expr {
         match wanted {
             ValueType::Scalar => self.scalar(depth),
@@ -217,7 +218,7 @@ impl<'a> Grammar<'a> {
         number(value)
     }
 
-    /// What stands beside an operator: in parentheses where the text would bind it otherwise.
+    /// Generates an operand, in parentheses if operator precedence could change its meaning when printed.
     fn operand(&mut self, depth: usize, make: impl FnOnce(&mut Self, usize) -> Expr) -> Expr {
         let made = make(self, depth);
         match made.kind {
@@ -378,7 +379,7 @@ impl<'a> Grammar<'a> {
         }
     }
 
-    /// Buckets as `histogram_quantile` is mostly given them.
+    /// Generates a typical bucket argument for `histogram_quantile`.
     fn buckets(&mut self) -> Expr {
         let selector = VectorSelector {
             name: "h_bucket".to_owned(),

@@ -1,4 +1,4 @@
-//! Differences that the versions explain: Debian's Prometheus is 2.42, and Tricord answers as 3.14 does.
+//! Expected differences between Debian's Prometheus 2.42 and Tricord, which follows Prometheus 3.14.
 
 mod native;
 mod syntax;
@@ -10,21 +10,21 @@ use tricord_promql::functions::Function;
 use super::compare::Point;
 use super::query_case::{Asked, Mismatch, may_be_native};
 
-/// A change between the versions.
+/// A change between the two Prometheus versions, or a deliberate deviation of Tricord.
 pub(super) struct Known {
     pub(super) name: &'static str,
-    /// The release of Prometheus that brought it.
+    /// The Prometheus release that introduced the change, or `no release` for a deviation.
     pub(super) since: &'static str,
-    /// What its release notes, or the change itself, say.
+    /// The upstream pull request or commit, and a summary.
     pub(super) note: &'static str,
-    /// Whether the difference may come from it.
+    /// Whether this change can cause the difference in a query case.
     explains: fn(&Asked<'_>) -> bool,
 }
 
-/// All changes that random queries meet.
+/// All known differences that random queries can trigger.
 const KNOWN: [&[Known]; 3] = [syntax::SYNTAX, values::VALUES, native::NATIVE];
 
-/// What Go computes by itself.
+/// Functions that Go implements in its own math library, whose last digit may differ from Rust's.
 const IN_ANOTHER_LIBRARY: [Function; 16] = [
     Function::Acos,
     Function::Acosh,
@@ -44,7 +44,7 @@ const IN_ANOTHER_LIBRARY: [Function; 16] = [
     Function::Log2,
 ];
 
-/// What goes up and down again: parts of dates, and functions of angles.
+/// Trigonometric and date functions. They amplify a last-digit difference in a large argument.
 const PERIODIC: [Function; 11] = [
     Function::Sin,
     Function::Cos,
@@ -59,7 +59,7 @@ const PERIODIC: [Function; 11] = [
     Function::Year,
 ];
 
-/// Whether an expression computes something that Go does by itself.
+/// Whether an expression uses a function or operator from Go's math library.
 fn is_of_another_library(expr: &Expr) -> bool {
     let mut found = false;
     expr.walk(&mut |part| {
@@ -69,22 +69,22 @@ fn is_of_another_library(expr: &Expr) -> bool {
     found
 }
 
-/// Whether a node calls one of these functions with an argument of that kind.
+/// Whether a node calls one of `functions` with an argument that satisfies `arg_matches`.
 fn is_call(kind: &ExprKind, functions: &[Function], of: impl Fn(&Expr) -> bool) -> bool {
     matches!(kind, ExprKind::Call(Call { func, args }) if functions.contains(func) && args.iter().any(of))
 }
 
-/// Whether a node makes labels of values.
 fn is_count_values(kind: &ExprKind) -> bool {
     matches!(kind, ExprKind::Aggregate(aggregate) if aggregate.op == AggregateOp::CountValues)
 }
 
-/// Whether an aggregation computes with values.
+/// Whether an aggregation handles native histograms differently since 2.42. All do except `sum`, `count` and
+/// `group`.
 fn is_of_values(aggregate: &Aggregate) -> bool {
     !matches!(aggregate.op, AggregateOp::Sum | AggregateOp::Count | AggregateOp::Group)
 }
 
-/// Whether a node computes with floats alone, and may be given native histograms.
+/// Whether a node is a float-only function or operator whose input may contain native histograms.
 fn is_for_floats(kind: &ExprKind) -> bool {
     use Function as F;
     match kind {
@@ -115,12 +115,11 @@ fn is_for_floats(kind: &ExprKind) -> bool {
     }
 }
 
-/// Whether both have a histogram.
 fn is_of_histograms(mismatch: &Mismatch<'_>) -> bool {
     matches!((mismatch.ours, mismatch.theirs), (Some(Point::Histogram(_)), Some(Point::Histogram(_))))
 }
 
-/// The change that explains a difference, if there is one.
+/// Returns the first known difference that explains why the responses differ.
 pub(super) fn explanation(asked: &Asked<'_>) -> Option<&'static Known> {
     KNOWN.into_iter().flatten().find(|known| (known.explains)(asked))
 }

@@ -1,10 +1,10 @@
-//! Texts that are almost queries: parsers must refuse them alike.
+//! Mutates valid queries to check that both parsers reject the same input with the same error.
 
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-/// What is put in by chance.
+/// Tokens that a mutation can insert.
 const PIECES: [&str; 44] = [
     "(",
     ")",
@@ -52,7 +52,7 @@ const PIECES: [&str; 44] = [
     "\\",
 ];
 
-/// The text with one to three tokens left out, doubled, swapped or put in.
+/// Applies one to three mutations, each of which removes, duplicates, swaps, inserts or replaces a token.
 pub(super) fn mutated(rng: &mut StdRng, text: &str) -> String {
     let mut tokens = tokens(text);
     for _ in 0..rng.random_range(1..=3) {
@@ -78,7 +78,7 @@ fn piece_of(rng: &mut StdRng) -> String {
     PIECES.choose(rng).map_or(String::new(), |piece| (*piece).to_owned())
 }
 
-/// Words, numbers and single other characters; together they are the text.
+/// Splits `text` into words, numbers and single characters. Concatenating the tokens restores `text`.
 fn tokens(text: &str) -> Vec<String> {
     let mut tokens: Vec<String> = Vec::new();
     let word = |c: char| c.is_alphanumeric() || c == '_' || c == '.';

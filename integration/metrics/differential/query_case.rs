@@ -1,4 +1,4 @@
-//! A question with both answers, and what may be asked about their difference.
+//! A query with both servers' responses, and the predicates that known differences use to classify it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,24 +8,25 @@ use tricord_promql::functions::Function;
 use super::compare::{Answer, Point, close};
 use super::servers::When;
 
-/// A question and what both sides say to it.
+/// A query with Tricord's response (`ours`) and Prometheus' response (`theirs`).
 pub(super) struct Asked<'a> {
     pub(super) query: &'a str,
-    /// The query as a tree, where Tricord's parser reads it.
+    /// The syntax tree, if Tricord can parse the query.
     pub(super) expr: Option<&'a Expr>,
     pub(super) when: When,
     pub(super) ours: &'a Answer,
     pub(super) theirs: &'a Answer,
 }
 
-/// What both sides have at one time of one series, where it is not the same.
+/// A point that differs between Tricord (`ours`) and Prometheus (`theirs`). `None` means that the point is
+/// missing.
 pub(super) struct Mismatch<'a> {
     pub(super) ours: Option<&'a Point>,
     pub(super) theirs: Option<&'a Point>,
 }
 
 impl Mismatch<'_> {
-    /// Both values, where both are floats.
+    /// Returns both values if both are floats.
     pub(super) fn floats(&self) -> Option<(f64, f64)> {
         match (self.ours, self.theirs) {
             (Some(Point::Float(ours)), Some(Point::Float(theirs))) => Some((*ours, *theirs)),
@@ -33,12 +34,13 @@ impl Mismatch<'_> {
         }
     }
 
-    /// Whether one of them has a native histogram, or Prometheus a float where Tricord has nothing.
+    /// Whether either point is a native histogram, or only Prometheus has a point. Prometheus 2.42 turns
+    /// histograms into floats.
     pub(super) fn is_about_native(&self) -> bool {
         !matches!((self.ours, self.theirs), (Some(Point::Float(_)), None | Some(Point::Float(_))))
     }
 
-    /// Whether Prometheus has a float where Tricord has none.
+    /// Whether Prometheus has a float and Tricord has a histogram or no point.
     pub(super) fn is_their_float(&self) -> bool {
         matches!(self.theirs, Some(Point::Float(_))) && !matches!(self.ours, Some(Point::Float(_)))
     }
@@ -51,7 +53,7 @@ impl Asked<'_> {
         self.count(wanted) > 0
     }
 
-    /// How many nodes of the query are of that kind.
+    /// Counts the nodes of the syntax tree that satisfy `predicate`.
     pub(super) fn count(&self, wanted: impl Fn(&ExprKind) -> bool) -> usize {
         let mut found = 0;
         if let Some(expr) = self.expr {
@@ -60,7 +62,7 @@ impl Asked<'_> {
         found
     }
 
-    /// Whether what the query does at last is of that kind.
+    /// Whether the outermost operation of the query satisfies `predicate`.
     pub(super) fn ends_with(&self, wanted: impl Fn(&ExprKind) -> bool) -> bool {
         self.expr.is_some_and(|expr| wanted(&expr.without_parens().kind))
     }
@@ -69,7 +71,8 @@ impl Asked<'_> {
         self.any(|kind| matches!(kind, ExprKind::Binary(binary) if binary.op == op))
     }
 
-    /// All differences in points, where both sides answer with series.
+    /// Returns the points that differ, or `None` unless both servers returned series. Histograms always count
+    /// as different.
     fn mismatches(&self) -> Option<Vec<Mismatch<'_>>> {
         let (ours, theirs) = (points(self.ours)?, points(self.theirs)?);
         let keys: BTreeSet<_> = ours.keys().chain(theirs.keys()).collect();
@@ -81,17 +84,17 @@ impl Asked<'_> {
         Some(pairs.filter(differ).map(|(ours, theirs)| Mismatch { ours, theirs }).collect())
     }
 
-    /// Whether both answer with series, and every difference in their points is of that kind.
+    /// Whether both servers returned series and every differing point satisfies `predicate`.
     pub(super) fn differs_only(&self, kind: impl Fn(&Mismatch<'_>) -> bool) -> bool {
         self.mismatches().is_some_and(|all| all.iter().all(kind))
     }
 
-    /// Whether Tricord answers without any series.
+    /// Whether Tricord returned an empty result.
     pub(super) fn has_no_series(&self) -> bool {
         matches!(self.ours, Answer::Series(_, series) if series.is_empty())
     }
 
-    /// Whether the answers are the same but for metric names.
+    /// Whether the results are equal except for metric names.
     pub(super) fn is_same_but_for_names(&self) -> bool {
         let nameless = |answer: &Answer| {
             let Answer::Series(_, series) = answer else { return None };
@@ -115,7 +118,7 @@ impl Asked<'_> {
         ours.len() == theirs.len() && ours.iter().zip(&theirs).all(|(a, b)| a.0 == b.0 && alike(&a.1, &b.1))
     }
 
-    /// Whether the answers hold the same values at each time, whatever series they belong to.
+    /// Whether the results have the same values at each timestamp, regardless of their series.
     pub(super) fn is_same_but_for_labels(&self) -> bool {
         let values = |answer: &Answer| {
             let Answer::Series(_, series) = answer else { return None };
@@ -127,28 +130,29 @@ impl Asked<'_> {
         ours.len() == theirs.len() && ours.iter().zip(&theirs).all(|(a, b)| a.0 == b.0 && alike(&a.1, &b.1))
     }
 
-    /// Whether both refuse, with texts that hold one of these each.
+    /// Whether each server rejects the query with a message that contains one of its patterns.
     pub(super) fn both_refuse(&self, ours: &[&str], theirs: &[&str]) -> bool {
         self.we_refuse(ours) && self.they_refuse(theirs)
     }
 
-    /// Whether Tricord refuses the query, with a text that holds one of these.
+    /// Whether Tricord rejects the query with a message that contains one of `patterns`.
     pub(super) fn we_refuse(&self, texts: &[&str]) -> bool {
         refuses(self.ours, texts)
     }
 
-    /// Whether Prometheus refuses the query, with a text that holds one of these.
+    /// Whether Prometheus rejects the query with a message that contains one of `patterns`.
     pub(super) fn they_refuse(&self, texts: &[&str]) -> bool {
         refuses(self.theirs, texts)
     }
 
-    /// Whether Tricord reads the query, or reads it at least as far as Prometheus: so it is where a grammar has grown.
+    /// Whether Prometheus rejects the query and Tricord parses at least as much of it, as expected for syntax
+    /// added after 2.42.
     pub(super) fn is_read_further(&self) -> bool {
         match (self.ours, self.theirs) {
             (Answer::Refused(_, ours_text), Answer::Refused(_, theirs)) => {
                 match (place(ours_text), place(theirs)) {
                     (Some(at), Some(theirs)) => at >= theirs || is_of_types(ours_text),
-                    // What is refused without a place is refused while it is evaluated.
+                    // An error without a position comes from evaluation, so parsing succeeded.
                     (None, Some(_)) => true,
                     _ => false,
                 }
@@ -162,7 +166,7 @@ fn refuses(answer: &Answer, texts: &[&str]) -> bool {
     matches!(answer, Answer::Refused(_, found) if texts.iter().any(|text| found.contains(text)))
 }
 
-/// Whether a query was refused by what it means: so it was read further than where the error is said to be.
+/// Whether an error comes from a semantic check. The parser has then read past the reported position.
 fn is_of_types(error: &str) -> bool {
     let texts = [
         "expression must contain only",
@@ -171,7 +175,7 @@ fn is_of_types(error: &str) -> bool {
         "only allowed between",
         "not allowed in binary scalar expression",
         "must be preceded by",
-        // A function is looked for when its arguments have been read.
+        // The parser resolves a function name after it has parsed the arguments.
         "unknown function with name",
     ];
     texts.iter().any(|text| error.contains(text))
@@ -196,7 +200,7 @@ fn points(answer: &Answer) -> Option<Points<'_>> {
     )
 }
 
-/// The text of labels without the name, which comes first.
+/// Removes `__name__` from a formatted label set.
 fn without_name(labels: &str) -> String {
     let name = "\"__name__\": String(\"";
     let Some((before, rest)) = labels.split_once(name) else { return labels.to_owned() };
@@ -204,7 +208,6 @@ fn without_name(labels: &str) -> String {
     format!("{before}{}", rest.strip_prefix(", ").unwrap_or(rest))
 }
 
-/// A number to sort points by.
 fn shown(point: &Point) -> f64 {
     if let Point::Float(value) = point { *value } else { f64::NEG_INFINITY }
 }
@@ -216,7 +219,7 @@ fn alike(a: &Point, b: &Point) -> bool {
     }
 }
 
-/// Whether an expression may yield native histograms, as Prometheus 2.42 evaluates it.
+/// Whether an expression may return native histograms in Prometheus 2.42.
 pub(super) fn may_be_native(expr: &Expr) -> bool {
     use Function as F;
     match &expr.kind {

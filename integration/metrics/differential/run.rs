@@ -1,4 +1,4 @@
-//! Asks the questions, and shrinks what differs.
+//! Runs the random queries on both servers and shrinks the differences.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,23 +19,23 @@ use super::query_case::Asked;
 use super::servers::{Sides, When};
 use super::shrink::{simpler, smaller};
 
-/// How many questions and data sets a difference is shrunk by.
+/// Maximum number of candidate queries and data sets to try when shrinking one difference.
 const MOST_QUESTIONS: usize = 600;
 const MOST_DATA_SETS: usize = 60;
 
-/// How many differences are shrunk; the others are counted.
+/// Further differences are reported without shrinking.
 const MOST_SHRUNK: usize = 25;
 
-/// What came out.
+/// The result of a differential run.
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) asked: usize,
     pub(super) answered: usize,
-    /// Answers that hold at least one point.
+    /// Number of results with at least one point.
     pub(super) with_points: usize,
-    /// How often each known change explained a difference.
+    /// Number of occurrences of each known difference, by name.
     pub(super) explained: BTreeMap<&'static str, (usize, &'static Known)>,
-    /// Differences that nothing explains, the first of them shrunk.
+    /// Descriptions of the unexplained differences.
     pub(super) differences: Vec<String>,
 }
 
@@ -60,7 +60,7 @@ impl fmt::Display for Report {
     }
 }
 
-/// A question: the text, its tree where it has one, and when.
+/// A query with its syntax tree, if it parses, and its evaluation time.
 #[derive(Clone)]
 struct Question {
     text: String,
@@ -75,7 +75,8 @@ impl Question {
     }
 }
 
-/// Asks `queries` queries for each seed, each at one time and over a range.
+/// Generates `queries_per_seed` expressions for each seed, and runs each as an instant query and as a range
+/// query.
 pub(super) async fn run(tricord: &Client, seeds: &[u64], queries: usize) -> Result<Report> {
     let mut report = Report::default();
     for seed in seeds {
@@ -99,7 +100,7 @@ pub(super) async fn run(tricord: &Client, seeds: &[u64], queries: usize) -> Resu
     Ok(report)
 }
 
-/// Three of four queries are sound, the others ill-typed or broken.
+/// Of 12 queries, one may have type errors and one is mutated on average. The rest are valid.
 fn query(rng: &mut StdRng) -> String {
     let kind = rng.random_range(0..12);
     let ill_typed = if kind == 0 { 0.15 } else { 0.0 };
@@ -117,7 +118,7 @@ fn over(rng: &mut StdRng) -> When {
     When::Over { start_s, end_s: start_s + step_s * rng.random_range(0..30), step_s }
 }
 
-/// Asks and counts: why the answers differ, unless a known change explains it.
+/// Runs a query on both servers and updates the report. Returns the difference, unless it is a known one.
 async fn check(sides: &Sides, question: &Question, report: &mut Report) -> Result<Option<String>> {
     let (ours, theirs) = sides.ask(&question.text, question.when).await?;
     report.asked += 1;
@@ -140,14 +141,15 @@ fn explained(question: &Question, ours: &Answer, theirs: &Answer) -> Option<&'st
     explanation(&Asked { query, expr: question.expr.as_ref(), when, ours, theirs })
 }
 
-/// Why the answers still differ, for shrinking.
+/// Runs a shrinking candidate, and returns its difference unless it is a known one.
 async fn unexplained(sides: &Sides, question: &Question) -> Result<Option<String>> {
     let (ours, theirs) = sides.ask(&question.text, question.when).await?;
     let why = difference(question.expr.as_ref(), &ours, &theirs);
     Ok(why.filter(|_| explained(question, &ours, &theirs).is_none()))
 }
 
-/// The smallest question and data that still show an unexplained difference, as text.
+/// Searches for the smallest query and data set that still show an unexplained difference, and describes
+/// them.
 async fn shrunk(
     tricord: &Client,
     sides: &Sides,
@@ -198,7 +200,7 @@ async fn shrunk(
     Ok(format!("{} {:?}\n  {why}\n  (first seen as {original})\n{data}", question.text, question.when))
 }
 
-/// Questions that are simpler in one place, the boldest first.
+/// Returns the queries that are one step simpler, with the largest reductions first.
 fn candidates(question: &Question) -> Vec<Question> {
     let mut all = Vec::new();
     if let When::Over { start_s, end_s, step_s } = question.when {
@@ -209,7 +211,7 @@ fn candidates(question: &Question) -> Vec<Question> {
     }
     let known: Vec<String> = match &question.expr {
         Some(expr) => simpler(expr).iter().map(ToString::to_string).collect(),
-        // Shorter texts, cut anywhere.
+        // The query does not parse, so remove substrings instead.
         None => {
             let chars: Vec<char> = question.text.chars().collect();
             let cut = |from: usize, len: usize| {

@@ -1,4 +1,5 @@
-//! The two that are asked: Tricord, where each data set is a tenant, and a Prometheus of its own for each data set.
+//! The two servers under comparison. Each data set gets its own Tricord tenant and its own Prometheus
+//! process.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,14 +13,14 @@ use super::compare::Answer;
 use super::data::DataSet;
 use super::wire::write_request;
 
-/// When a query is evaluated, in whole seconds.
+/// Evaluation time of a query, in Unix seconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum When {
     At(i64),
     Over { start_s: i64, end_s: i64, step_s: i64 },
 }
 
-/// Both with the same data.
+/// A Tricord tenant and a Prometheus process with the same data.
 pub(super) struct Sides {
     tricord: Client,
     prometheus: Client,
@@ -28,7 +29,7 @@ pub(super) struct Sides {
 }
 
 impl Sides {
-    /// Starts a Prometheus and writes the data to both.
+    /// Starts a Prometheus process and writes `data` to both servers.
     pub(super) async fn start(tricord: &Client, tenant: &str, data: &DataSet) -> Result<Self> {
         let dir = TempDir::new()?;
         let [port] = free_ports::<1>()?;
@@ -61,7 +62,7 @@ impl Sides {
         Ok(Self { tricord, prometheus, _process: process, _dir: dir })
     }
 
-    /// Asks both: what Tricord says, then what Prometheus says.
+    /// Returns the responses of Tricord and Prometheus, in that order.
     pub(super) async fn ask(&self, query: &str, when: When) -> Result<(Answer, Answer)> {
         let ours = ask(&self.tricord, query, when);
         let theirs = ask(&self.prometheus, query, when);

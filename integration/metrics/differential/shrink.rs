@@ -1,14 +1,14 @@
-//! Smaller questions and smaller data sets that may still show a difference.
+//! Generates simpler expressions and smaller data sets for shrinking a difference.
 
 use tricord_promql::ast::{Duration, Expr, ExprKind, Grouping, Matching, ValueType, VectorSelector};
 
 use super::data::{DataSet, Series};
 use super::grammar::number;
 
-/// Expressions that are one step simpler, the boldest steps first. Some do not parse.
+/// Returns the expressions that are one step simpler, with the largest reductions first. Some may not parse.
 pub(super) fn simpler(expr: &Expr) -> Vec<Expr> {
     let mut all = Vec::new();
-    // A part instead of the whole.
+    // Replace the expression with a subexpression of the same type.
     expr.walk(&mut |part| {
         if !std::ptr::eq(part, expr) && part.value_type() == expr.value_type() {
             all.push(part.clone());
@@ -28,7 +28,8 @@ pub(super) fn simpler(expr: &Expr) -> Vec<Expr> {
     all
 }
 
-/// The same node with one modifier, matcher or label less.
+/// Returns copies of the node with one modifier, matcher or label removed, or with a number replaced by 0 or
+/// 1.
 fn plainer(expr: &Expr) -> Vec<Expr> {
     let mut all = Vec::new();
     let mut push = |kind: ExprKind| all.push(Expr { pos: expr.pos, kind });
@@ -116,7 +117,8 @@ fn plainer_matchings(matching: &Matching) -> Vec<Matching> {
     all
 }
 
-/// Data sets with a part left out: `parts` parts in all, first of the series, then of each series' samples.
+/// Splits the data into `chunk_count` chunks and returns one data set per removed chunk. Removes series first
+/// and, if at most four series remain, also samples.
 pub(super) fn smaller(data: &DataSet, parts: usize) -> Vec<DataSet> {
     let mut all = Vec::new();
     if data.0.len() > 1 {
@@ -133,7 +135,7 @@ pub(super) fn smaller(data: &DataSet, parts: usize) -> Vec<DataSet> {
         for less in floats.chain(histograms) {
             let mut whole = data.clone();
             whole.0[at] = less;
-            // A series without samples is none.
+            // Drop series without samples.
             whole.0.retain(|series| series.floats.len() + series.histograms.len() > 0);
             all.push(whole);
         }
@@ -141,6 +143,7 @@ pub(super) fn smaller(data: &DataSet, parts: usize) -> Vec<DataSet> {
     all
 }
 
+/// Splits `list` into `chunk_count` chunks, and returns one copy of the list per chunk, without that chunk.
 fn without_parts<T: Clone>(list: &[T], parts: usize) -> Vec<Vec<T>> {
     if list.is_empty() {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Data sets as bodies of remote write 1.0, which carries floats and native histograms.
+//! Encodes data sets as remote write 1.0 requests, with floats and native histograms.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use tricord_testkit::prompb::{Histogram, Label, Sample, Span, TimeSeries, WriteR
 
 use super::data::{DataSet, Native, Series};
 
-/// A request that holds all of a data set: protobuf in a snappy block.
+/// Encodes a data set as one Snappy-compressed protobuf request.
 pub(super) fn write_request(data: &DataSet) -> Result<Vec<u8>> {
     WriteRequest { timeseries: data.0.iter().map(time_series).collect() }.body()
 }
@@ -39,7 +39,7 @@ fn histogram(timestamp: i64, value: &Native) -> Histogram {
     }
 }
 
-/// Runs of neighbouring buckets, and each count as its distance to the one before.
+/// Encodes buckets as spans of adjacent indexes and delta-encoded counts.
 fn buckets(counts: &BTreeMap<i32, u64>) -> (Vec<Span>, Vec<i64>) {
     let (mut spans, mut deltas) = (Vec::<Span>::new(), Vec::new());
     let (mut next, mut before) = (0, 0);

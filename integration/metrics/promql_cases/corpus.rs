@@ -1,30 +1,30 @@
-//! The scripts, and the states of data that their questions are asked over.
+//! Finds the promqltest scripts and splits them into independent fixtures.
 
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use tricord_promqltest::{Command, Eval, Load, parse_script};
 
-/// A folder of scripts.
+/// A directory of `.test` scripts.
 pub(super) struct Folder {
-    /// What it is called in reports.
+    /// The name shown in reports.
     pub(super) name: &'static str,
     path: PathBuf,
 }
 
-/// The data that some questions of a script are asked over, and these questions.
+/// The data loaded at one point of a script, and the `eval` commands that run against it.
 pub(super) struct State {
-    /// The folder and the script, as `upstream/functions`.
+    /// The directory and script name, such as `upstream/functions`.
     pub(super) script: String,
-    /// The tenant that holds the data, and nothing else.
+    /// A tenant that only this fixture uses.
     pub(super) tenant: String,
-    /// What is written, in this order.
+    /// The `load` commands, in the order in which they must be written.
     pub(super) loads: Vec<Load>,
     pub(super) evals: Vec<Eval>,
 }
 
-/// The project's own cases, and Prometheus' where they are there: in `PROMQLTEST_DIR`, or in `shared/promqltest` beside
-/// the checkout.
+/// Returns the directory of the project's scripts and, if found, the directory of the upstream scripts:
+/// `PROMQLTEST_DIR`, or `shared/promqltest` in the checkout or one of its ancestors.
 pub(super) fn folders() -> Vec<Folder> {
     let root = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"));
     let mut folders = vec![Folder { name: "own", path: root.join("integration/cases") }];
@@ -37,8 +37,9 @@ pub(super) fn folders() -> Vec<Folder> {
     folders
 }
 
-/// All states of a folder's scripts. What is loaded after a question makes a new state, which holds all that was loaded
-/// since the last `clear`: so everything can be written first, flushed once, and asked in any order.
+/// Parses the scripts in a directory into fixtures. A `load` after an `eval` starts a new fixture, which
+/// contains everything loaded since the last `clear`. All fixtures can therefore be written first, flushed
+/// once and queried in any order.
 pub(super) fn states(folder: &Folder) -> Result<Vec<State>> {
     let entries = std::fs::read_dir(&folder.path).with_context(|| folder.path.display().to_string())?;
     let mut paths: Vec<PathBuf> = entries.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;

@@ -1,4 +1,4 @@
-//! Answers of the HTTP API as values, with histograms as they are shown.
+//! Parses HTTP query responses into PromQL values. Histograms contain only what the JSON format exposes.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::value::{ABSENT, Annotations, Column, Grid, QueryValue};
 use tricord_promqltest::as_shown;
 
-/// The value and the notes of an answer, or the text of its error.
+/// Returns the value and annotations of a response, or its error message.
 pub(super) fn read(
     query: &str,
     text: &str,
@@ -50,12 +50,12 @@ fn value(query: &str, data: &Value, grid: Grid, instant: bool) -> Result<QueryVa
     }
 }
 
-/// Whether the query is a scalar, which the API draws over a range as a series without labels.
+/// Whether the query returns a scalar. A range query renders a scalar as one series without labels.
 fn is_scalar(query: &str) -> bool {
     parse(query, &ParserOptions::default()).is_ok_and(|expr| expr.value_type() == ValueType::Scalar)
 }
 
-/// All samples of a series, in the order of the answer.
+/// Returns the float samples of a series, followed by its histogram samples.
 fn samples(series: &Value) -> Result<Vec<Sample>> {
     let list = |one: &str, many: &str| {
         let of_one = series.get(one).into_iter().cloned();
@@ -102,13 +102,13 @@ fn labels(metric: &Value) -> Labels {
     Labels::from_pairs(pairs.map(|(name, value)| (name.as_str(), value.as_str().unwrap_or_default())))
 }
 
-/// The milliseconds of `[seconds, …]`.
+/// Parses the timestamp of a `[seconds, value]` pair.
 fn time(pair: &Value) -> Result<i64> {
     let seconds = pair[0].as_f64().with_context(|| format!("no time in {pair}"))?;
     Ok((seconds * 1000.0).round() as i64)
 }
 
-/// A number as the API writes it: as text.
+/// Parses a number, which the API encodes as a string.
 fn number(value: &Value) -> Result<f64> {
     let text = value.as_str().with_context(|| format!("no number: {value}"))?;
     text.parse().with_context(|| text.to_owned())

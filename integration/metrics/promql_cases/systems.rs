@@ -1,4 +1,4 @@
-//! The systems under test, which hold the same data and must answer with the same bytes.
+//! The systems under test, which store the same data and must return byte-identical responses.
 
 use anyhow::{Context, Result};
 use tokio::runtime::Handle;
@@ -11,7 +11,7 @@ use tricord_testkit::Client;
 use super::corpus::State;
 use super::responses;
 
-/// A system under test: where to write, and where to ask and flush.
+/// A single process or a cluster. `writer` receives the writes; `reader` serves queries and admin requests.
 #[derive(Clone)]
 pub(super) struct System {
     pub(super) name: &'static str,
@@ -19,13 +19,12 @@ pub(super) struct System {
     pub(super) reader: Client,
 }
 
-/// One write holds no more samples than this.
 const SAMPLES_PER_WRITE: usize = 50_000;
-/// How many notes of a kind the API spells out.
+/// Maximum number of warnings, and of infos, that a response lists.
 const SPELLED_OUT: usize = 10;
 
 impl System {
-    /// Writes all that a state holds, in its order.
+    /// Writes the loads of a fixture in order.
     pub(super) async fn write(&self, state: &State) -> Result<()> {
         let writer = self.writer.clone().tenant(&state.tenant);
         for load in &state.loads {
@@ -47,20 +46,20 @@ impl System {
         Ok(())
     }
 
-    /// Writes everything that is in memory to RocksDB, and merges windows that lie together.
+    /// Flushes the memtables to RocksDB and compacts adjacent windows.
     pub(super) async fn flush(&self) -> Result<()> {
         self.reader.post("/api/v1/admin/merge", &[], "").await?.success().context(self.name).map(|_| ())
     }
 }
 
-/// Asks all systems for one tenant, and the engine over the same series in memory.
+/// Runs the queries of one fixture on every system and on the in-memory evaluator, and compares the results.
 pub(super) struct Asker {
     runtime: Handle,
     systems: Vec<System>,
     memory: LocalTarget,
-    /// The same, with notes that tell their places.
+    /// Like `reference`, but its annotations include source positions, as the API's do.
     memory_with_places: LocalTarget,
-    /// Answers that were not the same everywhere.
+    /// Descriptions of the responses that differed.
     pub(super) differences: Vec<String>,
     pub(super) asked: usize,
 }
@@ -83,7 +82,7 @@ impl Asker {
         asker
     }
 
-    /// The bodies of all systems' answers.
+    /// Returns the response body of each system, in the order of `systems`.
     fn bodies(&self, query: &str, grid: Grid, instant: bool) -> Result<Vec<String>> {
         let seconds = |ms: i64| format!("{}", ms as f64 / 1000.0);
         let mut parameters = vec![("query", query.to_owned())];
@@ -114,7 +113,7 @@ impl Asker {
         Ok(bodies.into_iter().map(|(_, body)| body).collect())
     }
 
-    /// Notes where the systems' bodies differ, or say something else than the engine in memory.
+    /// Records a difference if the systems' responses differ from each other or from the in-memory evaluator.
     fn compare(&mut self, query: &str, grid: Grid, instant: bool, bodies: &[String], answer: &Answer) {
         let of = format!("{query} at {grid:?}");
         for (system, body) in self.systems.iter().zip(bodies).skip(1) {
@@ -155,7 +154,8 @@ impl Target for Asker {
         let bodies = self.bodies(query, grid, instant).map_err(|error| format!("{error:#}"))?;
         let answer = responses::read(query, &bodies[0], grid, instant);
         self.compare(query, grid, instant, &bodies, &answer);
-        // Scripts expect notes without places; those of the answer were compared.
+        // Scripts expect annotations without positions, so return those of the in-memory evaluator. The
+        // response's annotations were compared above.
         let (value, _) = answer?;
         let (_, notes) = self.memory.query(query, grid, instant)?;
         Ok((value, notes))
@@ -166,7 +166,8 @@ impl Target for Asker {
     }
 }
 
-/// A value as text that tells all floats apart but those that are not a number.
+/// Formats a value for exact comparison. Distinct floats get distinct strings, except that all NaNs are
+/// equal.
 fn to_text(value: &QueryValue, grid: Grid) -> Vec<String> {
     match value {
         QueryValue::Scalar(values) => vec![format!("{values:?}")],

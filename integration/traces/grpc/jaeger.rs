@@ -1,4 +1,5 @@
-//! `jaeger.storage.v2`, by which a Jaeger of its own reads the traces that are stored here.
+//! Tests of `jaeger.storage.v2`, through which a separate Jaeger instance uses Tricord as its storage
+//! backend.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use tricord_testkit::Single;
 use super::{BINARY, Caller};
 use crate::traces::apis::{ID, now_ns, write};
 
-/// Messages as Jaeger knows them.
+/// Client-side definitions of Jaeger's protobuf messages.
 mod messages {
     use opentelemetry_proto::tonic::common::v1::KeyValue;
     use prost::Message;
@@ -26,7 +27,7 @@ mod messages {
         pub(super) query: Vec<Id>,
     }
 
-    /// A trace's id, with which a range comes back when it was found.
+    /// A trace ID. Search results also include the trace's time range.
     #[derive(Clone, PartialEq, Message)]
     pub(super) struct Id {
         #[prost(bytes = "vec", tag = "1")]
@@ -37,7 +38,7 @@ mod messages {
         pub(super) end: Option<Time>,
     }
 
-    /// A moment, or a length of time.
+    /// A protobuf `Timestamp` or `Duration`. Both have the same fields.
     #[derive(Clone, Copy, PartialEq, Message)]
     pub(super) struct Time {
         #[prost(int64, tag = "1")]
@@ -89,7 +90,7 @@ mod messages {
         pub(super) args: Vec<Expression>,
     }
 
-    /// One of them.
+    /// A protobuf `oneof`: exactly one field is set.
     #[derive(Clone, PartialEq, Message)]
     pub(super) struct Expression {
         #[prost(message, optional, tag = "1")]
@@ -102,7 +103,7 @@ mod messages {
         pub(super) call: Option<Call>,
     }
 
-    /// A name and its level, or a value and its type.
+    /// An attribute or field name with its level, or a constant with its type.
     #[derive(Clone, PartialEq, Message)]
     pub(super) struct Words {
         #[prost(string, tag = "1")]
@@ -241,7 +242,7 @@ fn attribute(key: &str, value: &str) -> Result<opentelemetry_proto::tonic::commo
     Ok(serde_json::from_value(json!({ "key": key, "value": { "stringValue": value } }))?)
 }
 
-/// The span ids of a message, which are all of one trace.
+/// Returns the trace ID and span IDs of a message, which must contain exactly one trace.
 fn spans(message: &TracesData) -> Result<(Vec<u8>, Vec<Vec<u8>>)> {
     let scopes = message.resource_spans.iter().flat_map(|group| &group.scope_spans);
     let spans: Vec<_> = scopes.flat_map(|group| &group.spans).collect();
@@ -279,7 +280,7 @@ async fn a_jaeger_finds_what_it_asks_its_storage_for() -> Result<()> {
         ensure!(found[0].operations[0].kind == "server", "{found:?}");
     }
 
-    // As the query service sends it: all times are there, and zero means none.
+    // Jaeger's query service sets every time field, and uses zero for an unset duration.
     let query = Query {
         service: "shop/cart".into(),
         start_min: Time::of(now_ns - 1_000_000_000),
@@ -307,7 +308,7 @@ async fn a_jaeger_finds_what_it_asks_its_storage_for() -> Result<()> {
             ),
             1,
         ),
-        // They are on different spans.
+        // The two conditions match different spans.
         (filtered(&query, both(compare("eq", "retried", "true"), is_failed())), 0),
         (filtered(&query, is_failed()), 1),
     ] {
@@ -346,7 +347,7 @@ async fn a_jaeger_finds_what_it_asks_its_storage_for() -> Result<()> {
     Ok(())
 }
 
-/// A query by a filter alone.
+/// Returns `query` with a structured filter instead of the service name.
 fn filtered(query: &Query, filter: Call) -> Query {
     Query { service: String::new(), filter: Some(filter), ..query.clone() }
 }
@@ -381,7 +382,8 @@ fn hex(text: &str) -> Result<Vec<u8>> {
 async fn large_traces_come_in_messages_that_follow_each_other() -> Result<()> {
     let tricord = Single::start(BINARY).await?;
     let (client, now_ns) = (tricord.client(), now_ns());
-    // Three traces: 60 spans of 100 kB each, with a caller in another service, and a small one before and behind it.
+    // Three traces. The middle one has a root span and 60 children of 100 kB each in another service; the
+    // other two have one small span.
     let span = |trace: u8, span: usize, parent: usize, bytes: usize| {
         json!({
             "traceId": format!("{trace:032x}"), "spanId": format!("{:016x}", span + 1), "name": "call",

@@ -1,4 +1,4 @@
-//! `tempopb.StreamingQuerier`, by which Grafana's Tempo data source searches.
+//! Tests of `tempopb.StreamingQuerier`, which Grafana's Tempo data source uses for streaming searches.
 
 use std::collections::HashMap;
 
@@ -12,7 +12,7 @@ use tricord_testkit::{Client, Single};
 use super::{BINARY, Caller};
 use crate::traces::apis::{ID, now_ns, write};
 
-/// Messages as the data source knows them.
+/// Client-side definitions of Tempo's protobuf messages.
 mod messages {
     use super::{HashMap, KeyValue, Message};
 
@@ -90,7 +90,7 @@ mod messages {
         pub(super) attributes: Vec<KeyValue>,
     }
 
-    /// Of tags and values.
+    /// A request for tag names (`name` is the scope) or for tag values (`name` is the tag).
     #[derive(Clone, PartialEq, Message)]
     pub(super) struct List {
         #[prost(string, tag = "1")]
@@ -105,7 +105,7 @@ mod messages {
         pub(super) names: Vec<String>,
     }
 
-    /// Scopes with their tags.
+    /// Tag names, grouped by scope.
     #[derive(Clone, PartialEq, Message)]
     pub(super) struct Scopes {
         #[prost(message, repeated, tag = "1")]
@@ -120,7 +120,7 @@ mod messages {
         pub(super) tags: Vec<String>,
     }
 
-    /// Values with their types.
+    /// Tag values with their types.
     #[derive(Clone, PartialEq, Message)]
     pub(super) struct Values {
         #[prost(message, repeated, tag = "1")]
@@ -135,7 +135,7 @@ mod messages {
         pub(super) value: String,
     }
 
-    /// Over a range or at one point, where it has no step.
+    /// A request for a range query or, without a step, for an instant query.
     #[derive(Clone, PartialEq, Message)]
     pub(super) struct MetricsQuery {
         #[prost(string, tag = "1")]
@@ -201,7 +201,7 @@ use messages::{Found, Instant, List, MetricsQuery, Names, Range, Scopes, Search,
 
 const HOUR_NS: u64 = 3_600_000_000_000;
 
-/// Spans of further traces, one each, so many hours ago.
+/// Writes one single-span trace for each entry of `hours_ago`.
 async fn write_older(client: &Client, now_ns: u64, hours: &[u64]) -> Result<()> {
     let span = |hours: &u64| {
         let start_ns = now_ns - hours * HOUR_NS;
@@ -343,7 +343,7 @@ async fn tags_values_and_series_are_those_of_http() -> Result<()> {
         ensure!(json!(samples) == http["series"][place]["samples"], "{series:?} and {http}");
         ensure!(json!(series.labels) == http["series"][place]["labels"], "{series:?} and {http}");
     }
-    // The data source leaves it to the server how many there are. One span stands for a trace.
+    // The data source does not specify the number of exemplars. The server returns one per trace.
     let exemplars: Vec<_> = last.series.iter().flat_map(|series| &series.exemplars).collect();
     let [exemplar] = exemplars.as_slice() else { anyhow::bail!("{last:?}") };
     ensure!(text(&exemplar.labels, "trace:id") == Some(ID), "{exemplar:?}");

@@ -1,3 +1,5 @@
+//! Tests of the leader's liveness and placement decisions, with simulated time.
+
 use tricord_model::{Epoch, HumanDuration};
 use tricord_routing::{NodeInfo, NodeRole};
 use tricord_wire::proto::metadata::ReplicaReport;
@@ -12,7 +14,7 @@ struct Scene {
 }
 
 impl Scene {
-    /// Three data nodes, three copies, leases of three seconds; the leader begins now.
+    /// Creates a cluster with three data nodes, three replicas per shard and a node lease of three seconds.
     fn new() -> Self {
         let now = Instant::now();
         let mut state = State::default();
@@ -40,7 +42,7 @@ impl Scene {
         id
     }
 
-    /// Lets time pass in small steps with heartbeats of some nodes.
+    /// Advances time by `ms` in steps of 100 ms, with a heartbeat from each of `live_nodes` per step.
     fn pass(&mut self, ms: u64, beating: &[u64], term: u64) {
         for _ in 0..ms / 100 {
             self.now += Duration::from_millis(100);
@@ -140,7 +142,7 @@ fn gone_nodes_without_data_are_forgotten_and_those_with_data_replaced() {
     scene.pass(15 * 60_000, &[2, 3, fourth.0], 1);
     assert!(!scene.state.nodes.contains_key(&proxy));
     for (shard, homes) in scene.state.shards.iter().zip(&scene.state.homes) {
-        // Promoting the joiners, and dropping the dead from the in-sync set, is the living primary's part.
+        // The live primary, not the leader, promotes joiners and removes dead nodes from the in-sync set.
         assert!(!homes.contains(&NodeId(1)) && homes.len() == 3, "{homes:?}");
         assert!(homes.iter().all(|home| shard.holds(*home)));
     }
@@ -177,7 +179,7 @@ fn a_new_leader_sends_no_copy_before_it_knows_where_there_is_room() {
     assert_eq!(homes(&scene), 0, "it has only been registered");
     scene.controller.rest();
     scene.look(2);
-    // The others hold 600 MiB each, and of the fourth's disk nothing is free at first.
+    // The other nodes store 600 MiB each. The fourth node's disk is full at first.
     let say = |scene: &mut Scene, node: u64, disk_free_bytes: u64| {
         let shards = if node == fourth.0 { 0..0 } else { 0..6 };
         let said = HeartbeatRequest {
@@ -236,7 +238,8 @@ fn a_drain_is_counted_from_when_it_was_first_seen() {
         fourth,
         scene.controller.began_with(fourth),
     );
-    // Homes are elsewhere by now; the copies leave once their primaries say that those are in sync.
+    // The targets have changed, but the old replicas stay until the primaries report that the new ones are in
+    // sync.
     assert_eq!((progress.remaining, progress.began_with), (held, held));
     assert!(progress.waits_for.contains("being copied"), "{}", progress.waits_for);
     scene.state.apply(Command::Drain { node: fourth, undo: true });

@@ -1,5 +1,5 @@
-//! Evening out: one small step at a time towards equal numbers of primaries and of copies on all nodes, and from there
-//! towards equal load, by swapping a heavy shard for a lighter one.
+//! Rebalancing, one step at a time. It first equalizes the number of primaries and replicas per node, and
+//! then the load, by swapping a high-load shard for one with less load.
 
 use tricord_model::{NodeId, ShardId};
 use tricord_routing::{NodeInfo, ShardConfig};
@@ -7,12 +7,13 @@ use tricord_routing::{NodeInfo, ShardConfig};
 use super::{Facts, Loads, Rooms, shares_zone};
 use crate::state::{Change, State};
 
-/// Two nodes whose loads differ by less than this percentage of the mean are even.
+/// Two nodes are balanced if their loads differ by less than this percentage of the mean load.
 const EVEN_PERCENT: u64 = 25;
-/// A swap must bring them closer by at least this percentage of the mean, as it costs something itself.
+/// A swap has a cost, so it must reduce the load difference by at least this percentage of the mean load.
 const GAIN_PERCENT: u64 = 10;
 
-/// One step, or none where nothing is worth one.
+/// Returns the changes of one rebalancing step. Returns none if no step is worthwhile, a node is dead, or a
+/// replica is still joining.
 pub(super) fn even_out(state: &State, facts: &Facts, loads: &Loads, rooms: &Rooms<'_>) -> Vec<Change> {
     let stays = |node: &&NodeInfo| !node.draining;
     let nodes: Vec<NodeId> = state.data_nodes().filter(stays).map(|node| node.id).collect();
@@ -30,12 +31,12 @@ pub(super) fn even_out(state: &State, facts: &Facts, loads: &Loads, rooms: &Room
     }
 }
 
-/// What can be moved from node to node.
+/// A way to move load between nodes: by moving primaries or by moving replicas.
 trait Movable {
-    /// The shards that a node has, with their weights.
+    /// Returns the weight and ID of each shard that can be moved from `node`.
     fn on(&self, node: NodeId) -> Vec<(u64, ShardId)>;
 
-    /// The change by which one goes from one node to another, where it may.
+    /// Returns the change that moves `shard` between the two nodes, or `None` if the move is not allowed.
     fn change(&self, shard: ShardId, from: NodeId, to: NodeId) -> Option<Change>;
 
     fn load(&self, node: NodeId) -> u64 {
@@ -43,13 +44,13 @@ trait Movable {
     }
 }
 
-/// The role of the primary, which goes to another in-sync replica.
+/// Moves the primary role to another in-sync replica.
 struct Primaries<'a> {
     state: &'a State,
     facts: &'a Facts,
 }
 
-/// Copies, which go to nodes that have none, and room for one.
+/// Moves a replica to a node that has no replica of the shard and enough disk capacity.
 struct Copies<'a> {
     state: &'a State,
     facts: &'a Facts,
@@ -83,7 +84,7 @@ impl Movable for Copies<'_> {
     fn change(&self, shard: ShardId, from: NodeId, to: NodeId) -> Option<Change> {
         let homes = self.state.homes.get(shard.0 as usize)?;
         let rest: Vec<NodeId> = homes.iter().copied().filter(|home| *home != from).collect();
-        // A move never puts two copies into one zone where they were in two.
+        // A move must not reduce the number of zones that have a replica.
         let fits = rest.len() + 1 == homes.len()
             && !homes.contains(&to)
             && self.state.shards.get(shard.0 as usize).is_some_and(|config| self.rooms.fits(to, config))
@@ -93,7 +94,8 @@ impl Movable for Copies<'_> {
     }
 }
 
-/// Pairs of a more and a less loaded node whose loads differ by at least so much, the most loaded first.
+/// Returns the `(more loaded, less loaded)` node pairs whose loads differ by at least `min_gap`, starting
+/// with the most loaded node.
 fn uneven<L: Copy + Ord + std::ops::Add<Output = L>>(
     nodes: &[NodeId],
     load: impl Fn(NodeId) -> L,
@@ -107,7 +109,8 @@ fn uneven<L: Copy + Ord + std::ops::Add<Output = L>>(
     })
 }
 
-/// From a node that has at least two more than another one goes there: the one that leaves their loads closest.
+/// Moves one shard between two nodes whose counts differ by at least two. Picks the shard that minimizes
+/// their remaining load difference.
 fn one_over(what: &impl Movable, nodes: &[NodeId], count: impl Fn(NodeId) -> usize) -> Option<Change> {
     uneven(nodes, count, 2).find_map(|(most, least)| {
         let gap = what.load(most).abs_diff(what.load(least));
@@ -120,7 +123,7 @@ fn one_over(what: &impl Movable, nodes: &[NodeId], count: impl Fn(NodeId) -> usi
     })
 }
 
-/// A heavy one of a loaded node for a lighter one of another, so that numbers stay as they are.
+/// Swaps a high-load shard for one with less load on another node, which keeps the counts unchanged.
 fn swap(what: &impl Movable, nodes: &[NodeId]) -> Option<Vec<Change>> {
     let total: u64 = nodes.iter().map(|node| what.load(*node)).sum();
     let mean = total / (nodes.len() as u64).max(1);
@@ -135,7 +138,8 @@ fn swap(what: &impl Movable, nodes: &[NodeId]) -> Option<Vec<Change>> {
         light.sort_by_key(|(weight, _)| *weight);
         let heavy = what.on(most).into_iter();
         let heavy = heavy.filter_map(|(weight, shard)| Some((weight, what.change(shard, most, least)?)));
-        // What each would leave of the gap with the best of the lighter ones: half of it is what a swap should move.
+        // Pair each shard with the return move that leaves the smallest gap. An ideal swap moves half of the
+        // gap.
         let pairs = heavy.filter_map(|(weight, change)| {
             let behind = light.partition_point(|(lighter, _)| weight.saturating_sub(gap / 2) > *lighter);
             let near = [behind.checked_sub(1), Some(behind)].into_iter().flatten();

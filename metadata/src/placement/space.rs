@@ -1,5 +1,5 @@
-//! Room on disks: what a copy of each shard takes, and which nodes have room for another one. Sizes are estimates, as nodes
-//! keep the data of all their shards together.
+//! Disk capacity for placement: the size of each shard's replica, and the nodes on which it fits. Sizes are
+//! estimates, because a node stores the data of all its shards together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,23 +10,24 @@ use tricord_wire::proto::metadata::HeartbeatRequest;
 
 use crate::state::State;
 
-/// What nodes have told of their disks.
+/// The disk usage that data nodes have reported.
 #[derive(Clone, Debug, Default)]
 pub struct Space {
-    /// Live data nodes without a heartbeat since this member leads, or since they were started. Nothing is sent to them, nor
-    /// any shard whose size only they know: a full disk must not be taken for an empty one.
+    /// Live data nodes that have not sent a heartbeat since they started or since this member became leader.
+    /// They receive no replicas, and shards whose size only they know are not moved, so that a full disk is
+    /// never mistaken for an empty one.
     pub silent: BTreeSet<NodeId>,
-    /// Bytes of further copies that each node has room for. Of the others that are not silent no disk is known; they are
-    /// taken to have enough.
+    /// Bytes available for additional replicas on each node. A node that sent a heartbeat without disk
+    /// information has no entry and is assumed to have enough capacity.
     pub rooms: BTreeMap<NodeId, u64>,
-    /// Bytes that a copy of each shard takes.
+    /// Estimated size of one replica of each shard, in bytes.
     pub sizes: BTreeMap<ShardId, u64>,
-    /// Bytes that nodes have already of copies that are not in sync there.
+    /// Bytes that nodes already store for replicas that are not in sync.
     pub held: BTreeMap<(NodeId, ShardId), u64>,
 }
 
 impl Space {
-    /// From the latest heartbeat of each node.
+    /// Computes the disk usage from the last heartbeat of each node.
     pub(crate) fn of<'a>(state: &State, latest: impl Fn(NodeId) -> Option<&'a HeartbeatRequest>) -> Self {
         let mut space = Self::default();
         for node in state.data_nodes().filter(|node| node.alive).map(|node| node.id) {
@@ -49,31 +50,33 @@ impl Space {
         space
     }
 
-    /// Bytes that a copy takes.
+    /// Returns the size of one replica of `shard` in bytes, or 0 if unknown.
     pub(crate) fn size(&self, shard: ShardId) -> u64 {
         self.sizes.get(&shard).copied().unwrap_or(0)
     }
 
-    /// Whether nobody has said yet what a copy takes, or what room a node has for it.
+    /// Returns true if the capacity of `node` or the size of the shard has not been reported yet.
     fn is_unknown(&self, node: NodeId, config: &ShardConfig) -> bool {
         let is_silent = |node: &NodeId| self.silent.contains(node);
         is_silent(&node) || !self.sizes.contains_key(&config.shard) && config.in_sync.iter().any(is_silent)
     }
 
-    /// Bytes that are still to come where a node gets a copy.
+    /// Returns the additional bytes that `node` needs to store a replica of the shard.
     fn need(&self, node: NodeId, config: &ShardConfig) -> i64 {
         if config.in_sync.contains(&node) {
             return 0;
         }
         let (size, held) =
             (self.size(config.shard), self.held.get(&(node, config.shard)).copied().unwrap_or(0));
-        // A copy that was in sync before only lacks what came since; that both are estimates must not count.
+        // A replica that was in sync before is missing only recent data. Both sizes are estimates, so ignore
+        // a small difference.
         let left = if held >= size / 2 { 0 } else { size - held };
         i64::try_from(left).unwrap_or(i64::MAX)
     }
 }
 
-/// What each copy on a node takes: half of the data goes by the number of shards, half by their series in use.
+/// Estimates the size of each replica on a node. Half of the used bytes is divided equally, and the other
+/// half in proportion to active series.
 fn shares(said: &HeartbeatRequest) -> impl Iterator<Item = (ShardId, u64)> {
     let half = said.disk_used_bytes / 2;
     let series: u64 = said.replicas.iter().map(|replica| replica.series).sum();
@@ -87,7 +90,7 @@ fn shares(said: &HeartbeatRequest) -> impl Iterator<Item = (ShardId, u64)> {
     })
 }
 
-/// What is left on each node while a plan is made; below zero where more was promised than there is.
+/// The bytes that remain on each node while a plan is built. Negative if a node is overcommitted.
 pub(super) struct Rooms<'a> {
     space: &'a Space,
     left: BTreeMap<NodeId, i64>,
@@ -103,7 +106,7 @@ impl<'a> Rooms<'a> {
         rooms
     }
 
-    /// Whether a copy may go to a node.
+    /// Returns true if a replica of the shard fits on `node`.
     pub(super) fn fits(&self, node: NodeId, config: &ShardConfig) -> bool {
         let has_room = |left: &i64| {
             let need = self.space.need(node, config);
@@ -113,7 +116,7 @@ impl<'a> Rooms<'a> {
         is_there || !self.space.is_unknown(node, config) && self.left.get(&node).is_none_or(has_room)
     }
 
-    /// Counts a copy that goes to a node.
+    /// Reserves capacity on `node` for a replica of the shard.
     pub(super) fn promise(&mut self, node: NodeId, config: &ShardConfig) {
         let need = self.space.need(node, config);
         if let Some(left) = self.left.get_mut(&node) {
@@ -121,8 +124,9 @@ impl<'a> Rooms<'a> {
         }
     }
 
-    /// Takes a promise back that cannot be kept, as the disk has filled up since. A copy that is being made goes on until
-    /// there is no room at all: merges take some for a while, and give it back.
+    /// Releases a reservation that no longer fits because the disk has filled up, and returns whether it did.
+    /// A replica that is already joining keeps its reservation until no capacity is left, because compactions
+    /// use disk space only temporarily.
     pub(super) fn takes_back(&mut self, node: NodeId, config: &ShardConfig) -> bool {
         let need = self.space.need(node, config);
         let is_full = self.space.rooms.get(&node) == Some(&0);

@@ -1,3 +1,5 @@
+//! Tests of replica placement, and cluster fixtures for other modules' tests.
+
 use proptest::prelude::*;
 use tricord_model::Epoch;
 use tricord_routing::NodeRole;
@@ -34,7 +36,8 @@ pub(crate) fn settled() -> Facts {
     Facts { settled: true, ..Facts::default() }
 }
 
-/// Applies plans until none is left; after each, live primaries promote live joiners.
+/// Applies plans until placement converges, and returns the number of rounds. In each round, live primaries
+/// promote their live joiners.
 pub(crate) fn settle(state: &mut State, facts: &Facts) -> usize {
     for round in 0..2_000 {
         let changes = plan(state, facts);
@@ -59,7 +62,7 @@ fn promote(state: &mut State) -> usize {
         let mut proposed = config.clone();
         proposed.joining.retain(|node| !ready.contains(node));
         proposed.in_sync.extend(ready);
-        // What a primary does with members that do not answer.
+        // Like a real primary, remove unreachable replicas from the in-sync set.
         let live: Vec<NodeId> =
             proposed.in_sync.iter().copied().filter(|node| state.is_alive(*node)).collect();
         if live.len() >= state.min_insync as usize {
@@ -144,7 +147,7 @@ fn a_dead_primary_is_followed_by_a_live_in_sync_member() {
             .map(|id| state.shards.iter().filter(|shard| shard.primary == Some(NodeId(id))).count()),
     );
     assert!(most - least <= 1, "the dead node's primaries are shared out");
-    // It comes back, catches up and is a full member again.
+    // The node recovers, catches up and rejoins the in-sync sets.
     set_alive(&mut state, 1, true);
     settle(&mut state, &settled());
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() == 3));
@@ -188,7 +191,7 @@ fn a_drained_node_is_left_with_nothing_where_others_can_take_it() {
     settle(&mut state, &settled());
     assert_eq!(state.copies_on(NodeId(1)), 0);
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() == 3));
-    // Below min_insync nobody leaves.
+    // A drain never reduces a shard below `min_insync`.
     state.apply(Command::Drain { node: NodeId(2), undo: false });
     state.apply(Command::Drain { node: NodeId(3), undo: false });
     settle(&mut state, &settled());
@@ -224,7 +227,7 @@ fn a_join_is_bounded_per_node() {
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() == 2));
 }
 
-/// Copies of 100 bytes each, and what these nodes have room for.
+/// Returns an input with replicas of 100 bytes and the given `(node, capacity)` pairs.
 fn room(rooms: &[(u64, u64)]) -> Facts {
     let space = Space {
         rooms: rooms.iter().map(|(node, room)| (NodeId(*node), *room)).collect(),
@@ -243,7 +246,7 @@ fn a_drain_fills_no_disk_and_gives_up_no_copy() {
     let mut state = cluster(12, 3, 2, &[""; 3]);
     settle(&mut state, &settled());
     join(&mut state, "");
-    // The new node has room for five of the twelve.
+    // The new node has capacity for five of the twelve replicas.
     let small = room(&[(4, 550)]);
     assert_eq!(stuck(&state, &small, NodeId(1)).len(), 7);
     assert_eq!(stuck(&state, &settled(), NodeId(1)), []);
@@ -257,7 +260,7 @@ fn a_drain_fills_no_disk_and_gives_up_no_copy() {
     }
     assert_eq!((on(&state, 4), on(&state, 1)), (5, 7));
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() == 3));
-    // Somebody made room.
+    // An operator frees disk space.
     settle(&mut state, &room(&[(4, 5_000)]));
     assert_eq!((on(&state, 4), on(&state, 1)), (12, 0));
 }
@@ -274,7 +277,7 @@ fn a_copy_that_does_not_fit_any_more_goes_elsewhere() {
         state.shards.iter().filter(|shard| shard.joining.contains(&NodeId(node))).count()
     };
     assert!(joins(&state, 2) > 0);
-    // Its disk has filled up since.
+    // The disk of node 2 fills up.
     state.apply(Command::Plan(plan(&state, &gone(room(&[(2, 0)])))));
     assert_eq!(joins(&state, 2), 0);
     settle(&mut state, &gone(room(&[(2, 0)])));
@@ -367,7 +370,7 @@ fn happen(state: &mut State, event: &Event, facts: &mut Facts) {
     }
 }
 
-/// What must hold between two states, whatever happened in between.
+/// Checks the invariants that must hold across any state transition.
 fn check(before: &State, after: &State) {
     assert!(after.version >= before.version);
     for (old, new) in before.shards.iter().zip(&after.shards) {
@@ -408,7 +411,7 @@ proptest! {
             check(&before, &state);
             let before = state.clone();
             let changes = plan(&state, &facts);
-            // Nobody is made in sync by a plan.
+            // A plan never adds a replica to the in-sync set, except in the initial placement.
             state.apply(Command::Plan(changes));
             check(&before, &state);
             for (old, new) in before.shards.iter().zip(&state.shards) {
@@ -416,12 +419,12 @@ proptest! {
                 prop_assert!(new.in_sync.iter().all(kept));
             }
         }
-        // When everybody is well again, everything is as asked for.
+        // After all nodes recover, every shard must reach the configured replica count.
         for id in state.nodes.keys().copied().collect::<Vec<_>>() {
             set_alive(&mut state, id.0, true);
             state.apply(Command::Drain { node: id, undo: true });
         }
-        // It comes to an end, whatever the loads are.
+        // Rebalancing must terminate for any weights.
         settle(&mut state, &Facts { calm: true, gone: BTreeSet::new(), ..facts });
         let wanted = state.nodes.len().min(replicas as usize);
         for (shard, homes) in state.shards.iter().zip(&state.homes) {
@@ -434,7 +437,7 @@ proptest! {
     }
 }
 
-/// The loads of all nodes, by primaries and by copies.
+/// Returns the load of each node, from its primaries and from all its replicas.
 fn loads(state: &State, weights: &BTreeMap<ShardId, u64>) -> [Vec<u64>; 2] {
     let of = |shard: ShardId| weights[&shard];
     let nodes: Vec<NodeId> = state.data_nodes().map(|node| node.id).collect();
@@ -458,7 +461,7 @@ fn heavy_shards_are_swapped_for_light_ones_where_numbers_are_even() {
     for replicas in [1, 2] {
         let mut state = cluster(16, replicas, 1, &["", "", ""]);
         settle(&mut state, &settled());
-        // Those that the first node leads are heavy.
+        // The shards whose primary is the first node have a high load.
         let weight = |config: &ShardConfig| if config.primary == Some(NodeId(1)) { 1_000 } else { 100 };
         let weights: BTreeMap<ShardId, u64> =
             state.shards.iter().map(|config| (config.shard, weight(config))).collect();

@@ -1,4 +1,5 @@
-//! The small RocksDB of a metadata member: identity, vote, log and snapshot. Every write is one synced batch.
+//! A metadata member's RocksDB database, which stores its identity, vote, Raft log and snapshot. Every write
+//! is one atomic batch.
 
 use std::path::Path;
 
@@ -10,36 +11,36 @@ use tricord_wire::{Error, ErrorKind};
 use crate::state::{Bootstrap, Recovery};
 
 const FAMILY: &str = "raft";
-/// Prefix of log entries; the index follows, big-endian.
+/// Key prefix of log entries, followed by the big-endian index.
 const ENTRY: u8 = b'e';
 
-/// Who this member is. Allocated once; a lost disk is a new member.
+/// The identity of a member. It is allocated once, so a process that loses its disk becomes a new member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    /// Its Raft id.
+    /// The Raft node ID.
     pub(crate) member: u64,
-    /// Its cluster, and how that is to be created where it is not yet.
+    /// The cluster ID, and the parameters for creating the cluster if it does not exist yet.
     #[serde(rename = "birth")]
     pub(crate) bootstrap: Bootstrap,
-    /// What the group begins with where it is formed anew.
+    /// The initial state if the group is created by `tricord cluster recover`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) recovery: Option<Recovery>,
 }
 
 impl Identity {
-    /// The identity of one of the first members, by its place among them.
+    /// Returns the identity of the initial member at `index` in the member list.
     pub(crate) fn first(index: usize, bootstrap: &Bootstrap, recovery: Option<&Recovery>) -> Self {
         let first = recovery.map_or(1, Recovery::first_member);
         Self { member: first + index as u64, bootstrap: bootstrap.clone(), recovery: recovery.cloned() }
     }
 
-    /// The identity of a member that joins.
+    /// Returns the identity of a member that joins an existing group.
     pub(crate) fn later(member: u64, bootstrap: Bootstrap) -> Self {
         Self { member, bootstrap, recovery: None }
     }
 }
 
-/// Single values beside the log.
+/// Keys of the values that are stored in addition to the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Key {
     Identity,
@@ -47,7 +48,7 @@ pub(crate) enum Key {
     Purged,
     Committed,
     Snapshot,
-    /// The generation of the group that has taken the place of this one.
+    /// The generation of the group that replaced this member's group.
     Superseded,
 }
 
@@ -64,7 +65,7 @@ impl Key {
     }
 }
 
-/// The open database.
+/// A metadata member's open database.
 pub(crate) struct Disk {
     rocks: Rocks,
 }
@@ -90,12 +91,13 @@ fn entry_key(index: u64) -> [u8; 9] {
 const AFTER_ENTRIES: [u8; 1] = [ENTRY + 1];
 
 impl Disk {
-    /// Opens the database of a data directory.
+    /// Opens the database in `dir`, creating it if necessary.
     pub(crate) fn open(dir: &Path) -> Result<Self, Error> {
         Self::open_with(dir, &options())
     }
 
-    /// As [`Disk::open`], but what is not synced is lost when the files are looked at from outside.
+    /// Like [`Disk::open`], but keeps unsynced writes in memory, so that a copy of the files simulates a
+    /// power loss.
     #[cfg(test)]
     pub(super) fn open_before_a_power_cut(dir: &Path) -> Result<Self, Error> {
         Self::open_with(dir, &Options { holds_unsynced: true, ..options() })
@@ -107,10 +109,10 @@ impl Disk {
         Ok(Self { rocks: Rocks::open(dir, options).map_err(|error| rocks_error(&error))? })
     }
 
-    /// Looks at all of a database that nobody has open, and writes nothing.
+    /// Verifies a database that is not in use, without modifying it.
     ///
     /// # Errors
-    /// `Corrupt` with what is damaged, `Internal` when it cannot be read.
+    /// `Corrupt` if the data is corrupt, or `Internal` if it cannot be read.
     pub(crate) fn check(dir: &Path) -> Result<(), Error> {
         let wrap = |error: tricord_rocks::Error| rocks_error(&error);
         tricord_rocks::verify_logs(dir).map_err(wrap)?;
@@ -126,13 +128,13 @@ impl Disk {
         broken.map_or(Ok(()), Err)
     }
 
-    /// A single value.
+    /// Reads a single value.
     pub(crate) fn get<T: DeserializeOwned>(&self, key: Key) -> Result<Option<T>, Error> {
         let bytes = self.rocks.get(FAMILY, key.bytes()).map_err(|error| rocks_error(&error))?;
         bytes.map(|bytes| parse(&bytes)).transpose()
     }
 
-    /// Writes a single value; with `sync` it is on the disk on return.
+    /// Writes a single value. If `sync` is set, the value is durable on return.
     pub(crate) fn put<T: Serialize>(&self, key: Key, value: &T, sync: bool) -> Result<(), Error> {
         let mut batch = self.rocks.batch();
         batch.put(FAMILY, key.bytes(), &print(value)?);
@@ -156,14 +158,15 @@ impl Disk {
         self.rocks.write(batch, true).map_err(|error| rocks_error(&error))
     }
 
-    /// Removes the entries from an index on, durably.
+    /// Durably removes the entries with an index of at least `from`.
     pub(crate) fn truncate(&self, from: u64) -> Result<(), Error> {
         let mut batch = self.rocks.batch();
         batch.delete_range(FAMILY, &entry_key(from), &AFTER_ENTRIES);
         self.rocks.write(batch, true).map_err(|error| rocks_error(&error))
     }
 
-    /// Removes the entries up to an index and notes the last removed one, durably and together.
+    /// Removes the entries up to and including `through` and records `last` as the last purged log ID,
+    /// atomically and durably.
     pub(crate) fn purge<T: Serialize>(&self, through: u64, last: &T) -> Result<(), Error> {
         let mut batch = self.rocks.batch();
         batch.put(FAMILY, Key::Purged.bytes(), &print(last)?);
@@ -171,7 +174,8 @@ impl Disk {
         self.rocks.write(batch, true).map_err(|error| rocks_error(&error))
     }
 
-    /// The entries with indices in `[from, to)`, at most about `max_bytes` of them but at least one.
+    /// Returns the entries with indexes in `[from, to)`. Stops after the entry with which their total size
+    /// reaches `max_bytes`.
     pub(crate) fn entries<T: DeserializeOwned>(
         &self,
         from: u64,
@@ -193,7 +197,7 @@ impl Disk {
         broken.map_or(Ok(entries), Err)
     }
 
-    /// The last entry, where there is one.
+    /// Returns the last entry, or `None` if the log is empty.
     pub(crate) fn last_entry<T: DeserializeOwned>(&self) -> Result<Option<T>, Error> {
         let wrap = |error: tricord_rocks::Error| rocks_error(&error);
         let mut cursor = self.rocks.cursor(FAMILY, &entry_key(0), &AFTER_ENTRIES).map_err(wrap)?;

@@ -1,5 +1,5 @@
-//! Raft's log and vote on disk. Nothing is reported done before it is synced, and writes keep their order because each
-//! is awaited before the next one starts.
+//! Storage for the Raft log and vote. A write is reported as complete only after it is synced. Writes stay
+//! ordered because each is awaited before the next starts.
 
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
@@ -12,10 +12,10 @@ use tricord_wire::Error;
 use super::TypeConfig;
 use super::disk::{Disk, Key};
 
-/// The most that one read of the log for a lagging member returns, in bytes.
+/// Maximum size of one log read for a lagging member.
 const MAX_READ_BYTES: usize = 1 << 20;
 
-/// The log; clones read the same one.
+/// The Raft log. Clones share the same database.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     disk: Arc<Disk>,
@@ -26,7 +26,7 @@ impl LogStore {
         Self { disk }
     }
 
-    /// Runs a synced write away from the tasks that must keep answering.
+    /// Runs a synced write on the blocking pool, so that it does not stall async tasks.
     async fn write(
         &self,
         work: impl FnOnce(&Disk) -> Result<(), Error> + Send + 'static,
@@ -97,7 +97,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<(), StorageError<u64>> {
-        // Only a hint for a quicker start: what is lost with it is found again from the leader, so it is not synced.
+        // The committed index only speeds up a restart and can be relearned from the leader, so it is not
+        // synced.
         self.disk.put(Key::Committed, &committed, false).map_err(writing)
     }
 

@@ -1,5 +1,5 @@
-//! The state machine: commands applied in memory, snapshots of it on disk. After a restart it is the last snapshot plus
-//! the log entries behind it, which Raft applies again.
+//! The Raft state machine. It applies commands in memory and stores snapshots on disk. After a restart it
+//! loads the last snapshot, and Raft reapplies the log entries that follow.
 
 use std::io::Cursor;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::TypeConfig;
 use super::disk::{Disk, Key};
 use crate::state::{Reply, SCHEMA, State};
 
-/// The state and how far the log has been applied to it.
+/// The cluster state, with the last applied log ID and the Raft membership.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Applied {
     last: Option<LogId<u64>>,
@@ -26,35 +26,35 @@ struct Applied {
     state: State,
 }
 
-/// A snapshot as it lies on disk: one value, so that it is there whole or not at all.
+/// A snapshot on disk. It is a single value, so that it is written atomically.
 #[derive(Clone, Serialize, Deserialize)]
 struct Saved {
     meta: SnapshotMeta<u64, BasicNode>,
     applied: Applied,
 }
 
-/// The state machine.
+/// Applies committed entries and publishes each new state to `states`.
 pub(crate) struct Machine {
     applied: Applied,
     snapshots: Snapshots,
     states: Arc<watch::Sender<Arc<State>>>,
 }
 
-/// The one snapshot on disk, written by builders and by installs.
+/// Stores the latest snapshot, whether it was built locally or received from the leader.
 #[derive(Clone)]
 struct Snapshots {
     disk: Arc<Disk>,
     writing: Arc<Mutex<()>>,
 }
 
-/// Builds a snapshot of what was applied when it was made.
+/// Builds a snapshot of the state at the time the builder was created.
 pub(crate) struct Builder {
     applied: Applied,
     snapshots: Snapshots,
 }
 
 impl Machine {
-    /// Starts from the snapshot on disk, or empty.
+    /// Loads the stored snapshot, or starts with an empty state if there is none.
     pub(crate) fn open(disk: Arc<Disk>, states: Arc<watch::Sender<Arc<State>>>) -> Result<Self, Error> {
         let saved: Option<Saved> = disk.get(Key::Snapshot)?;
         let applied = saved.map(|saved| saved.applied).unwrap_or_default();
@@ -88,7 +88,8 @@ fn check_schema(state: &State) -> Result<(), Error> {
 }
 
 impl Snapshots {
-    /// Writes a snapshot unless a newer one is there: a slow builder must not undo an install.
+    /// Writes a snapshot unless a newer one exists, so that a slow builder cannot overwrite an installed
+    /// snapshot.
     async fn save(&self, saved: Saved) -> Result<(), Error> {
         let own = self.clone();
         let write = move || {
@@ -177,7 +178,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let parsed: Result<Applied, _> = serde_json::from_slice(snapshot.get_ref());
         let applied = parsed.map_err(|error| broken(Error::new(ErrorKind::Corrupt, error.to_string())))?;
         check_schema(&applied.state).map_err(broken)?;
-        // The header decides how far the state goes; the body only repeats it.
+        // The log ID and membership in `meta` take precedence over their copies in the body.
         let applied = Applied { last: meta.last_log_id, membership: meta.last_membership.clone(), ..applied };
         self.snapshots.save(Saved { meta: meta.clone(), applied: applied.clone() }).await.map_err(broken)?;
         self.applied = applied;

@@ -1,5 +1,5 @@
-//! Who is in the group, and how that changes. Every change must leave a majority that answers: openraft would take another
-//! one too, and the group could never end it.
+//! Raft membership changes. Every change must leave a responsive majority. openraft would also accept a
+//! change without one, and the group could then never complete it.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -11,13 +11,13 @@ use tricord_wire::{Error, ErrorKind};
 
 use super::{Group, no_majority, write_error};
 
-/// How long a new member may take to receive what the others have.
+/// Timeout for a new member to catch up, and for a membership change to commit.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often is looked at who answers; the leader asks everybody all the time.
+/// Interval at which a membership change checks which members have responded to the leader's heartbeats.
 const POLL: Duration = Duration::from_millis(50);
 
 impl Group {
-    /// The members with their addresses and whether they vote.
+    /// Returns the ID, address and voter status of each member.
     pub(crate) fn members(&self) -> Vec<(u64, String, bool)> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
@@ -26,8 +26,8 @@ impl Group {
         membership.nodes().map(|(id, node)| (*id, node.addr.clone(), voters.contains(id))).collect()
     }
 
-    /// How long ago a member answered this one, in milliseconds; 0 for itself. The leader asks all of them all the time,
-    /// others ask nobody.
+    /// Returns the milliseconds since `member` last responded to this member, or 0 for this member itself.
+    /// The value is current only on the leader, which contacts all members continuously.
     pub(crate) fn heard_age_ms(&self, member: u64) -> Option<u64> {
         if member == self.identity.member {
             return Some(0);
@@ -35,7 +35,7 @@ impl Group {
         self.answered.lock().get(&member).map(|(at, _)| at.elapsed().as_millis() as u64)
     }
 
-    /// The newest formats that a member knows, once it has answered this one.
+    /// Returns the highest format level that `member` supports, or `None` if it has not responded yet.
     pub(crate) fn format_level(&self, member: u64) -> Option<u32> {
         if member == self.identity.member {
             return Some(FORMAT_LEVEL);
@@ -43,8 +43,9 @@ impl Group {
         self.answered.lock().get(&member).map(|(_, level)| *level)
     }
 
-    /// Lets a new member catch up, then vote; in the place of another one, where that is named. That is one change, so that
-    /// there is never a voter more or fewer that a lost disk could take with it.
+    /// Adds a member as a learner, waits for it to catch up, and makes it a voter. If `replaces` is set, that
+    /// voter is removed in the same change, so that the group never has an intermediate voter count that is
+    /// more vulnerable to a disk loss.
     pub(crate) async fn add_member(
         &self,
         member: u64,
@@ -62,7 +63,7 @@ impl Group {
         self.vote_with(voters).await
     }
 
-    /// Removes a member.
+    /// Removes a voter or learner.
     pub(crate) async fn remove_member(&self, member: u64) -> Result<(), Error> {
         let mut voters = self.voters();
         if !voters.remove(&member) {
@@ -75,11 +76,11 @@ impl Group {
         self.members().into_iter().filter(|(.., votes)| *votes).map(|(member, ..)| member).collect()
     }
 
-    /// Has these members vote, and no others.
+    /// Replaces the set of voters after a majority of the new set has responded.
     async fn vote_with(&self, voters: BTreeSet<u64>) -> Result<(), Error> {
         let asked = Instant::now();
         loop {
-            // An answer from before may be the last one that a member ever gave.
+            // Ignore earlier responses, because the member may have failed since.
             let is_silent = |voter: &u64| {
                 let heard = self.answered.lock().get(voter).copied();
                 *voter != self.identity.member && heard.is_none_or(|(heard, _)| heard < asked)

@@ -1,5 +1,6 @@
-//! Raft's messages to other members, as the `Raft` call of the metadata service. Each names its cluster and the member
-//! that is meant, so that a message for a lost disk never reaches its successor.
+//! Sends Raft messages to other members through the metadata service's `Raft` RPC. Each message names its
+//! cluster and recipient, so that a new member at the address of a lost one never accepts the old member's
+//! messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,13 +25,13 @@ use tricord_wire::{Error, ErrorKind, Metadata};
 
 use super::TypeConfig;
 
-/// How long a member that cannot be reached is left alone.
+/// Delay before retrying an unreachable member.
 const RETRY_AFTER: std::time::Duration = std::time::Duration::from_millis(200);
 
-/// When each other member last answered, and which formats it knows.
+/// The time of each peer's last response, and the format level that it reported.
 pub(super) type Answered = Arc<Mutex<BTreeMap<u64, (Instant, u32)>>>;
 
-/// Makes a connection for each other member.
+/// Creates a client for each peer.
 pub(crate) struct Peers {
     dial: Arc<dyn Dial>,
     cluster_id: String,
@@ -43,7 +44,7 @@ impl Peers {
     }
 }
 
-/// One other member.
+/// Raft client for one other member.
 pub(crate) struct Peer {
     target: u64,
     cluster_id: String,

@@ -1,3 +1,5 @@
+//! Durability tests of the Raft log store and state machine.
+
 use std::path::Path;
 
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
@@ -76,7 +78,7 @@ async fn a_snapshot_survives_a_restart_and_an_older_one_never_replaces_it() {
         machine.apply([command(2, Command::AllocateMember)]).await.unwrap();
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         early.build_snapshot().await.unwrap();
-        // Applied but in no snapshot: it comes from the log again.
+        // This entry is in no snapshot, so it must be applied again after the restart.
         machine.apply([command(3, Command::AllocateMember)]).await.unwrap();
     }
     let (_, mut machine) = open(dir.path());
@@ -85,7 +87,7 @@ async fn a_snapshot_survives_a_restart_and_an_older_one_never_replaces_it() {
     assert_eq!(reply, [Reply::Member(3)]);
 }
 
-/// What a power cut now would leave of a database that is open.
+/// Copies the files of an open database and opens the copy, which simulates a power loss.
 fn left_of(dir: &Path) -> (TempDir, LogStore, Machine) {
     let left = tempfile::tempdir().unwrap();
     for file in std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap()) {
@@ -101,7 +103,7 @@ fn left_of(dir: &Path) -> (TempDir, LogStore, Machine) {
 async fn a_power_cut_takes_nothing_that_was_answered() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, mut machine) = over(Disk::open_before_a_power_cut(dir.path()).unwrap());
-    // What need not be synced shows that the rest would be lost too.
+    // Losing this unsynced write proves that the test would detect a missing sync.
     log.save_committed(Some(openraft::testing::log_id(1, 1, 1))).await.unwrap();
     let (_left, mut after, _) = left_of(dir.path());
     assert_eq!(after.read_committed().await.unwrap(), None);

@@ -1,3 +1,5 @@
+//! Tests of ruler leases, including a randomized simulation with faults.
+
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -13,7 +15,7 @@ fn keeper(now: Instant) -> Keeper {
     Keeper::new(&Config { rule_lease: HumanDuration::from_millis(LEASE_MS), ..Config::default() }, now)
 }
 
-/// A clock that runs a little too fast or too slow.
+/// A clock that runs slightly fast or slow.
 #[derive(Clone, Copy)]
 struct Clock {
     start: Instant,
@@ -26,18 +28,18 @@ impl Clock {
     }
 }
 
-/// A process that evaluates rules.
+/// A simulated process that evaluates rules.
 struct Process {
     id: String,
     clock: Clock,
     held: RuleBuckets,
-    /// Its last request: answers to others are not waited for any more.
+    /// ID of the last request. Responses to earlier requests are ignored.
     asked: u64,
     asks_at: u64,
     sleeps_until: u64,
 }
 
-/// A request on its way to a member, or the answer on its way back.
+/// An in-flight request, or its response if `response` is set.
 struct Message {
     at: u64,
     member: usize,
@@ -47,7 +49,8 @@ struct Message {
     answer: Option<pb::LeaseRulesResponse>,
 }
 
-/// Three members of which one leads, processes that come and go, and a network that delays and loses.
+/// Simulates three members with one leader, rulers that join and leave, and a network that delays and drops
+/// messages.
 struct World {
     rng: StdRng,
     now: u64,
@@ -56,9 +59,8 @@ struct World {
     members: Vec<(Keeper, Clock)>,
     leader: usize,
     term: u64,
-    /// Until when the leader is stopped.
     stopped_until: u64,
-    /// What the leader has decided, and when it is agreed on.
+    /// The leader's uncommitted command, and the time at which it commits.
     decided: Option<(u64, Command)>,
     processes: Vec<Process>,
     messages: Vec<Message>,
@@ -123,7 +125,7 @@ impl World {
 
     fn faults(&mut self) {
         if self.rng.random_bool(0.005) {
-            // What was on its way into the log is agreed on or lost.
+            // On a leader change, the uncommitted command is either committed or lost.
             if let Some((_, command)) = self.decided.take().filter(|_| self.rng.random_bool(0.5)) {
                 self.state.apply(command);
             }
@@ -192,7 +194,7 @@ impl World {
             }
             return;
         }
-        // No majority confirms that another one leads.
+        // A former leader cannot confirm its leadership, so it drops the request.
         if message.member != self.leader {
             return;
         }
@@ -207,7 +209,7 @@ impl World {
         self.messages.push(message);
     }
 
-    /// How many buckets each process may evaluate now; no bucket has two.
+    /// Returns the number of active leases of each ruler, and asserts that no bucket has two holders.
     fn held(&self, seed: u64) -> Vec<usize> {
         let mut owners = [None; RULE_BUCKETS as usize];
         let mut counts = Vec::new();
@@ -247,14 +249,14 @@ fn no_bucket_is_with_two_whatever_happens() {
         let held = world.held(seed);
         let (least, most) = (held.iter().min().unwrap(), held.iter().max().unwrap());
         assert!(held.iter().sum::<usize>() == 256 && most - least <= 1, "seed {seed}: {held:?}");
-        // And nothing more is written.
+        // A stable assignment causes no further writes.
         let revision = world.state.rules.revision;
         (0..LEASE_MS * 3 / STEP_MS).for_each(|_| world.step(false));
         assert_eq!(world.state.rules.revision, revision, "seed {seed}");
     }
 }
 
-/// One leader, without a network in between.
+/// A single leader that rulers call directly, without a network.
 struct Scene {
     keeper: Keeper,
     state: State,
@@ -277,7 +279,7 @@ impl Scene {
         *held = if leaving { RuleBuckets::default() } else { held.renewed(&answer, self.now) };
     }
 
-    /// Lets time pass in which these ask for leases.
+    /// Advances time by `ms` in steps of 100 ms, with a lease request from each of `rulers` per step.
     fn pass(&mut self, ms: u64, rulers: &[&'static str]) {
         for _ in 0..ms / 100 {
             self.now += Duration::from_millis(100);
@@ -306,7 +308,7 @@ fn a_successor_waits_for_the_old_lease_and_not_after_a_goodbye() {
     );
     scene.pass(500, &["a", "b"]);
     assert_eq!((scene.count("a"), scene.count("b")), (128, 128));
-    // Dead without a word.
+    // Ruler `a` dies without releasing its leases.
     scene.pass(1_000, &["b"]);
     assert_eq!(scene.count("b"), 128);
     scene.pass(300, &["b"]);
@@ -329,7 +331,7 @@ fn running_leases_outlive_their_leader() {
         .running(scene.now)
         .all(|(_, lease)| lease.until > scene.now + Duration::from_millis(900));
     assert!(renewed);
-    // Who comes with nothing to show waits for what the former leader may have lent.
+    // A ruler without a lease must wait for any leases that the previous leader granted.
     scene.pass(100, &["a", "c"]);
     scene.term += 1;
     scene.pass(1_000, &["a", "b", "c"]);

@@ -1,4 +1,4 @@
-//! How a member gets its identity and a cluster is created, once.
+//! Cluster creation and the assignment of member identities.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +15,15 @@ use crate::config::check_bootstrap;
 use crate::raft::{Group, Identity, Key};
 use crate::state::{Bootstrap, Recovery};
 
-/// How long another member may take to answer to its identity.
+/// Timeout for assigning an identity to another member.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the first election may take.
+/// Timeout for the first election and the bootstrap command.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(20);
-/// How often it is tried to create a cluster by itself.
+/// Interval between attempts to create the cluster automatically.
 const CREATE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Member {
-    /// Takes part again with the identity on the disk.
+    /// Rejoins the Raft group if an identity is stored on disk.
     pub(super) async fn resume(&self) -> Result<(), Error> {
         match self.disk.get::<Identity>(Key::Identity)? {
             Some(identity) => self.open_group(identity).await.map(|_| ()),
@@ -51,7 +51,8 @@ impl Member {
         Ok(group)
     }
 
-    /// Takes an identity for good, or confirms the one it has. The identity of a recovery replaces an unused cluster.
+    /// Stores `identity` permanently and opens the Raft group. Succeeds without changes if the member already
+    /// has this identity. An identity for a recovery replaces an unused cluster.
     pub(super) async fn adopt(&self, identity: Identity) -> Result<Arc<Group>, Error> {
         if let Some(group) = self.group() {
             let own = group.identity();
@@ -72,7 +73,7 @@ impl Member {
         self.open_group(identity).await
     }
 
-    /// A cluster of this member alone, where there is none yet.
+    /// Creates a cluster whose only member is this one, unless a cluster exists.
     pub(super) async fn bootstrap_alone(&self) -> Result<(), Error> {
         let _one = self.changing.lock().await;
         let group = match self.group() {
@@ -86,12 +87,12 @@ impl Member {
         self.wait_bootstrapped().await.map(|_| ())
     }
 
-    /// Whether this member has to create a cluster, or to end the creation of one.
+    /// Returns true if this member must create the cluster or complete an interrupted creation.
     pub(super) fn creates(&self) -> bool {
         self.config.create_among.first() == Some(&self.config.advertise) && !self.say_who().born
     }
 
-    /// Creates the cluster as soon as all of its members answer. One that exists is left as it is.
+    /// Creates the cluster as soon as all initial members respond. An existing cluster is not changed.
     pub(super) async fn create(self: Arc<Self>) {
         let members = self.config.create_among.clone();
         let (shards, replicas, min_insync) =
@@ -99,7 +100,7 @@ impl Member {
         let request = InitRequest { members, shards, replicas, min_insync, recover: None };
         loop {
             match self.bootstrap_cluster(request.clone()).await {
-                // Whoever looks after the members tells of the new cluster.
+                // The leader loop logs the new cluster.
                 Ok(_) => return,
                 Err(error) if error.kind == ErrorKind::Conflict => {
                     return tracing::warn!(%error, "no cluster is created");
@@ -113,8 +114,9 @@ impl Member {
         }
     }
 
-    /// `tricord cluster init`. Members that failed half-way go on where they were when it is run again. All named ones are
-    /// asked who they are before anything is written: one of them may know of a cluster that this one has lost.
+    /// Implements `tricord cluster init` and returns the cluster ID. Running it again resumes an interrupted
+    /// attempt. It queries the identity of every listed member before it writes anything, because one of them
+    /// may belong to a cluster whose data this member has lost.
     pub(super) async fn bootstrap_cluster(&self, request: InitRequest) -> Result<String, Error> {
         let _one = self.changing.lock().await;
         let recovery = request.recover.map(convert::map_from_proto).transpose()?;
@@ -152,13 +154,14 @@ impl Member {
         self.wait_bootstrapped().await
     }
 
-    /// Fails where a member belongs to another cluster, or does not say. `identity` is what each shall be.
+    /// Fails if a listed member is unreachable or belongs to another cluster. `identity` returns the intended
+    /// identity of the member at an index.
     async fn ask_all(&self, identity: &impl Fn(usize) -> Identity, own: usize) -> Result<(), Error> {
         if self.group().is_none() {
             self.listen_first(identity(own).bootstrap.members.len() == 1).await;
         }
         let Identity { bootstrap, recovery, .. } = identity(own);
-        // Those who call for the cluster whose group is formed anew are meant.
+        // During a recovery, calls from processes of the recovered cluster are expected.
         let is_meant = |called: &str| recovery.is_some() && called == bootstrap.cluster_id;
         let others = bootstrap.members.iter().enumerate().filter(|(index, _)| *index != own);
         let asked = others.map(|(index, address)| async move { (index, address, self.who(address).await) });
@@ -210,7 +213,8 @@ impl Member {
             ));
         }
         let wanted = Bootstrap { cluster_id: known.cluster_id.clone(), ..wanted.clone() };
-        // Had the old group come back in between, other replicas could be in sync by now.
+        // Compare the shards too: if the old group was running in the meantime, the in-sync sets may have
+        // changed.
         let (begun, asked) = (recovery.as_ref().map(|it| &it.shards), recovers.map(|it| &it.shards));
         if wanted != *known || asked != begun {
             let text = "the creation of a cluster with other settings began earlier; repeat that one, or empty the metadata directories";
@@ -219,7 +223,7 @@ impl Member {
         Ok(())
     }
 
-    /// Tells another process which member it is.
+    /// Sends the process at `address` its member identity.
     pub(super) async fn identify(&self, address: &str, identity: &Identity) -> Result<(), Error> {
         let request = RaftRequest {
             kind: Kind::Identify.into(),

@@ -1,4 +1,5 @@
-//! The calls of the other roles. Those that change something, or that must not be behind, are the leader's.
+//! RPC handlers of the metadata service. Only the leader serves calls that change the state or need its
+//! latest version.
 
 use std::time::Instant;
 
@@ -16,9 +17,9 @@ use crate::raft::Identity;
 use crate::state::{Command, CredentialChange, Reply};
 use crate::visitors;
 
-/// The most processes that may be registered at once.
+/// Maximum number of registered processes.
 const MAX_NODES: usize = 4096;
-/// The longest text of an address, token or zone, in bytes.
+/// Maximum length of an address, token, zone or name.
 pub(super) const MAX_TEXT: usize = 256;
 
 #[async_trait::async_trait]
@@ -257,7 +258,7 @@ impl Metadata for Member {
         self.note_call(&request.cluster_id, Some(request.to_member));
         let group = self.joined()?;
         let own = group.identity();
-        // An answer in another member's name could vote twice, or pass off a lost log as present.
+        // Responding on behalf of another member could cast a second vote, or report a lost log as present.
         if (own.member, &own.bootstrap.cluster_id) != (request.to_member, &request.cluster_id) {
             let text = format!(
                 "this is member {} of cluster {}, another one is meant",
@@ -280,7 +281,7 @@ impl Metadata for Member {
 }
 
 impl Member {
-    /// Refuses callers of another cluster. A process without one yet is let in.
+    /// Rejects callers from another cluster. Accepts a caller that has no cluster ID yet.
     pub(super) fn check_cluster(&self, cluster_id: &str) -> Result<(), Error> {
         let state = self.state();
         if cluster_id.is_empty() || cluster_id == state.cluster_id {
@@ -306,7 +307,8 @@ impl Member {
     }
 }
 
-/// Checks a change of a token. The time is this member's: the log repeats it.
+/// Validates a token change. The timestamp is taken here and stored in the command, so that all members apply
+/// the same value.
 fn credential_change(request: pb::SetCredentialRequest) -> Result<CredentialChange, Error> {
     let invalid = |text: String| Error::new(ErrorKind::Invalid, text);
     let is_name = |name: &str| !name.is_empty() && name.len() <= MAX_TEXT && !name.contains(char::is_control);

@@ -1,4 +1,5 @@
-//! A data node that people know to be lost for good: its copies are made elsewhere without waiting for it any longer.
+//! Declares a dead data node permanently lost, so that its replicas are rebuilt without waiting for
+//! `node_gone_after`.
 
 use std::time::Duration;
 
@@ -10,14 +11,16 @@ use tricord_wire::{Error, ErrorKind};
 use super::Member;
 use crate::state::State;
 
-/// How long the leader's loop may take to find other places for the copies.
+/// Timeout for the leader loop to reassign the node's replicas.
 const PLACED_LIMIT: Duration = Duration::from_secs(5);
 
 impl Member {
-    /// Gives a node up that does not answer. It answers when its copies belong elsewhere, which outlives this leader.
+    /// Declares a dead node permanently lost. Returns after the new target nodes are committed, so the effect
+    /// survives a leader change.
     ///
     /// # Errors
-    /// `NotFound` for an unknown node, `Conflict` for one that lives, `Unavailable` where it took too long.
+    /// `NotFound` if the node is unknown, `Conflict` if it is alive, or `Unavailable` if the reassignment
+    /// times out.
     pub(super) async fn give_up(&self, node: NodeId) -> Result<pb::GoneResponse, Error> {
         let mut states = self.states.subscribe();
         let before = self.state();
@@ -53,7 +56,7 @@ impl Member {
     }
 }
 
-/// Whether a shard's copies still belong on a node that is given up, though others could do without it.
+/// Returns true if `node` is still a target of a shard that would satisfy `min_insync` without it.
 fn waits(state: &State, homes: &[NodeId], node: NodeId) -> bool {
     homes.contains(&node) && homes.len() > state.min_insync as usize
 }

@@ -1,5 +1,5 @@
-//! Which formats the cluster uses: those that all metadata members and data nodes know. So they can be replaced by newer builds
-//! in any order, and what only newer ones can read is used once all of them are new.
+//! The cluster's format level: the highest level that all metadata members and data nodes support. Processes
+//! can be upgraded in any order, because a new format is used only after all of them can read it.
 
 use tricord_routing::FORMAT_LEVEL;
 use tricord_wire::{Error, ErrorKind};
@@ -8,7 +8,7 @@ use super::Member;
 use crate::raft::Group;
 use crate::state::{Command, State};
 
-/// Somebody who stores something, and the newest formats that he knows; none where he has not told.
+/// The display name of a member or data node, and its highest supported format level if it has reported one.
 type Known = (String, Option<u32>);
 
 impl Member {
@@ -23,7 +23,7 @@ impl Member {
         members.chain(nodes).collect()
     }
 
-    /// Raises the level where everybody knows a newer one.
+    /// Returns a command that raises the format level if all members and data nodes support a higher one.
     pub(super) fn next_level(&self, group: &Group, state: &State) -> Option<Command> {
         if state.format_level >= FORMAT_LEVEL || !state.is_bootstrapped() {
             return None;
@@ -32,7 +32,8 @@ impl Member {
         (known > state.format_level).then_some(Command::FormatLevel(known))
     }
 
-    /// Who keeps the cluster from the newest formats, for people.
+    /// Returns a user-facing description of each member or data node that prevents the use of the newest
+    /// format level.
     pub(super) fn behind(&self, group: &Group, state: &State) -> Vec<String> {
         if state.format_level >= FORMAT_LEVEL {
             return Vec::new();
@@ -45,7 +46,7 @@ impl Member {
         self.known(group, state).into_iter().filter_map(why).collect()
     }
 
-    /// Refuses what builds of the first level could not read.
+    /// Guards the commands that versions with format level 1 cannot read.
     pub(super) fn check_level(&self, group: &Group) -> Result<(), Error> {
         self.require_level(group, 2)
     }

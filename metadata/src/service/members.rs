@@ -1,5 +1,5 @@
-//! Changes of the group's members. Who is at an address is asked first: a process on a new disk at an old address is
-//! another member than the one that the group knows there.
+//! Adds, replaces and removes metadata members. The identity of the process at an address is checked first,
+//! because a process with a new disk at an old address is a different member.
 
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
@@ -9,7 +9,7 @@ use super::who::Who;
 use crate::raft::{Group, Identity};
 use crate::state::{Command, Reply};
 
-/// What the group says of one member: its id, its address, and whether it votes.
+/// A member's ID, address and voter status.
 type Known = (u64, String, bool);
 
 fn conflict<T>(text: String) -> Result<T, Error> {
@@ -31,8 +31,8 @@ impl Member {
         Ok(list(&group))
     }
 
-    /// A new member: an id of its own, an identity on its disk, the log, then a vote. What was done half-way is gone on
-    /// with.
+    /// Adds a member: allocates an ID, stores the identity on the new member, replicates the log and makes it
+    /// a voter. Calling this again resumes an interrupted attempt.
     async fn take_in(&self, group: &Group, address: &str, replaces: Option<u64>) -> Result<(), Error> {
         let known = group.members();
         let cluster_id = &group.identity().bootstrap.cluster_id;
@@ -90,8 +90,9 @@ impl Member {
         group.add_member(member, address, replaces).await
     }
 
-    /// What the group knows at the address of an empty process has lost its disk. One that voted is only replaced by name:
-    /// joining in its place would leave a member that never answers again.
+    /// Handles existing members at the address of an empty process, which must have lost their disks. A
+    /// learner is removed. A voter must be replaced explicitly, because a plain join would leave a voter that
+    /// never responds.
     async fn clear_address(
         &self,
         group: &Group,
@@ -125,7 +126,6 @@ async fn take_out(group: &Group, member: u64) -> Result<(), Error> {
     group.remove_member(member).await
 }
 
-/// The members, as the status has them.
 pub(super) fn list(group: &Group) -> Vec<pb::MemberStatus> {
     let members = group.members().into_iter();
     let status = |(member, rpc, voter)| pb::MemberStatus {

@@ -1,4 +1,4 @@
-//! The calls about rules: what groups there are, changes of one, and leases for those who evaluate them.
+//! RPC handlers for reading and changing rule groups, and for leases on their evaluation.
 
 use std::time::Instant;
 
@@ -34,7 +34,7 @@ impl Member {
             );
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        // One at a time, so that together they stay within the bounds.
+        // Serialize changes, so that concurrent requests cannot exceed the limits together.
         let _one = self.changing_rules.lock().await;
         if let Some(text) = &request.text {
             self.state().rules.check_room(&key, text)?;
@@ -59,7 +59,8 @@ impl Member {
             let text = format!("who evaluates rules needs an id and an address of at most {MAX_TEXT} bytes");
             return Err(Error::new(ErrorKind::Invalid, text));
         }
-        // What this member knew before does not count: it may have been stopped for longer than a lease.
+        // Confirm leadership for every request, because this member may have been paused for longer than a
+        // lease.
         group.catch_up().await?;
         let term = group.leadership().term;
         group.check_leads()?;
@@ -71,7 +72,8 @@ impl Member {
                 let is_news = request.leaving || !state.rules.rulers.contains_key(&request.ruler);
                 (answer, is_news.then(|| keeper.look(&state, term, now)).flatten())
             };
-            // Not left to the leader's loop: where all roles end together, there is no later.
+            // Write the command here, because the leader loop may not run again if all roles are shutting
+            // down together.
             let Some(command) = decision else { return Ok(answer) };
             announce(&command, &self.state());
             group.write(command).await?;
@@ -79,7 +81,7 @@ impl Member {
     }
 }
 
-/// What has changed since a revision, or everything where that is not known any more.
+/// Returns the changes after revision `since`, or all rule groups if those changes are no longer known.
 fn news(rules: &Rules, since: u64) -> pb::RuleGroupsResponse {
     let revision = rules.revision;
     if since == revision {

@@ -1,5 +1,6 @@
-//! The end of a group whose cluster has another one. A group that was given up for lost may return with its disks. Whoever
-//! watches the map knows of the newer one by the version that it has, and data nodes also after a restart.
+//! Detects that `tricord cluster recover` has replaced this member's group. A group that was considered lost
+//! may return with its disks. Callers reveal the newer group through their shard map version, which data
+//! nodes also keep across restarts.
 
 use std::sync::atomic::Ordering;
 
@@ -10,8 +11,8 @@ use super::Member;
 use crate::raft::Key;
 
 impl Member {
-    /// Ends this member's part for good where its cluster's group was formed anew without it, as a version of the map shows
-    /// that a caller has followed.
+    /// Permanently disables this member and fails if the caller's shard map `version` comes from a newer
+    /// group of the same cluster.
     pub(super) fn give_way(&self, cluster_id: &str, version: u64) -> Result<(), Error> {
         let state = self.state();
         let newer = generation(version);
@@ -25,7 +26,7 @@ impl Member {
         Err(self.gave_way())
     }
 
-    /// What such a member answers to everything.
+    /// Returns the error with which a superseded member responds to every request.
     pub(super) fn gave_way(&self) -> Error {
         let text = format!(
             "the cluster's metadata group was formed anew without this member, which takes no part any more: stop it, empty \

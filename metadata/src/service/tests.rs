@@ -1,4 +1,4 @@
-//! Members in one process, wired by a hub that can cut any of them off.
+//! Tests with several members in one process, connected by a network that can partition any of them.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -25,7 +25,7 @@ struct Hub {
     cut: Mutex<HashSet<String>>,
 }
 
-/// A connection of somebody to an address.
+/// A connection from a member or client to an address.
 struct Line {
     hub: Arc<Hub>,
     from: String,
@@ -64,7 +64,7 @@ macro_rules! pass_on {
         impl Metadata for Line {
             $(async fn $method(&self, request: pb::$request) -> Result<pb::$response, Error> {
                 let answer = self.reach()?.$method(request).await;
-                // A cut also loses answers.
+                // A partition also drops responses.
                 self.reach()?;
                 answer
             })*
@@ -97,7 +97,7 @@ pass_on! {
     raft(RaftRequest) -> RaftResponse;
 }
 
-/// Three members with their disks.
+/// A set of members with their data directories.
 struct Scene {
     hub: Arc<Hub>,
     dirs: HashMap<String, TempDir>,
@@ -175,7 +175,7 @@ fn request(members: &[&str]) -> pb::InitRequest {
     pb::InitRequest { members, shards: 8, replicas: 3, min_insync: 2, recover: None }
 }
 
-/// A data node that only lives.
+/// A data node that only registers and sends heartbeats.
 struct Node {
     identity: Identity,
     heartbeat: Heartbeat,
@@ -269,7 +269,7 @@ async fn a_bootstrap_that_failed_half_way_goes_on_where_it_was() {
     let error = member.init(request(&MEMBERS)).await.unwrap_err();
     assert!(error.message.contains("m3:1 does not answer"), "{error}");
     assert!(member.group().is_none(), "nothing is begun before all have answered");
-    // As if the process had ended after its own identity was written.
+    // Simulate a crash after the member stored its own identity.
     let members = MEMBERS.map(str::to_owned).to_vec();
     let bootstrap = Bootstrap { cluster_id: "half".into(), shards: 8, replicas: 3, min_insync: 2, members };
     member.adopt(MemberIdentity::first(0, &bootstrap, None)).await.unwrap();
@@ -303,7 +303,8 @@ async fn a_dead_node_loses_its_primaries_and_gets_its_copies_back() {
         .unwrap();
     let moved = map.shards.iter().find(|shard| !shard.in_sync.contains(&id)).unwrap();
     assert_eq!((moved.in_sync.len(), moved.epoch), (2, Epoch(2)));
-    // The same identity comes back: its copies join again, and its primary says when they are complete.
+    // The node returns with the same identity. Its replicas rejoin, and the primary proposes them for the
+    // in-sync set.
     let address = NodeAddress { role: "querier".into(), rpc: "a:1".into(), ..Default::default() };
     let _heartbeat = cluster.start_heartbeat(&dead.identity, &address, Report::default).unwrap();
     let shard = moved.shard;
@@ -367,7 +368,7 @@ async fn the_map_outlives_its_leader() {
     assert_ne!(next, leader);
     let after = cluster.map();
     assert_eq!(after.shards, before.shards, "a new leader moves nothing while all nodes live");
-    // Changes go on with two of three, and the third catches up when it returns.
+    // Two of three members can still commit changes, and the third catches up when it returns.
     let config = after.shards[0].clone();
     let mut proposed = config.clone();
     proposed.in_sync.retain(|node| Some(*node) == config.primary || *node == NodeId(1) || *node == NodeId(2));
@@ -420,7 +421,7 @@ async fn a_leader_that_was_cut_off_neither_decides_nor_passes_its_map_off_as_cur
     assert_eq!(member.heartbeat(beat).await.unwrap_err().kind, ErrorKind::NotServing);
     let mut maps = member.watch(pb::WatchRequest::default()).await.unwrap();
     assert!(futures::StreamExt::next(&mut maps).await.unwrap().is_err());
-    // The others go on, and the old leader follows them once it is back.
+    // The other members elect a new leader, which the old leader follows after the partition heals.
     let new = scene.leader(&cluster).await;
     assert_ne!(new, old);
     assert!(cluster.map().nodes.iter().all(|node| node.alive), "nobody died of the change of leaders");
@@ -446,7 +447,7 @@ async fn messages_for_another_member_or_cluster_are_refused() {
         let error = member.raft(vote(to, cluster)).await.unwrap_err();
         assert!(error.message.contains("another one is meant"), "{error}");
     }
-    // The right address, and a body that is no vote.
+    // The recipient is correct, but the body is not a vote request.
     let error = member.raft(vote(2, &cluster_id)).await.unwrap_err();
     assert!(error.message.starts_with("raft message:"), "{error}");
     let cluster = scene.client();
@@ -466,7 +467,8 @@ async fn a_drain_tells_how_much_is_left() {
         cluster.drain(pb::DrainRequest { node: node.0, undo, allow_fewer_copies }, LIMIT)
     };
     assert_eq!(drain(NodeId(99), false, true).await.unwrap_err().kind, ErrorKind::NotFound);
-    // Two nodes are enough for min_insync, but not for three copies: that needs the caller's word.
+    // Two nodes satisfy `min_insync` but cannot hold three replicas, so the drain requires
+    // `allow_fewer_copies`.
     let id = nodes[0].id();
     let refused = drain(id, false, false).await.unwrap_err();
     assert_eq!(refused.kind, ErrorKind::Conflict, "{refused}");
@@ -476,7 +478,7 @@ async fn a_drain_tells_how_much_is_left() {
     cluster.wait_for(LIMIT, |map| map.shards.iter().all(|shard| !shard.holds(id))).await.unwrap();
     let done = drain(id, false, false).await.unwrap();
     assert_eq!((done.remaining, done.waits_for.as_str()), (0, ""));
-    // A second one would leave a single node, and writes need two.
+    // A second drain would leave a single node, but writes need two.
     assert_eq!(drain(nodes[1].id(), false, true).await.unwrap_err().kind, ErrorKind::Invalid);
     drain(id, true, false).await.unwrap();
     cluster.wait_for(LIMIT, |map| map.shards.iter().all(|shard| shard.holds(id))).await.unwrap();

@@ -1,8 +1,8 @@
 //! Replacement of a cluster that was created by mistake.
 //!
-//! If all members lose their disks and restart with `create_cluster` before any other process contacts them, they cannot
-//! distinguish that from a first start and create a second cluster. The data nodes of the original cluster never join
-//! it, so it stays without data, and `tricord cluster recover` may discard it.
+//! If all members lose their disks and restart with `create_cluster` before any other process contacts them,
+//! they cannot distinguish that from a first start and create a second cluster. The data nodes of the
+//! original cluster never join it, so it stays without data, and `tricord cluster recover` may discard it.
 
 use tricord_wire::{Error, ErrorKind};
 
@@ -10,7 +10,8 @@ use super::Member;
 use crate::raft::{Group, Identity};
 
 impl Member {
-    /// Whether this member creates clusters automatically and its cluster has never assigned a shard to a data node.
+    /// Whether this member creates clusters automatically and its cluster has never assigned a shard to a
+    /// data node.
     pub(super) fn is_cluster_unused(&self) -> bool {
         let state = self.state();
         !self.config.create_among.is_empty()
@@ -18,8 +19,8 @@ impl Member {
             && state.shards.iter().all(|config| config.epoch.0 == 0)
     }
 
-    /// The error for a caller from another cluster. It is retryable, so that data nodes keep running and `tricord cluster
-    /// recover` can read their shard map.
+    /// The error for a caller from another cluster. It is retryable, so that data nodes keep running and
+    /// `tricord cluster recover` can read their shard map.
     pub(super) fn unused_cluster_error(&self, caller_cluster_id: &str) -> Error {
         let text = format!(
             "the caller belongs to cluster {caller_cluster_id}, but this metadata member belongs to the new, empty cluster \
@@ -29,8 +30,8 @@ impl Member {
         Error::new(ErrorKind::Unavailable, text)
     }
 
-    /// Stops `group` and replaces everything on the disk with `identity`. The caller holds `changing` and opens the new
-    /// group.
+    /// Stops `group` and replaces everything on the disk with `identity`. The caller holds `membership_lock`
+    /// and opens the new group.
     pub(super) async fn discard_cluster(&self, group: &Group, identity: &Identity) -> Result<(), Error> {
         tracing::warn!(
             discarded = group.identity().bootstrap.cluster_id,

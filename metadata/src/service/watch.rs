@@ -1,5 +1,5 @@
-//! The stream of shard maps: the newest one at once, each newer one, and every second a word that it still holds. With it goes
-//! word that rules have changed.
+//! The shard map watch stream. It sends the current map immediately, then each newer version, and a keepalive
+//! every second that confirms the version. Every message also carries the current rules revision.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,19 +17,18 @@ use super::Member;
 use crate::raft::Group;
 use crate::state::State;
 
-/// How often the map is confirmed.
+/// Interval at which an unchanged map version is confirmed.
 const CONFIRM: Duration = Duration::from_secs(1);
 
-/// One caller's place in the stream.
+/// The state of one watch stream.
 struct Follower {
     states: watch::Receiver<Arc<State>>,
     group: Arc<Group>,
     shutdown: tricord_runtime::Shutdown,
-    /// The newest version that the caller has.
+    /// The newest map version that the client has.
     version: u64,
-    /// The newest revision of the rules that the caller was told of.
+    /// The rules revision that was last sent to the client.
     rules: u64,
-    /// Whether the caller heard anything yet.
     greeted: bool,
     _counted: GaugeGuard,
 }
@@ -51,7 +50,8 @@ impl Member {
     }
 }
 
-/// The next message; after an error the stream ends, and the caller asks another member.
+/// Returns the next stream item. The stream ends after an error, and the client then connects to another
+/// member.
 async fn next(follower: Option<Follower>) -> Option<(Result<pb::ShardMap, Error>, Option<Follower>)> {
     let mut follower = follower?;
     match follower.next().await {
@@ -68,11 +68,11 @@ impl Follower {
             let newer = self.states.wait_for(is_news);
             tokio::select! {
                 () = self.shutdown.cancelled() => return Err(away("this metadata member stops")),
-                // Both outcomes are looked at below.
+                // The code below handles both a new state and a timeout.
                 _ = timeout(CONFIRM, newer) => {}
             }
         }
-        // A member that was cut off may not pass its old map off as current.
+        // A partitioned member must not confirm a map that may be stale.
         if !self.group.leadership().current {
             return Err(away("this metadata member knows no leader"));
         }

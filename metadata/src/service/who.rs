@@ -1,5 +1,6 @@
-//! Who the process at an address is, asked before anything is changed there; and what a process without an identity hears
-//! of clusters that count on it. A lost disk must not become the begin of a second cluster.
+//! Identity checks that keep a lost disk from starting a second cluster. A member queries the identity of the
+//! process at an address before it changes anything there. A process without an identity records calls from
+//! existing clusters, which show that it has lost its data.
 
 use std::time::{Duration, Instant};
 
@@ -12,41 +13,42 @@ use tricord_wire::{Error, ErrorKind};
 use super::Member;
 use crate::raft::Timing;
 
-/// How long another process may take to say who it is.
+/// Timeout for an identity query.
 const WHO_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a call for another cluster counts.
+/// Time after which a recorded call from an existing cluster expires.
 const CALL_COUNTS: Duration = Duration::from_secs(15);
-/// What an empty member answers to everything; older builds are told by it.
+/// Prefix of the error with which a member without an identity responds to requests. Processes of other
+/// versions match it, so it must not change.
 const NO_CLUSTER: &str = "no cluster yet";
 
-/// The last call for a cluster that this process knows nothing of.
+/// A call from an existing cluster to a process that has no identity.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
     at: Instant,
     cluster_id: String,
-    /// The member that was meant; none where a data node asked.
+    /// The intended recipient of a Raft message, or `None` if the caller was not a member.
     member: Option<u64>,
 }
 
-/// Who a process is.
+/// The result of an identity query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Who {
-    /// Nobody yet, and nobody counts on it.
+    /// The process has no identity, and no cluster is calling it.
     Nobody,
-    /// Nobody, though this cluster counts on the member that was at its address.
+    /// The process has no identity, but the cluster with this ID expects a member at its address.
     Lost(String),
     /// A member. If `unused` is set, a recovery may discard its cluster.
     Member { member: u64, cluster_id: String, born: bool, unused: bool },
 }
 
 impl Member {
-    /// Notes that somebody takes this process, which has no identity, for one of a cluster.
+    /// Records a call from cluster `cluster_id` if this process has no identity.
     pub(super) fn note_call(&self, cluster_id: &str, member: Option<u64>) {
         if cluster_id.is_empty() || self.group().is_some() {
             return;
         }
         let mut call = self.call.lock();
-        // What members say is worth more than what data nodes say.
+        // Only calls from members name the recipient, so keep that ID when a data node calls.
         let known =
             call.as_ref().filter(|call| call.at.elapsed() < CALL_COUNTS && call.cluster_id == cluster_id);
         let member = member.or_else(|| known.and_then(|call| call.member));
@@ -62,12 +64,12 @@ impl Member {
         self.call.lock().clone().filter(|call| call.at.elapsed() < CALL_COUNTS)
     }
 
-    /// The cluster that counts on this process, which has no identity.
+    /// Returns the ID of the cluster that expects a member at this process's address.
     pub(super) fn wanted_by(&self) -> Option<String> {
         self.called().map(|call| call.cluster_id)
     }
 
-    /// What is to be done with this process, where a cluster counts on it and it has no identity.
+    /// Returns instructions for the operator if this process has no identity but a cluster is calling it.
     pub(super) fn lost(&self) -> Option<String> {
         let Call { cluster_id, member, .. } = self.called()?;
         let own = &self.config.advertise;
@@ -84,7 +86,7 @@ impl Member {
         })
     }
 
-    /// Says that there is no cluster, and what to do.
+    /// Returns the error for a member without a cluster, with instructions for the operator.
     pub(super) fn no_cluster(&self) -> Error {
         let text = match self.lost() {
             Some(lost) => format!("{NO_CLUSTER} on this metadata member: {lost}"),
@@ -98,16 +100,18 @@ impl Member {
         Error::new(ErrorKind::Unavailable, text)
     }
 
-    /// Waits until members that count on this process have had the time to speak. The others that are named for a bootstrap are
-    /// asked; one that is named alone may have been the leader itself, and then it hears of nobody before there is an
-    /// election: that begins up to four election times after the last heartbeat.
+    /// Waits until the members of an existing cluster have had time to call this process.
+    ///
+    /// If the bootstrap lists other members, they are queried directly and a short wait suffices. If it lists
+    /// only this member, the member may have been the leader. No call arrives then until an election, which
+    /// starts up to four election timeouts after the last heartbeat.
     pub(super) async fn listen_first(&self, is_alone: bool) {
         let Timing { heartbeat_ms, election_ms } = self.timing();
         let listened_ms = if is_alone { election_ms * 5 } else { heartbeat_ms * 4 };
         tokio::time::sleep_until((self.started + Duration::from_millis(listened_ms)).into()).await;
     }
 
-    /// The answer to another member's question.
+    /// Builds the response to an identity query.
     pub(super) fn say_who(&self) -> RaftResponse {
         match self.group() {
             Some(group) => {
@@ -132,10 +136,10 @@ impl Member {
         }
     }
 
-    /// Asks who is at an address.
+    /// Queries the identity of the process at `address`.
     ///
     /// # Errors
-    /// `Unavailable` where nobody answers.
+    /// `Unavailable` if the process is unreachable.
     pub(super) async fn who(&self, address: &str) -> Result<Who, Error> {
         match self.ask_who(address, Kind::Who).await {
             Ok(answer) if answer.member > 0 => {
@@ -144,7 +148,8 @@ impl Member {
             }
             Ok(answer) if answer.wanted_by.is_empty() => Ok(Who::Nobody),
             Ok(answer) => Ok(Who::Lost(answer.wanted_by)),
-            // An older build does not know the question, but refuses what is meant for another member, and says why.
+            // Older versions do not support the query. Send a vote request without a recipient instead, and
+            // inspect the error.
             Err(error) if error.kind == ErrorKind::Invalid => match self.ask_who(address, Kind::Vote).await {
                 Err(error) if error.message.starts_with(NO_CLUSTER) => Ok(Who::Nobody),
                 Err(error) => Err(Error::new(ErrorKind::Conflict, format!("{address}: {error}"))),
@@ -167,7 +172,6 @@ impl Member {
     }
 }
 
-/// Nobody answers at a member's address.
 pub(super) fn unreachable(address: &str, why: &str) -> Error {
     let text = format!("metadata member {address} does not answer ({why}); start it, then try again");
     Error::new(ErrorKind::Unavailable, text)

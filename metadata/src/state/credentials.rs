@@ -1,4 +1,5 @@
-//! Tokens: who may come in at all processes, beside those whom their files name.
+//! Authentication tokens that all processes accept in addition to the credentials in their configuration
+//! files.
 
 use std::collections::BTreeSet;
 
@@ -8,25 +9,26 @@ use tricord_wire::ErrorKind;
 
 use super::{Reply, State, refused};
 
-/// The most names: all of them are in every map.
+/// Maximum number of tokens. Every shard map contains all of them.
 const MAX_NAMES: usize = 4096;
-/// The most secrets of a name. One that is taken over by all senders is withdrawn.
+/// A token has several secrets so that they can be rotated. The old secret is revoked after all clients use
+/// the new one.
 const MAX_SECRETS: usize = 8;
 
-/// A change of one token.
+/// A change to one token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CredentialChange {
-    /// Its name.
+    /// The token's name.
     pub name: String,
-    /// Whose data it is for; as before where there is none.
+    /// The tenants that the token may access. Unchanged if empty.
     pub tenants: BTreeSet<String>,
-    /// What may be done with it; as before where there is none.
+    /// The token's permissions. Unchanged if empty.
     pub rights: BTreeSet<Right>,
-    /// The hash of a further secret, and the time.
+    /// A secret to add: its SHA-256 hash and creation time in Unix seconds.
     pub add: Option<(String, i64)>,
-    /// The first digits of the hash of a secret that counts no more.
+    /// A prefix of the hash of a secret to revoke.
     pub withdraw: Option<String>,
-    /// The name with all its secrets counts no more.
+    /// Whether to revoke the token with all its secrets.
     pub remove: bool,
 }
 

@@ -1,11 +1,11 @@
-//! What single tenants may send, where that differs from the settings.
+//! Per-tenant limits that override the settings.
 
 use tricord_model::LimitOverrides;
 use tricord_wire::ErrorKind;
 
 use super::{Reply, State, refused};
 
-/// The most tenants with limits of their own: all of them are in every map.
+/// Maximum number of tenants with overrides. Every shard map contains all of them.
 pub(super) const MAX_LIMITED: usize = 4096;
 
 impl State {

@@ -1,4 +1,4 @@
-//! The registered processes.
+//! Node registration, liveness, draining and removal.
 
 use tricord_model::NodeId;
 use tricord_routing::NodeInfo;
@@ -15,12 +15,12 @@ impl State {
             );
         }
         if info.id.0 == 0 {
-            // The same token again: the answer to the first registration was lost.
+            // A known token means that the node is retrying a registration whose response was lost.
             let same = self.nodes.values().find(|node| node.token == token);
             info.id = same.map_or(NodeId(self.next_node), |node| node.info.id);
         }
         let known = self.nodes.get(&info.id);
-        // Without a token it is known from the time of a lost group.
+        // A node that was recovered from a lost group has no token yet, so any token is accepted.
         if known.is_some_and(|node| node.token != token && !node.token.is_empty()) {
             let text = format!(
                 "node {} has another token: do two processes use copies of one data directory?",

@@ -1,5 +1,5 @@
-//! The begin of a group that is formed anew for a cluster whose metadata was lost: what data nodes knew of the map, with
-//! everything raised above what the old group may have said.
+//! The initial state of a group that replaces a lost metadata group. It is built from the shard maps of the
+//! data nodes, with versions, epochs and IDs raised above any that the old group may have issued.
 
 use std::sync::Arc;
 
@@ -12,43 +12,44 @@ use tricord_wire::{Error, ErrorKind};
 
 use super::{Node, Reply, Rules, State, refused};
 
-/// Ids of nodes that the old group may have given out without any witness.
+/// Number of node IDs to skip, because the old group may have issued IDs that no data node has seen.
 const NODES_SKIPPED: u64 = 1_000;
-/// Ids of members that each group has; they never meet those of the old one.
+/// Size of each group's member ID range, which keeps the IDs of the old and new groups disjoint.
 const MEMBERS_EACH: u64 = 1_000;
 
-/// What a group begins with.
+/// The initial state of a recovered metadata group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// The cluster, which stays what it is.
+    /// The ID of the existing cluster.
     pub cluster_id: String,
-    /// The map's first version.
+    /// The first shard map version.
     pub version: u64,
-    /// All shards, each in its new epoch.
+    /// All shard configurations, with their new epochs.
     pub shards: Vec<ShardConfig>,
-    /// The data nodes that were known.
+    /// The nodes in the recovered shard map.
     pub nodes: Vec<NodeInfo>,
-    /// How many copies are wanted.
+    /// Desired number of replicas per shard.
     pub replicas: u32,
-    /// How many in-sync copies a write needs at least.
+    /// Minimum number of in-sync replicas for a write.
     pub min_insync: u32,
-    /// What tenants may send.
+    /// Per-tenant limits that override the settings.
     pub limits: TenantOverrides,
-    /// Tokens.
+    /// Authentication tokens.
     #[serde(default)]
     pub credentials: Credentials,
     /// The current or last restore from a backup.
     #[serde(default)]
     pub restore: RestoreState,
-    /// How many members the group begins with.
+    /// Number of initial members.
     pub members: u64,
 }
 
 impl Recovery {
-    /// From the newest map, with the newest configuration of each shard, that anybody has.
+    /// Builds the initial state from `map`, which must be the newest known map with the newest known
+    /// configuration of each shard.
     ///
     /// # Errors
-    /// `Invalid` where that is no whole map of a cluster.
+    /// `Invalid` if the map has no cluster ID or is not fully placed.
     pub(crate) fn of(map: ShardMap, members: usize) -> Result<Self, Error> {
         if map.cluster_id.is_empty() || !map.is_placed() {
             let text = "the map to form a group from has no cluster, or shards without a primary";
@@ -71,7 +72,7 @@ impl Recovery {
         })
     }
 
-    /// The id of its first member; the others follow.
+    /// Returns the ID of the first initial member. The others have consecutive IDs.
     pub(crate) fn first_member(&self) -> u64 {
         generation(self.version) * MEMBERS_EACH + 1
     }
@@ -86,7 +87,8 @@ impl State {
         let stays =
             |node: &&NodeId| from.nodes.iter().any(|info| info.id == **node && info.alive && !info.draining);
         let home = |config: &ShardConfig| {
-            // As many as are wanted: a copy that was on its way from one node to another has been at both.
+            // Take at most `replicas` nodes, because a replica that was being moved is listed on both the old
+            // and the new node.
             let holders = || config.in_sync.iter().chain(&config.joining);
             let (there, others) = (holders().filter(stays), holders().filter(|node| !stays(node)));
             there.chain(others).copied().take(from.replicas as usize).collect()
@@ -94,7 +96,7 @@ impl State {
         self.homes = from.shards.iter().map(home).collect();
         let last = from.nodes.iter().map(|node| node.id.0).max().unwrap_or(0);
         self.next_node = last + NODES_SKIPPED;
-        // Only nodes know their tokens: the first that comes is believed.
+        // Only the nodes know their tokens, so the first token that each node presents is accepted.
         let node = |info: NodeInfo| (NodeId(info.id.0), Node { token: String::new(), info });
         self.nodes = from.nodes.into_iter().map(node).collect();
         self.cluster_id = from.cluster_id;
@@ -105,7 +107,7 @@ impl State {
         self.limits = from.limits;
         self.credentials = from.credentials;
         self.restore = from.restore;
-        // Data nodes know nothing of them.
+        // Data nodes do not store rule groups, so these cannot be recovered.
         self.rules = Arc::new(Rules::after_loss(from.version));
         Reply::Done
     }

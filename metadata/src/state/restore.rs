@@ -43,7 +43,8 @@ impl State {
             let message = format!("the epoch of shard {shard} is {}, not {expected}", config.epoch);
             return Reply::Proposal { accepted: false, config, message };
         }
-        // Only in the restoring state, which older members cannot enter: all members must apply the same change.
+        // Record the epoch only in the restoring state, which older versions cannot enter, because all
+        // members must apply the same change.
         if self.restore.backup.is_some()
             && self.restore.epochs.insert(shard, config.epoch) != Some(config.epoch)
         {

@@ -1,7 +1,8 @@
-//! Groups of rules, and which processes evaluate them. Neither is part of the shard map: the groups may be megabytes.
+//! Rule groups and their assignment to rulers. Neither is part of the shard map, because rule groups can
+//! total several megabytes.
 //!
-//! The state says to whom a bucket of groups belongs. Whether that process may already act on it is a lease, of which only the
-//! leader knows: see `rulers`.
+//! The state records which ruler owns each bucket of rule groups. The owner also needs a lease before it
+//! evaluates the bucket. Only the leader tracks leases; see `ruler_leases`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,78 +13,84 @@ use tricord_wire::{Error, ErrorKind};
 
 use super::{Reply, State, refused};
 
-/// The most groups of a tenant.
 const MAX_GROUPS: usize = 5_000;
-/// The largest group, in bytes. Members send each other whole groups between two heartbeats.
+/// Maximum size of one rule group. Members must be able to replicate an entire group between two Raft
+/// heartbeats.
 pub(crate) const MAX_GROUP_BYTES: usize = 256 << 10;
-/// The most that all groups may have together, in bytes: every snapshot and every process that evaluates them has them.
+/// Maximum total size of all rule groups. Every snapshot and every ruler holds all of them.
 const MAX_BYTES: usize = 16 << 20;
-/// What a group costs beside its text and names.
+/// Size that is charged per rule group in addition to its text and names.
 const OVERHEAD_BYTES: usize = 64;
-/// How many removed groups are remembered for those who only ask for what has changed.
+/// Maximum number of deletions that are retained for clients that fetch changes incrementally.
 const MAX_REMOVED: usize = 1_000;
 
-/// All that is agreed on of rules.
+/// The replicated state of rule groups and rulers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rules {
-    /// Raised by every change of anything here.
+    /// Incremented by every change to the rule groups or rulers.
     pub revision: u64,
-    /// The groups.
+    /// The rule groups of all tenants.
     #[serde(with = "listed")]
     pub groups: BTreeMap<RuleKey, RuleGroup>,
-    /// The groups that were removed last, with the revisions.
+    /// The most recently deleted rule groups, each with the revision of its deletion.
     pub removed: VecDeque<(u64, RuleKey)>,
-    /// Of what was removed up to this revision nothing is known any more.
+    /// Tombstones up to and including this revision have been dropped.
     pub forgotten: u64,
-    /// The processes that evaluate rules, by the ids that they minted. One is left out only when all its leases are over.
+    /// The processes that evaluate rules, by their self-generated IDs. A ruler is removed only after all its
+    /// leases have expired.
     pub rulers: BTreeMap<String, Ruler>,
-    /// The revision in which the rulers changed last.
+    /// The revision of the last change to `rulers`.
     pub assigned: u64,
-    /// The last revision in which there were rulers after there had been none: nobody can hold a lease from before it.
+    /// The last revision that assigned buckets while `rulers` was empty. No lease from before this revision
+    /// can be active.
     pub first: u64,
-    /// Whether the metadata group was formed anew: leases of the old one may run, whose rulers nobody knows.
+    /// Whether the metadata group was recovered. If so, unknown rulers may still hold leases from the old
+    /// group.
     pub lost: bool,
 }
 
 /// A process that evaluates rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ruler {
-    /// Where it tells others of its rules.
+    /// The address at which the ruler reports the status of its rules.
     pub address: String,
-    /// Its buckets, each with the revision in which it came here.
+    /// The buckets that the ruler owns, each with the revision in which it was assigned to this ruler.
     pub buckets: BTreeMap<u32, u64>,
 }
 
-/// A change of one group.
+/// A change to one rule group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleChange {
-    /// The group.
+    /// The rule group to change.
     pub key: RuleKey,
-    /// The revision that it must have, 0 for none; not given where that does not matter.
+    /// The expected current revision: 0 if the group must not exist, or `None` to skip the check.
     pub expected: Option<u64>,
-    /// Its new text; none to remove it.
+    /// The new definition, or `None` to delete the group.
     pub text: Option<Arc<str>>,
 }
 
-/// Who evaluates rules from now on.
+/// A new assignment of buckets to rulers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// [`Rules::assigned`] as it must be now.
+    /// The expected current value of [`Rules::assigned`].
     pub expected: u64,
-    /// All rulers, with their addresses and buckets.
+    /// The address and buckets of every ruler, by ruler ID.
     pub rulers: BTreeMap<String, (String, BTreeSet<u32>)>,
 }
 
 impl Rules {
-    /// Those of a group that is formed anew: nothing is left, and every revision is above the old ones.
+    /// Returns the state for a recovered metadata group. It has no rule groups, and `revision` must exceed
+    /// all revisions of the old group.
     pub(super) fn after_loss(revision: u64) -> Self {
         Self { revision, forgotten: revision, assigned: revision, lost: true, ..Self::default() }
     }
 
-    /// Whether there is room for a group. For the leader, before it writes the change: other builds may have other bounds.
+    /// Checks that storing a rule group would not exceed the size and count limits. The leader calls this
+    /// before it proposes the change. The state machine must not check, because other versions may have
+    /// different limits.
     ///
     /// # Errors
-    /// `Limit`, with what to do.
+    /// `Limit` if a limit would be exceeded.
     pub(crate) fn check_room(&self, key: &RuleKey, text: &str) -> Result<(), Error> {
         let full = |text: String| Err(Error::new(ErrorKind::Limit, text));
         if text.len() > MAX_GROUP_BYTES {
@@ -114,7 +121,7 @@ impl Rules {
         Ok(())
     }
 
-    /// Whether [`Rules::removed`] has everything that was removed since a revision.
+    /// Returns true if [`Rules::removed`] contains every deletion after `revision`.
     #[must_use]
     pub fn remembers(&self, revision: u64) -> bool {
         (self.forgotten..=self.revision).contains(&revision)
@@ -125,7 +132,7 @@ impl State {
     pub(super) fn change_rules(&mut self, RuleChange { key, expected, text }: RuleChange) -> Reply {
         let known = self.rules.groups.get(&key);
         let now = known.map_or(0, |group| group.revision);
-        // Also a repeated change whose first answer was lost.
+        // Nothing changes. This also covers the retry of a change whose response was lost.
         if known.map(|group| &group.text) == text.as_ref() {
             return Reply::Revision(now);
         }
@@ -180,7 +187,7 @@ impl State {
     }
 }
 
-/// A map as the list of its entries: keys of JSON are texts.
+/// Serializes a map as a list of pairs, because JSON object keys must be strings.
 mod listed {
     use std::collections::BTreeMap;
 
@@ -256,7 +263,7 @@ mod tests {
             set(&mut state, "a", None, Some(&round.to_string())).unwrap();
             set(&mut state, "a", None, None).unwrap();
         }
-        // The first removal, in revision 2, is forgotten.
+        // The tombstone of the first deletion, in revision 2, has been dropped.
         let rules = &state.rules;
         assert_eq!((rules.removed.len(), rules.removed[0].0), (MAX_REMOVED, 4));
         assert_eq!(

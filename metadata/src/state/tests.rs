@@ -1,3 +1,5 @@
+//! Tests of the metadata state machine.
+
 use super::limits::MAX_LIMITED;
 use super::*;
 
@@ -32,7 +34,7 @@ fn config(primary: u64, in_sync: &[u64], joining: &[u64]) -> ShardConfig {
     }
 }
 
-/// A cluster of four nodes whose shard 0 is placed as given.
+/// Returns a cluster of four nodes in which shard 0 has the given configuration.
 fn placed(proposed: ShardConfig) -> State {
     let mut state = State::default();
     state.apply(Command::Bootstrap(bootstrap()));
@@ -83,7 +85,8 @@ fn ids_are_given_once_and_a_repeated_registration_is_harmless() {
     let version = state.version;
     assert_eq!(state.apply(register("a", 0)), Reply::Node(NodeId(1)));
     assert_eq!(state.nodes.len(), 2);
-    // The address differs by the id in it, so that this is news; saying it again is not.
+    // The address contains the ID, so this registration changes it. Repeating the registration changes
+    // nothing.
     assert_eq!(state.apply(register("a", 1)), Reply::Node(NodeId(1)));
     assert_eq!(state.version, version + 1);
     assert_eq!(state.apply(register("a", 1)), Reply::Node(NodeId(1)));
@@ -113,11 +116,11 @@ fn a_proposal_is_compare_and_set() {
     let (accepted, now, _) = propose(&mut state, 1, 2, config(1, &[1, 2], &[]));
     assert!(accepted);
     assert_eq!((now.epoch, now.in_sync), (Epoch(3), nodes(&[1, 2])));
-    // The loser learns what holds.
+    // A rejected proposal returns the current configuration.
     let (accepted, now, message) = propose(&mut state, 1, 2, config(1, &[1, 3], &[]));
     assert!(!accepted);
     assert_eq!((now.epoch, message.as_str()), (Epoch(3), "the epoch of shard 0 is 3, not 2"));
-    // The winner may ask again when its answer was lost.
+    // The accepted proposal can be retried if its response was lost.
     let (accepted, now, _) = propose(&mut state, 1, 2, config(1, &[1, 2], &[]));
     assert!(accepted);
     assert_eq!(now.epoch, Epoch(3));
@@ -155,7 +158,7 @@ fn only_the_primary_promotes_a_joiner() {
     let promoted = config(1, &[1, 2, 3, 4], &[]);
     let plan = Command::Plan(vec![Change::Configure { expected: Epoch(2), config: promoted.clone() }]);
     assert_eq!(state.apply(plan), Reply::Taken(0));
-    // It may take the place of a dead member at the same time.
+    // The same proposal may also remove dead replicas.
     let (accepted, now, _) = propose(&mut state, 1, 2, config(1, &[1, 4], &[]));
     assert!(accepted);
     assert_eq!(now.in_sync, nodes(&[1, 4]));
@@ -187,7 +190,7 @@ fn a_primary_that_is_to_be_filled_from_a_backup_is_alone_in_sync() {
     assert_eq!((alone.epoch, &alone.in_sync, &alone.joining), (Epoch(3), &nodes(&[1]), &nodes(&[2, 3])));
     assert_eq!(restore(1, 2), (true, alone), "the answer was lost");
 
-    // It may stay as it is and grow, one by one, but not become another one alone.
+    // The in-sync set may keep its size or grow. After it reaches `min_insync`, it cannot shrink again.
     assert!(propose(&mut state, 1, 3, config(1, &[1], &[2, 3])).0, "after a restart");
     let (accepted, _, why) = propose(&mut state, 1, 4, config(2, &[2], &[1, 3]));
     assert!(accepted, "a joiner that its primary vouches for may take over: {why}");
@@ -225,7 +228,7 @@ fn limits_of_tenants_are_overlaid_and_taken_back() {
     assert_eq!(limit(&mut state, "0", Some(2), None, false), Reply::Done);
 }
 
-/// What builds before limits wrote can be read.
+/// The state written by versions without per-tenant limits must remain readable.
 #[test]
 fn a_state_without_limits_is_read() {
     let mut text = serde_json::to_value(State::default()).unwrap();

@@ -1,34 +1,34 @@
-//! A node's monotonic clock: it runs a little fast or slow, leaps or stands still for a moment, and never goes back.
+//! A node's simulated monotonic clock. It drifts, jumps forward or stalls briefly, but never goes backward.
 
-/// Where every clock stands when its process starts.
+/// The reading of every clock when its process starts.
 const START_MS: u64 = 3_600_000;
 
-/// One clock.
+/// Maps simulation time to a node's local time.
 pub(crate) struct Clock {
-    /// It showed `base_ms` at `origin_ms` of the true time.
+    /// The clock's reading at simulation time `origin_ms`.
     base_ms: u64,
     origin_ms: u64,
     permille: u64,
 }
 
 impl Clock {
-    /// A clock that starts at the true time `now_ms` and runs at so many thousandths of the true speed.
+    /// Creates a clock that starts at simulation time `now_ms`. A `rate_permille` of 1000 means no drift.
     pub(crate) fn new(now_ms: u64, permille: u64) -> Self {
         Self { base_ms: START_MS, origin_ms: now_ms, permille }
     }
 
-    /// What it shows at a true time.
+    /// Returns the clock's reading at simulation time `now_ms`.
     pub(crate) fn at(&self, now_ms: u64) -> u64 {
         self.base_ms + now_ms.saturating_sub(self.origin_ms) * self.permille / 1000
     }
 
-    /// It leaps ahead.
+    /// Moves the clock forward by `by_ms`.
     pub(crate) fn leap(&mut self, now_ms: u64, by_ms: u64) {
         self.base_ms = self.at(now_ms) + by_ms;
         self.origin_ms = now_ms;
     }
 
-    /// It stands still for a while.
+    /// Stops the clock for `for_ms`.
     pub(crate) fn stall(&mut self, now_ms: u64, for_ms: u64) {
         self.base_ms = self.at(now_ms);
         self.origin_ms = now_ms + for_ms;

@@ -1,12 +1,12 @@
-//! One replica's disk: its log, of which a part is durable, and the highest epoch that it stored. What is trimmed stands
-//! for what was written out: it is there, but no longer as a log.
+//! A replica's simulated disk: its WAL, a prefix of which is durable, and its highest stored epoch. Trimmed
+//! entries represent flushed data, which is still stored but can no longer be read from the WAL.
 
 use rand::Rng;
 use rand::rngs::StdRng;
 use tricord_model::{Epoch, Seq};
 use tricord_replication::Position;
 
-/// An entry with what it says.
+/// An entry's position and payload.
 pub(crate) type Entry = (Position, u64);
 
 /// A shard's files on one node.
@@ -15,12 +15,12 @@ pub(crate) struct Disk {
     entries: Vec<Entry>,
     durable: usize,
     trimmed: usize,
-    /// Known as committed after a restart.
+    /// The last entry that is known to be committed after a restart.
     pub(crate) committed: Seq,
     pub(crate) stored_epoch: Epoch,
-    /// Something that was written out cannot be read any more. The log can.
+    /// Whether flushed data is unreadable. The WAL remains readable.
     pub(crate) damaged: bool,
-    /// The ledger has compared so many entries.
+    /// Number of entries that the invariant checker has verified.
     pub(crate) checked: usize,
 }
 
@@ -50,7 +50,7 @@ impl Disk {
         self.durable = self.durable.max(len.min(self.entries.len()));
     }
 
-    /// Cuts durably, which makes what is before the cut durable too.
+    /// Truncates the WAL durably, which also syncs the remaining entries.
     pub(crate) fn cut(&mut self, after: Seq) {
         self.entries.truncate(after.0 as usize);
         self.durable = self.entries.len();
@@ -66,7 +66,8 @@ impl Disk {
         self.damaged = false;
     }
 
-    /// What was not durable is lost, unless chance has written it.
+    /// Simulates a crash, which loses a random suffix of the unsynced entries. `lost_syncs` additional
+    /// entries are lost to simulate a bug.
     pub(crate) fn crash(&mut self, rng: &mut StdRng, lost_syncs: usize) {
         let kept = rng.random_range(self.durable..=self.entries.len());
         self.entries.truncate(kept - lost_syncs.min(kept - self.trimmed));
@@ -74,7 +75,7 @@ impl Disk {
         self.checked = self.checked.min(self.durable);
     }
 
-    /// Writes out what is committed, and forgets the log of some of it.
+    /// Flushes the committed entries and trims a random prefix of them from the WAL.
     pub(crate) fn flush(&mut self, committed: Seq, rng: &mut StdRng) {
         self.committed = self.committed.max(committed.min(self.durable()));
         self.trimmed = rng.random_range(self.trimmed..=self.committed.0 as usize);
@@ -88,7 +89,7 @@ impl Disk {
         self.entries.get(at).map(|entry| entry.0.epoch)
     }
 
-    /// At most `most` entries after one; none where they are trimmed.
+    /// Returns up to `max_entries` entries after `seq`, or `None` if they have been trimmed.
     pub(crate) fn after(&self, seq: Seq, most: usize) -> Option<&[Entry]> {
         let from = seq.0 as usize;
         if from < self.trimmed {
@@ -97,7 +98,7 @@ impl Disk {
         Some(&self.entries[from.min(self.entries.len())..self.entries.len().min(from + most)])
     }
 
-    /// The committed part, written out.
+    /// Returns the entries that are both committed and durable.
     pub(crate) fn snapshot(&self, committed: Seq) -> Vec<Entry> {
         self.entries[..(committed.min(self.durable()).0 as usize)].to_vec()
     }

@@ -1,4 +1,5 @@
-//! What goes wrong, and when. A seed chooses some of the faults, so that each is seen alone and with others.
+//! Fault injection. Each seed enables a random subset of the faults, so that they are tested in many
+//! combinations.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -10,50 +11,50 @@ use crate::network::{METADATA, Message, Weather};
 use crate::node::Node;
 use crate::world::World;
 
-/// One kind of fault.
+/// A kind of fault that the simulation can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
-    /// A process dies and comes back.
+    /// A process crashes and restarts.
     Crash,
-    /// A primary dies and is back before anybody has noticed.
+    /// A primary crashes and restarts before the failure is detected.
     QuickRestart,
-    /// All processes die at once.
+    /// All processes crash simultaneously.
     CrashAll,
-    /// A process stands still, then goes on.
+    /// A process is paused and later resumes.
     Pause,
-    /// A process is told to stop, and starts again.
+    /// A process shuts down gracefully and restarts.
     Stop,
-    /// A log takes no more entries until its process starts again.
+    /// A WAL rejects appends until its process restarts.
     LogFails,
-    /// A joiner dies and is back before anybody has noticed.
+    /// A joiner crashes and restarts before the failure is detected.
     RestartJoiner,
-    /// Something on a disk cannot be read any more, as is found at once or after a quick restart.
+    /// Flushed data becomes corrupt. This is detected immediately or after a quick restart.
     Damage,
-    /// A disk is lost; a new node comes in its place.
+    /// A disk is lost, and a new node replaces its node.
     LoseDisk,
-    /// Syncs take long.
+    /// Disk syncs are slow.
     SlowDisk,
-    /// Messages to and from a node take long.
+    /// Messages to and from a node are delayed.
     SlowLink,
-    /// Messages get through in one direction only.
+    /// A link drops messages in one direction.
     OneWay,
-    /// A node reaches nobody.
+    /// A node is partitioned from all other nodes and the metadata service.
     Isolate,
-    /// A node reaches the others but not metadata.
+    /// A node is partitioned from the metadata service only.
     NoMetadata,
-    /// A node reaches metadata but not the others.
+    /// A node is partitioned from the other data nodes only.
     OnlyMetadata,
-    /// Metadata has no majority.
+    /// The metadata service has no majority.
     MetadataAway,
-    /// A monotonic clock leaps or stands still for as long as the grace allows.
+    /// A monotonic clock jumps or stalls, within the limit that `grace_ms` tolerates.
     ClockJump,
-    /// A process starts again, and asks a member of metadata that lags behind.
+    /// A process restarts and receives a stale shard map from a lagging metadata member.
     OldMap,
-    /// Metadata takes a living node for dead.
+    /// The metadata service marks a live node as dead.
     FalseDeath,
-    /// Metadata names another primary.
+    /// The metadata service picks a different primary.
     Rename,
-    /// A node is emptied, or taken back.
+    /// A drain is started or canceled.
     Drain,
     /// A node joins.
     Join,
@@ -86,16 +87,17 @@ impl Fault {
     ];
 }
 
-/// How far one clock may jump at once, and how long it then behaves, in milliseconds. With clocks that are off by 5 %
-/// the grace leaves 50 ms in a lease of 400 ms.
+/// Maximum size of a clock jump. With 5% clock drift and a lease of 400 ms, the grace period leaves a margin
+/// of 50 ms.
 const MOST_JUMP_MS: u64 = 20;
 const JUMP_PAUSE_MS: u64 = 700;
-/// After a disk is lost, changes that were asked for before may take so long to come about, and may have counted on it.
+/// Minimum time between disk losses. Earlier proposals that relied on the lost disk may take this long to be
+/// applied.
 const LOSS_PAUSE_MS: u64 = 3_000;
-/// More nodes than these are never registered at once.
+/// No node joins while this many nodes have a disk.
 const MOST_NODES: usize = 6;
 
-/// The faults of one seed.
+/// The faults that are enabled for one seed, and the times of the rate-limited ones.
 pub(crate) struct Faults {
     enabled: Vec<Fault>,
     last_jump_ms: u64,
@@ -121,7 +123,7 @@ impl Faults {
 }
 
 impl World {
-    /// Perhaps something breaks, perhaps something is mended.
+    /// Randomly heals the network and injects faults. Called once per step.
     pub(crate) fn break_things(&mut self) {
         if self.rng.random_bool(0.015) {
             self.network.mend();
@@ -155,7 +157,7 @@ impl World {
             }
             Fault::LogFails => {
                 self.on_node(victim, Node::break_log);
-                // Somebody sees that it is not ready, and starts it again.
+                // An operator sees that the node is not ready and restarts it.
                 let until_ms = self.now_ms + self.rng.random_range(100..3_000);
                 self.stops.insert(victim, until_ms);
             }
@@ -235,7 +237,7 @@ impl World {
         }
     }
 
-    /// Chooses the worst moment: the primary has asked metadata to let a joiner in, or soon has.
+    /// Injects a fault at the worst time: while a primary's proposal to promote a joiner may be in flight.
     fn strike_who_is_in_doubt(&mut self) {
         let strikes = |fault: &&Fault| matches!(fault, Fault::Damage | Fault::RestartJoiner);
         let faults = self.faults.enabled.iter().filter(strikes).copied();
@@ -251,7 +253,7 @@ impl World {
                 self.damage(shard, 1.0);
             }
         } else if let Some(joiner) = joiner {
-            // What it had before it caught up may come to its next process.
+            // The restarted joiner may receive a duplicate of the snapshot from before it caught up.
             let at = self.now_ms + self.rng.random_range(50..250);
             if self.network.repeat_snapshot(at, joiner, (shard, epoch)) || self.rng.random_bool(0.06) {
                 self.tally.in_doubt += 1;
@@ -260,7 +262,7 @@ impl World {
         }
     }
 
-    /// Damages a copy of a shard where the promises allow it, with some preference for joiners.
+    /// Corrupts a replica of `shard`, unless that would exceed the failures that the protocol tolerates.
     fn damage(&mut self, shard: ShardId, prefers_joiner: f64) {
         let config = self.metadata.state.shards[shard.0 as usize].clone();
         let of_joiner = self.rng.random_bool(prefers_joiner);
@@ -288,7 +290,8 @@ impl World {
         self.tally.in_doubt += u64::from(prefers_joiner >= 1.0);
     }
 
-    /// A disk is lost for good where the promises allow it: fewer than `min_insync` members of any in-sync set.
+    /// Destroys a disk permanently, provided that every in-sync set then has lost fewer than `min_insync`
+    /// replicas.
     fn lose_disk(&mut self, victim: NodeId) {
         let lost = |id: &NodeId| self.nodes.get(id).is_none_or(|node| node.lost);
         let bearable = self.metadata.state.shards.iter().all(|config| {
@@ -299,8 +302,8 @@ impl World {
             let others = config.in_sync.iter().chain(&config.joining).filter(|id| **id != victim);
             let gone = others.filter(gone).count() + 1;
             let placed = config.primary.is_some();
-            // A joiner may be about to become a member.
-            // While a shard is restored there are fewer.
+            // Count joiners too, because they may be about to be promoted. During a restore, the in-sync set
+            // is smaller than `min_insync`.
             let enough = config.in_sync.len().min(self.scenario.min_insync as usize);
             placed && (!config.holds(victim) || gone < enough)
         });

@@ -1,5 +1,5 @@
-//! What must never be broken, checked at every step. There is one true history per shard: the entries that somebody
-//! called committed, in order.
+//! The safety invariants, checked at every step. Each shard has one authoritative history: the entries that
+//! any replica has reported as committed, in order.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,16 @@ use tricord_model::{Epoch, NodeId, Seq, ShardId};
 
 use crate::disk::Disk;
 
-/// Something that a replica did and that must hold for ever.
+/// A guarantee that a replica has given and that must never be violated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum News {
-    /// Entries up to this one may be written out.
+    /// The entries up to this sequence number are committed and may be flushed.
     Committed(ShardId, Seq),
-    /// Writers of entries up to this one were told that they are kept.
+    /// The entries up to this sequence number were acknowledged to clients.
     Acknowledged(ShardId, Epoch, Seq),
 }
 
-/// A shard's truth.
+/// The authoritative history of one shard.
 #[derive(Default)]
 struct History {
     payloads: Vec<u64>,
@@ -25,7 +25,7 @@ struct History {
 }
 
 impl History {
-    /// Compares a disk with the history up to an entry.
+    /// Checks that the first `count` entries on `disk` match the history.
     fn compare(&self, disk: &mut Disk, upto: usize) -> Result<(), String> {
         while disk.checked < upto {
             let (is, should) = (disk.payload(disk.checked), self.payloads.get(disk.checked).copied());
@@ -38,12 +38,12 @@ impl History {
     }
 }
 
-/// The truth of all shards.
+/// Checks replicas against the histories of all shards.
 #[derive(Default)]
 pub(crate) struct Ledger(BTreeMap<ShardId, History>);
 
 impl Ledger {
-    /// Takes what a node said of a shard, whose disk there this is.
+    /// Adds an event from `node` to the shard's history and verifies it against the node's `disk`.
     pub(crate) fn take(&mut self, node: NodeId, disk: &mut Disk, news: News) -> Result<(), String> {
         let (shard, seq) = match news {
             News::Committed(shard, seq) | News::Acknowledged(shard, _, seq) => (shard, seq),
@@ -67,7 +67,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Whether a disk has everything that was acknowledged, and nothing else in its place.
+    /// Checks that every acknowledged entry is durable on `disk` with the correct payload.
     pub(crate) fn holds_all(&self, shard: ShardId, disk: &mut Disk) -> Result<(), String> {
         let Some(history) = self.0.get(&shard) else { return Ok(()) };
         if disk.durable().0 < history.acknowledged as u64 {
@@ -76,7 +76,7 @@ impl Ledger {
         history.compare(disk, history.acknowledged).map_err(|what| format!("{what} in {shard}"))
     }
 
-    /// How many entries of a shard are acknowledged.
+    /// Returns the number of acknowledged entries of a shard.
     pub(crate) fn acknowledged(&self, shard: ShardId) -> usize {
         self.0.get(&shard).map_or(0, |history| history.acknowledged)
     }

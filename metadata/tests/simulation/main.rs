@@ -1,12 +1,16 @@
-//! The shard protocol and the shard map in a hostile world: the real machines of `tricord_replication`, the real state
-//! and placement of metadata, and between them a network, disks and clocks that do what they can to break them.
+//! Deterministic simulation of the shard protocol. It runs the real state machines of `tricord_replication`
+//! and the real metadata state and placement over a simulated network, disks and clocks with injected faults.
 //!
-//! Everything follows from a seed. Checked at every step: what was acknowledged is on every in-sync replica and on at
-//! least `min_insync` disks; committed entries never change; one node at most acknowledges in an epoch; whoever may
-//! answer queries has everything that was acknowledged. What a backup filled a shard with counts as committed. Checked at
-//! the end: everything heals.
+//! A seed determines the entire run. These invariants are checked at every step:
 //!
-//! `SIMULATE_SEEDS=1..50000` runs other seeds than the usual ones.
+//! - Every acknowledged entry is on every in-sync replica and on at least `min_insync` disks.
+//! - Committed entries never change. Entries restored from a backup count as committed.
+//! - At most one node acknowledges writes in an epoch.
+//! - A replica that may serve queries has every acknowledged entry.
+//!
+//! After the faults stop, the cluster must become healthy again.
+//!
+//! Set `SIMULATE_SEEDS=1..50000` to run seeds other than the default ones.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a simulation that cannot go on ends here")]
 
@@ -30,9 +34,9 @@ use faults::Fault;
 use mutation::Mutation;
 use world::Tally;
 
-/// Two million steps in some ten seconds.
+/// Two million steps, which take about ten seconds.
 const USUAL_SEEDS: Range<u64> = 0..2_000;
-/// Seeds within which each mutation must be found; most are within a hundred.
+/// Number of seeds within which each mutation must be detected. Most are detected within 100.
 const MUTANT_SEEDS: u64 = 4_000;
 
 fn seeds() -> Range<u64> {
@@ -41,7 +45,7 @@ fn seeds() -> Range<u64> {
     from.parse().expect("the first seed")..to.parse().expect("the seed after the last")
 }
 
-/// Runs seeds on all processors; ends at the first broken invariant.
+/// Runs the seeds on all cores, and stops at the first violated invariant.
 fn run_all(seeds: Range<u64>, mutation: Option<Mutation>) -> Result<Tally, String> {
     let next = AtomicU64::new(seeds.start);
     let total = Mutex::new(Ok(Tally::default()));

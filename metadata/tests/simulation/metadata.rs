@@ -1,5 +1,5 @@
-//! The metadata group as the nodes see it: the real state and the real placement, behind a network. Raft itself is left
-//! out: the group is one place that is sometimes away.
+//! The simulated metadata service: the real state machine and placement, reached over the simulated network.
+//! Raft is not simulated; the group is a single endpoint that is sometimes unavailable.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const NODE_LEASE_MS: u64 = 600;
 const GONE_AFTER_MS: u64 = 3_000;
 const CALM_AFTER_MS: u64 = 1_500;
 const TELL_EVERY_MS: u64 = 100;
-/// How many maps a member may be behind.
+/// Maximum number of published maps by which a member may lag.
 const OLD_MAPS: usize = 30;
 
 pub(crate) struct Metadata {
@@ -29,13 +29,13 @@ pub(crate) struct Metadata {
     version: u64,
     changed_ms: u64,
     told_ms: u64,
-    /// The last maps that it told.
+    /// The most recently published maps.
     told: VecDeque<Arc<Map>>,
-    /// No majority until then.
+    /// The group has no majority until this time.
     pub(crate) away_until_ms: u64,
 }
 
-/// What the protocol calls a configuration.
+/// Converts a shard configuration to the replication protocol's type.
 pub(crate) fn view_of(config: &ShardConfig) -> View {
     View {
         epoch: config.epoch,
@@ -68,7 +68,7 @@ impl Metadata {
         }
     }
 
-    /// Registers a node: a new one, or one that was forgotten while it was away.
+    /// Registers a new node, or a node that was removed while it was down.
     pub(crate) fn register(&mut self, now_ms: u64, known: Option<NodeId>) -> Option<NodeId> {
         let info = NodeInfo {
             id: known.unwrap_or(NodeId(0)),
@@ -90,7 +90,7 @@ impl Metadata {
         now_ms < self.away_until_ms
     }
 
-    /// Takes a message; the answer goes back to its sender.
+    /// Handles a message and returns the response for its sender, if any.
     pub(crate) fn receive(&mut self, now_ms: u64, from: NodeId, message: Message) -> Option<Message> {
         match message {
             Message::Heartbeat => {
@@ -124,7 +124,7 @@ impl Metadata {
         }
     }
 
-    /// What the leader does on its own: who lives, where copies belong, who leads. Gives the map when it is to be told.
+    /// Runs the leader's liveness and placement logic. Returns the shard map if it is due to be published.
     pub(crate) fn act(
         &mut self,
         now_ms: u64,
@@ -146,7 +146,7 @@ impl Metadata {
             self.state.apply(Command::Forget(forgotten));
         }
         let calm = now_ms >= self.changed_ms + CALM_AFTER_MS;
-        // Loads that change now and then.
+        // Pseudo-random loads that change every 20 seconds.
         let weight = |shard: u64| (shard * 7919 + now_ms / 20_000 * 104_729) % 1_000;
         let weights = self.state.shards.iter().map(|of| (of.shard, weight(u64::from(of.shard.0)))).collect();
         let facts = Facts { gone, settled: now_ms > 200, calm, weights, ..Facts::default() };
@@ -165,7 +165,7 @@ impl Metadata {
         })
     }
 
-    /// What a member that lags behind the others tells.
+    /// Returns a recently published map, as a lagging member would serve it.
     pub(crate) fn old_map(&self, rng: &mut StdRng) -> Option<Arc<Map>> {
         let at = rng.random_range(0..self.told.len().max(1));
         self.told.get(at).cloned()
@@ -204,12 +204,13 @@ impl Metadata {
         gone.map(|(id, _)| *id).collect()
     }
 
-    /// Believes for a moment that a node is dead.
+    /// Marks `node` as dead until its next heartbeat.
     pub(crate) fn doubt(&mut self, node: NodeId) {
         self.heard.insert(node, 0);
     }
 
-    /// Names another primary, as far as the state allows it; the old one may leave the in-sync set.
+    /// Tries to make a random in-sync replica the primary. The old primary may be removed from the in-sync
+    /// set.
     pub(crate) fn rename(&mut self, shard: ShardId, rng: &mut StdRng) {
         let Some(config) = self.state.shards.get(shard.0 as usize).cloned() else { return };
         if config.in_sync.is_empty() {
@@ -223,7 +224,7 @@ impl Metadata {
         self.state.apply(Command::Plan(vec![Change::Configure { expected: config.epoch, config: proposed }]));
     }
 
-    /// Lets the primary of an empty shard be alone in sync.
+    /// Makes the primary of an empty shard its only in-sync replica.
     pub(crate) fn restore(&mut self, shard: ShardId) -> Option<View> {
         let config = self.state.shards.get(shard.0 as usize)?;
         let (from, expected) = (config.primary?, config.epoch);
@@ -237,7 +238,7 @@ impl Metadata {
         self.state.apply(Command::Drain { node, undo });
     }
 
-    /// Around all checks of the state.
+    /// Makes a joiner the primary, bypassing the state machine's validation.
     fn promote_a_joiner(&mut self) {
         let joiners = self.state.shards.iter_mut().filter(|config| !config.joining.is_empty());
         for config in joiners.take(1) {

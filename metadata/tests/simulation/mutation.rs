@@ -1,47 +1,51 @@
-//! Bugs that are put in on purpose: a simulation that does not catch each of them proves nothing about the protocol.
-//! They live in the simulated drivers and the simulated network, so that the product carries no trace of them.
+//! Deliberate bugs that the simulation must detect, to show that its checks are effective. They are
+//! implemented in the simulated nodes and metadata service, so production code contains none of them.
 
-/// One bug.
+/// A deliberately injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mutation {
-    /// The first follower's answer counts for all of them.
+    /// The first follower's acknowledgement counts for all followers.
     AcknowledgeBeforeTheSlowest,
-    /// A follower answers a primary of an older epoch as if that one still led.
+    /// A follower accepts messages from the primary of an older epoch.
     SkipTheEpochCheck,
-    /// Metadata names a joiner primary.
+    /// The metadata service makes a joiner the primary.
     PromoteWithoutBeingInSync,
-    /// Metadata and primaries go on with one copy.
+    /// The metadata service and the primaries continue with one replica, ignoring `min_insync`.
     ShrinkBelowTheMinimum,
-    /// A new primary neither waits for older leases nor for its followers' logs.
+    /// A new primary neither waits for older leases to expire nor reconciles its followers' WALs.
     ServeBeforeReconciling,
-    /// What followers were granted is forgotten when they are removed.
+    /// The primary does not track the leases that it grants, so it does not wait for those of removed
+    /// followers.
     AcknowledgeBeforeTheRemovedLeaseEnds,
-    /// A snapshot lacks an entry in its middle.
+    /// A snapshot is missing an entry in the middle.
     AdmitAJoinerWithAHole,
-    /// Clocks differ by more than the grace allows for.
+    /// Clocks drift by more than the grace period tolerates.
     ClocksDriftTooFar,
-    /// A crash loses entries whose sync was reported as done.
+    /// A crash loses entries that were reported as synced.
     LoseWhatWasSynced,
-    /// A primary that restarts goes on under the epoch that it had, and takes its tail for that of the new process.
+    /// A restarted primary continues in its old epoch and treats its uncommitted tail as written by the new
+    /// process.
     ForgetTheStoredEpoch,
-    /// Whoever learns of a new primary tells it that older leases are over.
+    /// Every replica that learns of a new primary notifies it that older leases have expired.
     ReleaseWhatStillRuns,
-    /// A follower says that it answers no more queries, and goes on answering them.
+    /// A follower announces that it no longer serves queries, but keeps serving them.
     LeaveAndGoOnReading,
-    /// Whatever a follower that was removed answers, a primary takes it as having heard of its removal.
+    /// A primary treats any reply from a removed follower as confirmation that the follower knows of its
+    /// removal.
     TakeEveryAnswerForALeave,
-    /// An empty shard is filled from a backup at its primary while others without the data are in sync.
+    /// A shard is restored on its primary while replicas without the data are still in sync.
     RestoreBesideOthers,
-    /// A damaged joiner says that it holds nothing, although it may have acknowledged entries under the same epoch.
+    /// A corrupt joiner reports that it is empty, although it may have acknowledged entries in the same
+    /// epoch.
     BeginAnewWhereOthersCountOnIt,
-    /// A joiner takes a snapshot, although an earlier process may have acknowledged later entries under the same epoch.
+    /// A joiner installs a snapshot, although an earlier process may have acknowledged later entries in the
+    /// same epoch.
     TakeASnapshotAfterARestart,
-    /// A node makes a shard by a map from before it let the shard go.
+    /// A node recreates a shard from a map that predates its dropping of the shard.
     ForgetWhatWasLetGo,
 }
 
 impl Mutation {
-    /// All of them.
     pub(crate) const ALL: [Self; 17] = [
         Self::AcknowledgeBeforeTheSlowest,
         Self::SkipTheEpochCheck,

@@ -1,4 +1,5 @@
-//! The network: messages are lost, delayed, doubled and overtake each other; links fail in one direction or both.
+//! The simulated network. It drops, delays, duplicates and reorders messages, and links can fail in one or
+//! both directions.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -11,10 +12,10 @@ use tricord_replication::{Ack, Entries, ProposalOutcome, Pulse, View};
 
 use crate::disk::Entry;
 
-/// The metadata group as a place in the network.
+/// The network address of the metadata service.
 pub(crate) const METADATA: NodeId = NodeId(0);
 
-/// What metadata tells everybody.
+/// The shard map that the simulated metadata service publishes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Map {
     pub(crate) version: u64,
@@ -23,10 +24,11 @@ pub(crate) struct Map {
     pub(crate) min_insync: usize,
 }
 
-/// A lease heartbeat's part for one shard: epoch, committed entry, for how long the receiver may read.
+/// The per-shard part of a lease heartbeat: shard, epoch, last committed entry, and read lease duration in
+/// milliseconds.
 pub(crate) type HeartbeatPart = (ShardId, Epoch, Seq, u64);
 
-/// A lease heartbeat that a shard has accepted.
+/// A replica's confirmation that it accepted a lease heartbeat.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Accepted {
     pub(crate) shard: ShardId,
@@ -91,7 +93,7 @@ pub(crate) enum Message {
     Map(Arc<Map>),
 }
 
-/// How bad the network is.
+/// Fault probabilities per message, and the maximum delay.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Weather {
     pub(crate) loss: f64,
@@ -100,17 +102,17 @@ pub(crate) struct Weather {
     pub(crate) longest_delay_ms: u64,
 }
 
-/// All messages under way.
+/// The messages in flight and the state of all links.
 #[derive(Default)]
 pub(crate) struct Network {
     pub(crate) weather: Weather,
     cut: BTreeSet<(NodeId, NodeId)>,
-    /// How much longer messages take to and from a place.
+    /// Additional delay of messages to and from a node.
     slow: BTreeMap<NodeId, u64>,
     queue: BinaryHeap<Reverse<(u64, u64)>>,
     under_way: BTreeMap<u64, (NodeId, NodeId, Message)>,
     next: u64,
-    /// The last one that was sent to a node, and by whom.
+    /// The last snapshot that was sent to each node, with its sender.
     snapshots: BTreeMap<NodeId, (NodeId, Message)>,
 }
 
@@ -119,12 +121,12 @@ impl Network {
         Self { weather, ..Self::default() }
     }
 
-    /// No message gets from one place to the other until the network is mended.
+    /// Drops all messages from `from` to `to` until the network is healed.
     pub(crate) fn cut(&mut self, from: NodeId, to: NodeId) {
         self.cut.insert((from, to));
     }
 
-    /// Messages to and from a place take so much longer until the network is mended.
+    /// Delays messages to and from `node` by `by_ms` until the network is healed.
     pub(crate) fn slow_down(&mut self, place: NodeId, by_ms: u64) {
         self.slow.insert(place, by_ms);
     }
@@ -142,13 +144,14 @@ impl Network {
         if matches!(message, Message::Snapshot { .. }) {
             self.snapshots.insert(to, (from, message.clone()));
         }
-        // The word of a handover does most harm when it comes late.
+        // Duplicate lease releases more often, because a late release is especially dangerous.
         let often = if matches!(message, Message::Release { .. }) { 6.0 } else { 1.0 };
         if doubles > 0.0 && rng.random_bool(doubles * often) {
             let later = now_ms + rng.random_range(1..longest_delay_ms.max(2));
             self.put(later, from, to, message.clone());
         }
-        // A proposal decides most where much happens before metadata hears of it.
+        // Delay proposals more often, because races arise when much happens before the metadata service
+        // receives them.
         let often = if matches!(message, Message::Propose { .. }) { 5.0 } else { 1.0 };
         let slow = delays > 0.0 && rng.random_bool(delays * often);
         let most = if slow { longest_delay_ms.max(2) } else { 14 };
@@ -157,7 +160,7 @@ impl Network {
         self.put(at, from, to, message);
     }
 
-    /// The last snapshot for a node comes once more, if it was of this shard and epoch.
+    /// Redelivers the last snapshot sent to `to` if it has the given shard and epoch. Returns whether it did.
     pub(crate) fn repeat_snapshot(&mut self, at: u64, to: NodeId, of: (ShardId, Epoch)) -> bool {
         let last = self.snapshots.get(&to);
         let fits = |message: &Message| matches!(message, Message::Snapshot { shard, epoch, .. } if of == (*shard, *epoch));
@@ -167,14 +170,14 @@ impl Network {
         true
     }
 
-    /// A message arrives then, whatever the weather.
+    /// Schedules a message for delivery at `deliver_at`, without applying faults.
     pub(crate) fn put(&mut self, at: u64, from: NodeId, to: NodeId, message: Message) {
         self.next += 1;
         self.queue.push(Reverse((at, self.next)));
         self.under_way.insert(self.next, (from, to, message));
     }
 
-    /// The next message that has arrived.
+    /// Removes and returns the next message that is due, with its sender and recipient.
     pub(crate) fn arrived(&mut self, now_ms: u64) -> Option<(NodeId, NodeId, Message)> {
         let Reverse((at, number)) = *self.queue.peek()?;
         if at > now_ms {

@@ -1,4 +1,5 @@
-//! A simulated data node: a clock of its own, the replicas on its disk, and lease heartbeats for all of them.
+//! A simulated data node with its own clock and replicas. It sends and handles the lease heartbeats of all
+//! its replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,11 +20,11 @@ use crate::world::Tally;
 
 const HEARTBEAT_EVERY_MS: u64 = 100;
 
-/// What a node sees and does while it has its turn.
+/// The inputs and outputs of one action of a node.
 pub(crate) struct Turn<'a> {
-    /// The true time, which only the disk and the network know.
+    /// Simulation time, which only the disk and the network may use.
     pub(crate) now_ms: u64,
-    /// The node's own.
+    /// The reading of the node's clock.
     pub(crate) local_ms: u64,
     pub(crate) sync_ms: u64,
     pub(crate) broken: bool,
@@ -32,12 +33,13 @@ pub(crate) struct Turn<'a> {
     pub(crate) tally: &'a mut Tally,
     pub(crate) out: Vec<(NodeId, Message)>,
     pub(crate) news: Vec<News>,
-    /// The process dies while a shard is replaced, of which nothing is left then, not even its epoch.
+    /// Set if the process crashes while it replaces this shard. Nothing of the shard remains, not even its
+    /// epoch.
     pub(crate) gone: Option<ShardId>,
 }
 
 impl Turn<'_> {
-    /// A number that no earlier process of the node has used.
+    /// Returns a starting value for IDs that no earlier process of this node has used.
     pub(crate) fn fresh_number(&self) -> u64 {
         self.now_ms << 20
     }
@@ -46,20 +48,21 @@ impl Turn<'_> {
 pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) clock: Clock,
-    /// What every shard that it holds has on its disk, whether the process runs or not.
+    /// The on-disk state of each shard, which survives restarts.
     pub(crate) disks: BTreeMap<ShardId, Arc<Mutex<Disk>>>,
-    /// Empty while the process does not run.
+    /// Empty while the process is down.
     pub(crate) replicas: BTreeMap<ShardId, Replica>,
     pub(crate) up: bool,
-    /// The disk is gone for good, and with it the identity.
+    /// Whether the disk, and with it the node's identity, is permanently lost.
     pub(crate) lost: bool,
     pub(crate) paused_until_ms: u64,
     pub(crate) sync_ms: u64,
-    /// The log takes nothing until the process starts again.
+    /// Whether the WAL rejects appends until the process restarts.
     pub(crate) broken: bool,
     waiting: Vec<(NodeId, Message)>,
     map: Arc<Map>,
-    /// Kept on the disk: shards are made by no older map, since with one that was let go its epoch is forgotten.
+    /// Stored on disk. Shards are never created from an older map, because dropping a shard also drops its
+    /// stored epoch.
     floor: u64,
     pulses: BTreeMap<NodeId, Pulses>,
     answers: BTreeMap<NodeId, Answers>,
@@ -93,7 +96,7 @@ impl Node {
         }
     }
 
-    /// Whether the process runs and gets processor time.
+    /// Returns true if the process is up and not paused.
     pub(crate) fn runs(&self, now_ms: u64) -> bool {
         self.up && now_ms >= self.paused_until_ms
     }
@@ -113,7 +116,7 @@ impl Node {
         self.disks.values().for_each(|disk| disk.lock().crash(rng, lost_syncs));
     }
 
-    /// The process dies while it replaces a shard.
+    /// Crashes the process while it replaces `shard`, which loses the shard's data and epoch.
     pub(crate) fn lose(&mut self, shard: ShardId, rng: &mut StdRng, mutation: Option<Mutation>) {
         self.raise_floor(mutation);
         self.disks.remove(&shard);
@@ -126,18 +129,18 @@ impl Node {
         }
     }
 
-    /// The process is about to stop.
+    /// Starts the handover that precedes a graceful shutdown.
     pub(crate) fn resign(&mut self) {
         self.replicas.values_mut().for_each(|replica| replica.machine.resign());
     }
 
-    /// The disk fails under the log.
+    /// Simulates a disk failure in the WAL.
     pub(crate) fn break_log(&mut self) {
         self.broken = true;
         self.replicas.values_mut().for_each(Replica::log_failed);
     }
 
-    /// The process starts. `drift` is by how many thousandths its clock may be off.
+    /// Starts the process with a clock that drifts by up to `max_drift_permille`.
     pub(crate) fn boot(&mut self, drift: u64, turn: &mut Turn) {
         self.up = true;
         self.broken = false;
@@ -157,7 +160,8 @@ impl Node {
         }
     }
 
-    /// Time passes for the process.
+    /// Runs one simulation step: handles queued messages, ticks the replicas and sends the heartbeats that
+    /// are due.
     pub(crate) fn tick(&mut self, turn: &mut Turn) {
         for (from, message) in std::mem::take(&mut self.waiting) {
             self.take(from, message, turn);
@@ -179,7 +183,7 @@ impl Node {
         }
     }
 
-    /// Writes out what is committed, and lets go of shards that have moved.
+    /// Flushes committed entries and drops the shards that have moved to other nodes.
     fn keep_in_order(&mut self, turn: &mut Turn) {
         for replica in self.replicas.values() {
             let committed = replica.machine.status(turn.local_ms).committed;
@@ -209,7 +213,8 @@ impl Node {
             let session = self.session;
             let pulses = self.pulses.entry(peer).or_insert_with(|| Pulses::new(session));
             let pulse = pulses.send(turn.local_ms);
-            // The removed follower's grant is not noted if the machine is told that no answer has come.
+            // The mutation reports that no reply has arrived, so the state machine does not record the lease
+            // that it grants.
             let forgets = turn.mutation == Some(Mutation::AcknowledgeBeforeTheRemovedLeaseEnds);
             let answered = if forgets { 0 } else { pulse.answered };
             let part = |replica: &mut Replica| {
@@ -228,7 +233,7 @@ impl Node {
         }
     }
 
-    /// Takes a message, or lets it wait for the process to go on.
+    /// Handles a message, or queues it if the process is paused. Drops it if the process is down.
     pub(crate) fn receive(&mut self, from: NodeId, message: Message, turn: &mut Turn) {
         if self.runs(turn.now_ms) {
             self.take(from, message, turn);
@@ -293,7 +298,8 @@ impl Node {
             if view.holds(self.id) && !self.replicas.contains_key(&shard) && map.version < self.floor {
                 turn.tally.not_made += 1;
             } else if view.holds(self.id) && !self.replicas.contains_key(&shard) {
-                // The epoch is stored with the shard: an empty replica must not answer under an older one.
+                // Store the epoch with the new shard, so that the empty replica never responds in an older
+                // epoch.
                 let disk = Arc::new(Mutex::new(Disk::default()));
                 self.disks.insert(shard, disk.clone());
                 let mut replica = Replica::boot(self.id, shard, disk, turn);
@@ -321,7 +327,7 @@ impl Node {
         for (shard, epoch, committed, grant_ms) in parts {
             let grant = answered_ms.filter(|_| *grant_ms > 0).map(|at| (at, *grant_ms));
             match self.take_lease_heartbeat(from, *shard, *epoch, *committed, grant, turn) {
-                // Stored while the answer is on its way; the next lease heartbeat finds it.
+                // The epoch is stored while the reply is in flight, in time for the next lease heartbeat.
                 HeartbeatVerdict::StoreEpoch => {
                     if let Some(replica) = self.replicas.get_mut(shard) {
                         replica.store_epoch(*epoch);

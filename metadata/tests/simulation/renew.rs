@@ -1,4 +1,4 @@
-//! What a simulated replica does when something of it is damaged, as `querier/src/replica/renew.rs` does it.
+//! Resync of a corrupt simulated replica. Mirrors `querier/src/replica/resync.rs`.
 
 use rand::Rng;
 use tricord_model::Epoch;
@@ -9,7 +9,7 @@ use crate::node::Turn;
 use crate::replica::Replica;
 
 impl Replica {
-    /// Does the next thing about damage, now and then.
+    /// If the replica is corrupt, randomly takes the next step toward a resync.
     pub(crate) fn renew(&mut self, turn: &mut Turn) {
         if !self.disk.lock().damaged {
             if std::mem::take(&mut self.leaving) {
@@ -18,7 +18,7 @@ impl Replica {
             return;
         }
         if turn.rng.random_bool(0.002) {
-            // Retention has taken the windows that were damaged.
+            // Retention has deleted the corrupt windows.
             self.disk.lock().damaged = false;
             return;
         }
@@ -36,7 +36,7 @@ impl Replica {
         }
     }
 
-    /// A joiner says that it holds nothing, or asks for an epoch in which it may.
+    /// Resets a joiner to empty, or requests the new epoch that this requires.
     fn begin_anew(&mut self, turn: &mut Turn) {
         let asked = self.machine.asks_after();
         let forced = turn.mutation == Some(Mutation::BeginAnewWhereOthersCountOnIt);
@@ -56,7 +56,7 @@ impl Replica {
         self.act(turn);
     }
 
-    /// Whether it is damaged and must not look at a message under an epoch.
+    /// Returns true if the replica is corrupt and must reject messages of `epoch`. May start a resync.
     pub(crate) fn withholds(&mut self, epoch: Epoch, turn: &mut Turn) -> bool {
         if !self.disk.lock().damaged {
             return false;
@@ -67,7 +67,7 @@ impl Replica {
         self.machine.withholds(epoch)
     }
 
-    /// What is there goes when the first entry after a new beginning comes.
+    /// Discards the old data when the first entry after a reset arrives.
     pub(crate) fn make_room(&mut self) {
         let mut disk = self.disk.lock();
         if self.machine.last() == Position::default() && disk.len() > 0 {

@@ -1,5 +1,5 @@
-//! One replica of one shard on a simulated node: the machine under test, its disk, and what it waits for. It does what
-//! the data node does over its store and gRPC.
+//! A shard replica on a simulated node: the state machine under test, its disk, and its pending requests. It
+//! drives the state machine in the same way as a real data node, without storage or gRPC.
 
 use std::sync::Arc;
 
@@ -17,11 +17,9 @@ use crate::mutation::Mutation;
 use crate::network::{METADATA, Message};
 use crate::node::Turn;
 
-/// How long a message to a replica may take.
+/// Timeout for sending entries to a follower.
 const CALL_LIMIT_MS: u64 = 300;
-/// How long a snapshot may take.
 const SNAPSHOT_LIMIT_MS: u64 = 1_500;
-/// How long metadata may take.
 const PROPOSAL_LIMIT_MS: u64 = 500;
 
 struct Epochs(Arc<Mutex<Disk>>);
@@ -32,7 +30,7 @@ impl OlderEpochs for Epochs {
     }
 }
 
-/// A message that was sent: until when, to whom, which one, how far it reaches.
+/// An in-flight message with entries for a follower. `end` is the position of its last entry.
 struct Call {
     until_ms: u64,
     to: NodeId,
@@ -40,7 +38,7 @@ struct Call {
     end: Position,
 }
 
-/// An answer that waits for the disk.
+/// An acknowledgement that is sent after the WAL is synced up to `end`.
 pub(crate) struct Owed {
     to: NodeId,
     ticket: u64,
@@ -53,18 +51,19 @@ pub(crate) struct Replica {
     pub(crate) shard: ShardId,
     pub(crate) disk: Arc<Mutex<Disk>>,
     pub(crate) machine: Shard,
-    /// When how much of the log becomes durable.
+    /// The completion time of each pending sync, and the WAL length that it makes durable.
     pub(crate) syncs: Vec<(u64, usize)>,
     pub(crate) owed: Vec<Owed>,
     calls: Vec<Call>,
     snapshots: Vec<(u64, NodeId, u64)>,
     proposal: Option<(u64, u64)>,
     next_number: u64,
-    /// It is damaged, and has asked to be left out.
+    /// Whether the replica is corrupt and has requested removal from the in-sync set.
     pub(crate) leaving: bool,
 }
 
-/// The times of the protocol, shorter than in production but in the same proportions, so that a second has many.
+/// Returns the protocol timing. It has the proportions of production but is shorter, so that a run covers
+/// many timeouts.
 pub(crate) fn timing(mutation: Option<Mutation>) -> Timing {
     Timing {
         lease_ms: 400,
@@ -78,7 +77,7 @@ pub(crate) fn timing(mutation: Option<Mutation>) -> Timing {
 }
 
 impl Replica {
-    /// A replica as its node finds it on its disk when it starts.
+    /// Creates a replica from its disk, as a node does at startup.
     pub(crate) fn boot(node: NodeId, shard: ShardId, disk: Arc<Mutex<Disk>>, turn: &Turn) -> Self {
         let (end, committed, stored_epoch) = {
             let disk = disk.lock();
@@ -133,7 +132,7 @@ impl Replica {
         }
     }
 
-    /// Puts the entries of a backup in place of nothing, and starts over like a process that starts.
+    /// Fills an empty replica with the entries of a backup, then reinitializes it as after a restart.
     pub(crate) fn fill(&mut self, payloads: &[u64], turn: &mut Turn) {
         let place =
             |(at, payload): (usize, &u64)| (Position { seq: Seq(at as u64 + 1), epoch: Epoch(0) }, *payload);
@@ -148,7 +147,7 @@ impl Replica {
         self.machine.log_failed();
     }
 
-    /// A client's write.
+    /// Appends a client write. Returns false if the replica does not accept writes.
     pub(crate) fn write(&mut self, payload: u64, turn: &mut Turn) -> bool {
         if self.machine.writable(turn.local_ms, self.machine.view().epoch).is_err() {
             return false;
@@ -162,7 +161,8 @@ impl Replica {
         true
     }
 
-    /// Time passes.
+    /// Completes the syncs that are due, expires requests and sends the acknowledgements that have become
+    /// durable.
     pub(crate) fn tick(&mut self, turn: &mut Turn) {
         let now_ms = turn.now_ms;
         let due = self.syncs.iter().filter(|(at, _)| *at <= now_ms).map(|(_, len)| *len).max();
@@ -206,7 +206,7 @@ impl Replica {
         }
     }
 
-    /// Does what the machine asks for.
+    /// Runs the actions that the state machine requests until there are none left.
     pub(crate) fn act(&mut self, turn: &mut Turn) {
         loop {
             let actions = self.machine.actions();
@@ -310,7 +310,7 @@ impl Replica {
         self.act(turn);
     }
 
-    /// Takes every message that is under way as answered.
+    /// Treats every in-flight call as acknowledged. Used by mutations.
     fn forge_answers(&mut self, turn: &Turn) {
         for call in std::mem::take(&mut self.calls) {
             let (epoch, committed) = (self.machine.view().epoch, Seq(0));
@@ -328,7 +328,7 @@ impl Replica {
         }
     }
 
-    /// Stores a primary's entries.
+    /// Handles entries from a primary.
     pub(crate) fn store(
         &mut self,
         from: NodeId,
@@ -358,7 +358,7 @@ impl Replica {
                     break;
                 }
                 Verdict::Cut(after) => {
-                    // What is before the cut is synced with it.
+                    // Truncation also syncs the remaining entries.
                     self.disk.lock().cut(after);
                     self.syncs.clear();
                     self.machine.durable(turn.local_ms, after);
@@ -410,7 +410,8 @@ impl Replica {
             SnapshotVerdict::Refused => return,
         }
         if turn.rng.random_bool(0.05) {
-            // It fails half-way, which leaves nothing, and nobody has acted on what this replica said in this turn.
+            // The installation fails partway and leaves the replica empty. Discard this step's commit events,
+            // which have had no effect yet.
             let shard = self.shard;
             turn.news.retain(|news| !matches!(news, News::Committed(of, _) if *of == shard));
             self.disk.lock().install(Vec::new());

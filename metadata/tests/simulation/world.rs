@@ -1,4 +1,5 @@
-//! A whole cluster in one thread, a seed that decides everything, and the checks after each step.
+//! A simulated cluster that runs in one thread, is determined by a seed, and checks the invariants after each
+//! step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,22 +16,23 @@ use crate::mutation::Mutation;
 use crate::network::{METADATA, Message, Network, Weather};
 use crate::node::{Node, Turn};
 
-/// How much time passes in one step.
+/// Simulated time per step.
 const STEP_MS: u64 = 10;
-/// How many steps things go wrong, and how many they may then take to become healthy.
+/// Number of steps during which faults are injected.
 const HOSTILE_STEPS: u64 = 1_000;
+/// Maximum number of steps for the cluster to become healthy afterward.
 const HEALING_STEPS: u64 = 3_000;
-/// Until when a shard waits for a restore, without writes.
+/// A shard that awaits a restore receives no writes. After this time, the restore is skipped.
 const RESTORE_UNTIL_MS: u64 = 3_000;
 
-/// The size of one simulated cluster.
+/// The parameters of one simulated cluster.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scenario {
     pub(crate) shards: u32,
     pub(crate) min_insync: u32,
 }
 
-/// What a run has seen, so that a simulation in which nothing happens is noticed.
+/// Event counts, which show whether a run exercised the protocol.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tally {
     pub(crate) steps: u64,
@@ -43,17 +45,20 @@ pub(crate) struct Tally {
     pub(crate) releases: u64,
     pub(crate) lost_disks: u64,
     pub(crate) restored: u64,
-    /// Joiners that were about to be in sync when they were started again or damaged.
+    /// Joiners that were restarted or corrupted just before their promotion.
     pub(crate) in_doubt: u64,
-    /// Disks of which something became unreadable, …
+    /// Replicas that were corrupted.
     pub(crate) damages: u64,
-    /// … replicas that asked to be left out for that, said that they hold nothing, or asked for an epoch to say it in …
+    /// Corrupt replicas that requested removal from the in-sync set.
     pub(crate) left: u64,
+    /// Corrupt joiners that were reset to empty.
     pub(crate) renewed: u64,
+    /// Corrupt joiners that requested a new epoch in order to resync.
     pub(crate) asked: u64,
-    /// … and joiners that asked for one since they were to put a snapshot in the place of what an earlier process had.
+    /// Joiners that requested a new epoch because a snapshot would have replaced the data of an earlier
+    /// process.
     pub(crate) refused: u64,
-    /// Shards that were not made, as the map was older than one by which shards were let go.
+    /// Shards that were not created because the map predates the dropping of a shard.
     pub(crate) not_made: u64,
     pub(crate) faults: BTreeMap<Fault, u64>,
 }
@@ -88,11 +93,10 @@ pub(crate) struct World {
     pub(crate) now_ms: u64,
     pub(crate) scenario: Scenario,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
-    /// When processes that are down come back.
+    /// The restart time of each process that is down.
     pub(crate) restarts: BTreeMap<NodeId, u64>,
-    /// Whether anybody writes.
     writes: bool,
-    /// Until when processes that are told to stop hand over.
+    /// The handover deadline of each process that is shutting down.
     pub(crate) stops: BTreeMap<NodeId, u64>,
     pub(crate) network: Network,
     pub(crate) metadata: Metadata,
@@ -101,14 +105,14 @@ pub(crate) struct World {
     ledger: Ledger,
     mutation: Option<Mutation>,
     next_payload: u64,
-    /// Shards that nobody writes to until they are restored.
+    /// Shards that receive no writes until they are restored.
     unfilled: BTreeSet<ShardId>,
 }
 
-/// Runs one seed: a hostile time, then a quiet one at whose end everything must be healthy.
+/// Runs one seed: a phase with faults, then a phase without faults in which the cluster must become healthy.
 ///
 /// # Errors
-/// The invariant that was broken, and when.
+/// The violated invariant, with the time and the state of the cluster.
 pub(crate) fn run(seed: u64, mutation: Option<Mutation>) -> Result<Tally, String> {
     let mut world = World::new(seed, mutation);
     world.live().map_err(|what| {
@@ -169,7 +173,8 @@ impl World {
         Err(format!("it does not heal: {}", self.ill().unwrap_or_else(|| "no write is taken".to_owned())))
     }
 
-    /// A node starts again quickly, and nothing is written that would tell others of it.
+    /// Checks that the cluster recovers from a quick restart even if no writes reveal the restart to the
+    /// other nodes.
     fn heals_without_writes(&mut self) -> Result<(), String> {
         self.writes = false;
         let running: Vec<NodeId> = self.living().collect();
@@ -189,12 +194,12 @@ impl World {
         (0..self.scenario.shards).map(ShardId)
     }
 
-    /// Nodes whose disk is there.
+    /// Returns the nodes whose disk has not been lost.
     pub(crate) fn living(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.values().filter(|node| !node.lost).map(|node| node.id)
     }
 
-    /// A new node with an empty disk.
+    /// Adds a node with an empty disk.
     pub(crate) fn join(&mut self) {
         if let Some(id) = self.metadata.register(self.now_ms, None) {
             self.nodes.insert(id, Node::new(id));
@@ -214,13 +219,13 @@ impl World {
         self.restarts.insert(id, self.now_ms + self.rng.random_range(10..most_ms));
     }
 
-    /// Everything is mended, and stays so.
+    /// Ends all faults.
     fn heal(&mut self) {
         self.network.mend();
         self.network.weather = Weather::default();
         self.metadata.away_until_ms = 0;
         self.restarts.values_mut().for_each(|at| *at = 0);
-        // A log that failed stays so until the process starts again.
+        // A failed WAL recovers only when its process restarts.
         self.stops.values_mut().for_each(|until_ms| *until_ms = 0);
         for node in self.nodes.values_mut() {
             node.paused_until_ms = 0;
@@ -229,7 +234,8 @@ impl World {
         }
     }
 
-    /// Where no copy is to spare a damaged one stays in its place, until somebody mends it.
+    /// Repairs corrupt replicas as an operator would, in shards that have no spare replica and therefore
+    /// cannot resync.
     fn mend_disks(&mut self) {
         let least = self.scenario.min_insync as usize;
         for config in self.metadata.state.shards.iter().filter(|config| config.in_sync.len() <= least) {
@@ -262,7 +268,7 @@ impl World {
         self.check()
     }
 
-    /// Perhaps fills a shard from a backup, at its primary, before anybody writes to it.
+    /// Randomly restores a shard on its primary, before the shard receives any writes.
     fn restore(&mut self) -> Result<(), String> {
         let Some(shard) = self.unfilled.first().copied() else { return Ok(()) };
         if self.now_ms > RESTORE_UNTIL_MS {
@@ -354,7 +360,7 @@ impl World {
         })
     }
 
-    /// Lets a node do something, and takes what came of it.
+    /// Runs `work` on a node, then sends its messages and checks its events.
     fn turn(&mut self, id: NodeId, work: impl FnOnce(&mut Node, &mut Turn)) -> Result<(), String> {
         let Some(node) = self.nodes.get_mut(&id).filter(|node| !node.lost) else { return Ok(()) };
         let mut turn = Turn {
@@ -403,11 +409,11 @@ impl World {
         Ok(())
     }
 
-    /// What holds at every moment.
+    /// Checks the invariants that must hold after every step.
     fn check(&mut self) -> Result<(), String> {
         for config in &self.metadata.state.shards {
             for id in &config.in_sync {
-                // What a lost disk held is on the others, of which enough are left.
+                // Skip lost disks. Fault injection leaves enough other replicas with the data.
                 let Some(node) = self.nodes.get(id).filter(|node| !node.lost) else { continue };
                 let checked = match node.disks.get(&config.shard) {
                     Some(disk) => self.ledger.holds_all(config.shard, &mut disk.lock()),
@@ -430,7 +436,8 @@ impl World {
         Ok(())
     }
 
-    /// Replicas in sync must also know of what they have, and not all of them may be damaged.
+    /// Checks that the state machine of every in-sync replica knows of all acknowledged entries, and that at
+    /// least one of these replicas is intact.
     fn check_knowledge(&self, config: &ShardConfig) -> Result<(), String> {
         let acknowledged = Seq(self.ledger.acknowledged(config.shard) as u64);
         let members = || config.in_sync.iter().filter_map(|id| self.nodes.get(id));
@@ -448,7 +455,7 @@ impl World {
         Ok(())
     }
 
-    /// What keeps the cluster from being healthy.
+    /// Returns the reason why the cluster is unhealthy, or `None` if it is healthy.
     fn ill(&self) -> Option<String> {
         let state = &self.metadata.state;
         let usable = state.data_nodes().filter(|node| node.alive && !node.draining).count();

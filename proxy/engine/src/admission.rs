@@ -1,5 +1,5 @@
-//! Admission control: limits the number of running and waiting queries. Tenants are served round-robin, so a tenant with many
-//! queries delays only its own.
+//! Admission control: limits the number of running and waiting queries. Tenants are served round-robin, so a
+//! tenant with many queries delays only its own.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use crate::metrics::Metrics;
 pub struct AdmissionLimit(Arc<Inner>);
 
 struct Inner {
-    /// Maximum number of running queries. While other tenants exceed their fair share, a tenant may use its own share beyond
-    /// this limit, up to a total of twice the limit.
+    /// Maximum number of running queries. While other tenants exceed their fair share, a tenant may use its
+    /// own share beyond this limit, up to a total of twice the limit.
     max_running: usize,
     max_waiting: usize,
     turns: Mutex<AdmissionQueue>,
@@ -58,7 +58,7 @@ impl std::fmt::Debug for Permit {
     }
 }
 
-/// One unit of the running counts, released on drop.
+/// One slot in the global and per-tenant counts of running queries, released on drop.
 struct RunningSlot {
     of: Arc<Inner>,
     tenant: String,
@@ -153,7 +153,7 @@ impl AdmissionLimit {
         Self(Arc::new(Inner { max_running: running.max(1), max_waiting: waiting, turns, metrics }))
     }
 
-    /// Waits for a permit. `at_once` is the maximum number of concurrent queries of `tenant`.
+    /// Waits for a permit. `max_concurrent` is the maximum number of concurrent queries of `tenant`.
     ///
     /// # Errors
     /// [`Error::Overloaded`] if the queue is full, or [`Error::Timeout`] at the deadline.
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!((metrics.queued.get(), metrics.running.get()), (0, 0));
         let _held = enter(in_a_while()).await.unwrap();
         assert!(matches!(enter(Instant::now()).await, Err(Error::Timeout(_))));
-        // Who has given up takes no place from others.
+        // A query that has timed out no longer occupies the queue.
         let waiting = admission.queue("a", 9).unwrap();
         assert!(waiting.is_some() && admission.queue("a", 9).is_err());
     }
@@ -271,12 +271,12 @@ mod tests {
         }
         let mut waiting: Vec<_> = (0..4).map(|_| admission.queue("greedy", 9).unwrap().unwrap()).collect();
         assert!(admission.queue("greedy", 9).is_err());
-        // Another one has its half at once, and a place to wait for more.
+        // A second tenant gets its half of the slots immediately, and can queue further queries.
         let half = [admission.queue("other", 9), admission.queue("other", 9)];
         assert!(half.iter().all(|place| matches!(place, Ok(None))));
         let own = [0, 1].map(|_| admission.0.permit("other".to_owned()));
         let mut third = admission.queue("other", 9).unwrap().unwrap();
-        // What the greedy one gives back is nobody's until as many run as may.
+        // Slots that the busy tenant releases are not reassigned until the total drops below the limit.
         drop(greedy.drain(..2));
         assert!(third.try_recv().is_err() && waiting[0].try_recv().is_err());
         drop(greedy.pop());
@@ -295,7 +295,7 @@ mod tests {
         assert!(running.iter().all(Result::is_ok));
         drop(admission.queue("c", 9).unwrap().unwrap());
         let mut place = admission.queue("c", 9).unwrap().unwrap();
-        // Thousands of others wait, and go before it is their turn.
+        // Thousands of queries are queued and then canceled before they are admitted.
         drop((0..5_000).map(|_| admission.queue("d", 9).unwrap().unwrap()).collect::<Vec<_>>());
         drop(running);
         assert!(place.try_recv().is_ok());

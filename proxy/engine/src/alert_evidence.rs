@@ -1,4 +1,5 @@
-//! Finds the newest traces and log lines that are attached to alerts as evidence. A missing shard fails the query.
+//! Finds the newest traces and log lines that are attached to alerts as evidence. A missing shard fails the
+//! query.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -45,7 +46,7 @@ impl From<TraceSummary> for FoundTrace {
 /// Returns the newest `limit` traces that match a TraceQL query within `time_ms`.
 ///
 /// # Errors
-/// As [`rules::promql`](crate::rules::promql).
+/// Fails if the query is invalid, exceeds a limit or times out, or if a shard is missing.
 pub async fn newest_traces(
     engine: &Engine,
     tenants: &[Tenant],
@@ -69,7 +70,7 @@ pub async fn newest_traces(
 /// Returns the newest `limit` lines that match a LogQL query within `time_ms`.
 ///
 /// # Errors
-/// As [`rules::promql`](crate::rules::promql).
+/// Fails if the query is invalid, exceeds a limit or times out, or if a shard is missing.
 pub async fn newest_lines(
     engine: &Engine,
     tenants: &[Tenant],

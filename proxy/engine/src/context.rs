@@ -9,8 +9,8 @@ use crate::limits::TenantQueryLimits;
 use crate::scatter::{MissingShard, missing_text};
 use crate::tenants::Tenants;
 
-/// The tenants, limits and deadline of one query. [`Engine::context`](crate::Engine::context) resolves the limits once, so
-/// a change to a tenant's overrides does not affect running queries.
+/// The tenants, limits and deadline of one query. [`Engine::context`](crate::Engine::context) resolves the
+/// limits once, so a change to a tenant's overrides does not affect running queries.
 #[derive(Clone, Debug)]
 pub struct QueryContext {
     pub(crate) tenants: Tenants,
@@ -37,8 +37,8 @@ impl QueryContext {
         self
     }
 
-    /// Sets whether a result may be partial. By default, a missing shard fails the query. If partial results are allowed, the
-    /// caller must report the missing shards that come with the result.
+    /// Sets whether a result may be partial. By default, a missing shard fails the query. If partial results
+    /// are allowed, the caller must report the missing shards that come with the result.
     #[must_use]
     pub fn with_partial_results(mut self, allowed: bool) -> Self {
         self.allows_partial = allowed;

@@ -1,4 +1,5 @@
-//! Sends a delete, or a pin of traces, to the primaries of all shards and waits until each has acknowledged it.
+//! Sends a delete, or a pin of traces, to the primaries of all shards and waits until each has acknowledged
+//! it.
 //!
 //! `Cluster::call_primaries` retries until the deadline, which is safe because deletes are idempotent.
 
@@ -42,8 +43,8 @@ pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &Deletion) -> Re
     if failed.is_empty() { Ok(()) } else { Err(refused(&failed)) }
 }
 
-/// The delete request to the primaries. Unlike a write, it waits for an overloaded node, because it is small and clients do not
-/// retry it automatically.
+/// The delete request to the primaries. Unlike a write, it waits for an overloaded node, because it is small
+/// and clients do not retry it automatically.
 struct Delete<'a> {
     tenant: &'a Tenant,
     deletion: Bytes,

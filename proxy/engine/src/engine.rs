@@ -13,8 +13,8 @@ use crate::scatter::{Scatter, ScatterConfig};
 use crate::settings::Settings;
 use crate::tenants::Tenants;
 
-/// Queries and their results may use the process's memory limit divided by this value. Stored data uses half of the limit,
-/// and writes use the rest.
+/// Queries and their results may use the process's memory limit divided by this value. Stored data uses half
+/// of the limit, and writes use the rest.
 const MEMORY_DIVISOR: u64 = 4;
 
 /// The admission queue, memory budget and data node connections that all queries of a process share.
@@ -51,8 +51,8 @@ impl Engine {
         Self { scatter, settings, admission, memory, metrics }
     }
 
-    /// Returns the context for one query over `tenants`, and starts its timeout. `now_ms` determines which data is past
-    /// retention.
+    /// Returns the context for one query over `tenants`, and starts its timeout. `now_ms` determines which
+    /// data has expired.
     #[must_use]
     pub fn context(&self, tenants: Tenants, now_ms: i64) -> QueryContext {
         let limits = self.limits(&tenants);

@@ -12,7 +12,7 @@ pub(crate) const TOO_MANY_SAMPLES: &str =
 /// The advice that follows [`TOO_MANY_SAMPLES`].
 pub(crate) const TOO_MANY_SAMPLES_HINT: &str = "ask for fewer series, a shorter range or a longer step, or raise the proxy's max_samples (a tenant's own limit: max-query-samples)";
 
-/// A query or request that failed.
+/// The error of a failed query or request.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// The request is invalid, so a retry cannot succeed.
@@ -168,6 +168,7 @@ impl From<tricord_fragment::Error> for Error {
     }
 }
 
+/// Returns the error for a query that has read more than `limit` samples.
 pub(crate) fn too_many_samples(limit: u64) -> Error {
     Error::Execution(format!("{TOO_MANY_SAMPLES}: more than {limit}; {TOO_MANY_SAMPLES_HINT}"))
 }

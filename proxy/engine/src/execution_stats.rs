@@ -14,7 +14,7 @@ pub(crate) struct ExecutionRecorder {
 }
 
 impl ExecutionRecorder {
-    /// Records the calls for the subplan with index `part`.
+    /// Records the calls for the subplan with index `subplan`.
     pub(crate) fn add(&mut self, part: usize, mut calls: Vec<CallReport>) {
         if self.parts.len() <= part {
             self.parts.resize_with(part + 1, Vec::new);
@@ -42,7 +42,7 @@ impl ExecutionRecorder {
 pub struct ExecutionStats {
     /// The calls to data nodes, by subplan.
     pub parts: Vec<Vec<CallReport>>,
-    /// The sum over all calls.
+    /// The statistics summed over all calls.
     pub stats: FragmentStats,
     /// Time until the last data node responded.
     pub scattered_micros: u64,

@@ -21,7 +21,8 @@ pub(crate) struct TenantQueryLimits {
 }
 
 impl TenantQueryLimits {
-    /// Returns the limits of a query over `tenants`. With several tenants, the lowest value of each limit applies.
+    /// Returns the limits of a query over `tenants`. With several tenants, the lowest value of each limit
+    /// applies.
     pub(crate) fn new(settings: &Settings, map: &ShardMap, tenants: &Tenants) -> Self {
         let defaults = Self {
             limits: settings.limits,

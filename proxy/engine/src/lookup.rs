@@ -1,4 +1,4 @@
-//! Lookups in the index of metrics: series, labels, metadata, exemplars and cardinality.
+//! Lookups in the metrics index: series, labels, metadata, exemplars and cardinality.
 
 use tricord_fragment::{Cardinality, FragmentBody, LabelQuery, Partial};
 use tricord_model::{Exemplar, Labels, MetricMetadata};
@@ -18,14 +18,15 @@ pub struct LookupResult<T> {
     pub value: T,
     /// Shards that the value does not cover completely.
     pub missing: Vec<MissingShard>,
-    /// The lookup's permit and memory.
+    /// The lookup's permit and memory reservation.
     pub held: QueryResources,
 }
 
 /// Returns the sorted label sets of the matching series.
 ///
 /// # Errors
-/// Fails if the lookup exceeds a limit or times out, or if a shard is missing and partial results are not allowed.
+/// Fails if the lookup exceeds a limit or times out, or if a shard is missing and partial results are not
+/// allowed.
 pub async fn series(
     engine: &Engine,
     context: &QueryContext,
@@ -38,7 +39,7 @@ pub async fn series(
 /// Returns the sorted label names of the matching series.
 ///
 /// # Errors
-/// As [`series`].
+/// Same as [`list_series`].
 pub async fn label_names(
     engine: &Engine,
     context: &QueryContext,
@@ -51,7 +52,7 @@ pub async fn label_names(
 /// Returns the sorted values of the label `name` in the matching series.
 ///
 /// # Errors
-/// As [`series`].
+/// Same as [`list_series`].
 pub async fn label_values(
     engine: &Engine,
     context: &QueryContext,
@@ -63,10 +64,11 @@ pub async fn label_values(
     look_up(engine, context, body, |partials| lists::names(partials, limit)).await
 }
 
-/// Returns the metadata of `family`, or of all metric families if it is empty. A limit of 0 means no limit.
+/// Returns the metadata of the metric family `family`, or of all families if `family` is empty. A limit of 0
+/// means unlimited.
 ///
 /// # Errors
-/// As [`series`].
+/// Same as [`list_series`].
 pub async fn metadata(
     engine: &Engine,
     context: &QueryContext,
@@ -81,7 +83,7 @@ pub async fn metadata(
 /// Returns the exemplars of the matching series.
 ///
 /// # Errors
-/// As [`series`].
+/// Same as [`list_series`].
 pub async fn exemplars(
     engine: &Engine,
     context: &QueryContext,
@@ -93,13 +95,14 @@ pub async fn exemplars(
 /// Returns cardinality statistics with the `top` largest entries in each list.
 ///
 /// # Errors
-/// As [`series`].
+/// Same as [`list_series`].
 pub async fn cardinality(
     engine: &Engine,
     context: &QueryContext,
     top: u32,
 ) -> Result<LookupResult<Cardinality>, Error> {
-    // Each shard returns more entries than requested: an entry that is large in total may be small on every shard.
+    // Each shard returns more entries than requested: an entry that is large in total may be small on every
+    // shard.
     let body = FragmentBody::Cardinality { top: top.saturating_mul(10) };
     look_up(engine, context, body, |partials| lists::cardinality(partials, top as usize)).await
 }

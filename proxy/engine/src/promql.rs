@@ -1,4 +1,5 @@
-//! Executes PromQL queries: plans a query, scatters and merges its subplans, and evaluates the rest of the expression.
+//! Executes PromQL queries: plans a query, scatters and merges its subplans, and evaluates the rest of the
+//! expression.
 
 mod raw_samples;
 
@@ -44,7 +45,8 @@ pub struct QueryRequest {
     pub lookback_ms: Option<i64>,
     /// Whether to count samples per step, for [`EvalStats::steps`].
     pub count_steps: bool,
-    /// The number of series that the caller needs; 0 for all. If more series exist, the result has more than this.
+    /// The number of series that the caller needs, or 0 for all. If more series exist, the result contains
+    /// more than `limit`, so the caller can detect truncation.
     pub limit: u64,
 }
 
@@ -53,12 +55,13 @@ pub struct QueryRequest {
 pub struct PartReport {
     /// The calls to data nodes.
     pub calls: Vec<CallReport>,
-    /// Series or groups after merging.
+    /// The number of series or groups after merging.
     pub columns: usize,
 }
 
 impl PartReport {
-    /// Returns the samples per step, summed over all data nodes, or `None` if the fragment does not count them.
+    /// Returns the samples per step, summed over all data nodes, or `None` if the fragment does not count
+    /// them.
     fn steps(&self, part: &Subplan) -> Option<StepSamples> {
         let fragment = &part.fragment;
         let mut sum = fragment.count_steps.then(|| StepSamples::new(fragment.grid.steps()))?;
@@ -70,7 +73,7 @@ impl PartReport {
 /// The durations of a query's phases.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Timings {
-    /// Waiting for its permit.
+    /// Waiting for the query's permit.
     pub queued: Duration,
     /// Planning, and waiting for all data nodes.
     pub scattered: Duration,
@@ -83,13 +86,13 @@ pub struct Timings {
 /// The result of a PromQL query.
 #[derive(Debug)]
 pub struct QueryResult {
-    /// The value.
+    /// The value of the expression.
     pub value: QueryValue,
     /// Warnings and infos from the data nodes and the final evaluation.
     pub annotations: Annotations,
-    /// Shards without a live replica, ascending.
+    /// Shards that the value does not cover completely, sorted.
     pub missing: Vec<MissingShard>,
-    /// The plan.
+    /// The plan that was executed.
     pub plan: Plan,
     /// The cost of each subplan, in the order of the plan.
     pub parts: Vec<PartReport>,
@@ -97,19 +100,21 @@ pub struct QueryResult {
     pub raw: Vec<CallReport>,
     /// The total cost of all fragments.
     pub stats: FragmentStats,
-    /// The cost of the final evaluation. Its steps are those of the whole query.
+    /// The cost of the final evaluation. Its per-step sample counts cover the entire query.
     pub evaluation: EvalStats,
     /// The durations of the phases.
     pub timings: Timings,
-    /// The query's permit and memory. Keep them as long as the value.
+    /// The query's permit and memory reservation. The caller must keep them for as long as it keeps the
+    /// value.
     pub held: QueryResources,
 }
 
-/// Up to this many values are evaluated on the async threads, which is faster than handing them to the blocking pool.
+/// Up to this many values are evaluated on the async threads, which is faster than handing them to the
+/// blocking pool.
 const LIGHT_CELLS: usize = 4096;
 
-/// Maximum number of evaluation rounds. A round can need more raw samples than the previous one, because the selectors of
-/// `info` depend on the series that it has read.
+/// Maximum number of evaluation rounds. A round can need more raw samples than the previous one, because the
+/// selectors of `info` depend on the series that it has read.
 const MAX_ROUNDS: usize = 4;
 
 /// Cancels an evaluation in the blocking pool when the query's future is dropped.
@@ -174,7 +179,7 @@ pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryRes
 /// Returns the plan of a query as a tree, with the estimated cost of each read.
 ///
 /// # Errors
-/// As [`execute`].
+/// Same as [`execute`].
 pub async fn explain(engine: &Engine, request: &QueryRequest) -> Result<Step, Error> {
     let _permit = engine.admit(&request.context).await?;
     let cancelled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
@@ -265,8 +270,8 @@ async fn finish(
     Ok(())
 }
 
-/// Evaluates the part of the expression that was not pushed down. If its selectors need raw samples, fetches them and evaluates
-/// again.
+/// Evaluates the part of the expression that was not pushed down. If its selectors need raw samples, fetches
+/// them and evaluates again.
 async fn evaluate_rest(
     engine: &Engine,
     request: &QueryRequest,
@@ -305,7 +310,7 @@ async fn evaluate_rest(
     Err(Error::Internal("the query's selectors kept changing while it was evaluated".to_owned()))
 }
 
-/// Fetches the raw samples of `wanted` into `fetched`.
+/// Fetches the raw samples of `pending` into `fetched`.
 async fn fetch_raw(
     engine: &Engine,
     request: &QueryRequest,
@@ -376,7 +381,8 @@ fn is_heavy(rest: &Expr, series: usize, grid: Grid) -> bool {
     has_subquery || (series + 1) * nodes * grid.steps() > LIGHT_CELLS
 }
 
-/// Sorts a vector by labels unless the whole query defines an order. The evaluator treats every subplan as ordered.
+/// Sorts a vector by labels unless the whole query defines an order. The evaluator treats every subplan as
+/// ordered.
 fn in_order(value: QueryValue, is_ordered: bool) -> QueryValue {
     match value {
         QueryValue::Vector(mut columns) if !is_ordered => {

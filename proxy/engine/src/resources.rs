@@ -10,12 +10,13 @@ use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 use crate::admission::Permit;
 use crate::error::Error;
 
-/// Partials up to this size are merged on the async threads, which is faster than handing them to the blocking pool.
+/// Partials up to this size are merged on the async threads, which is faster than handing them to the
+/// blocking pool.
 pub(crate) const LIGHT_PARTIAL_BYTES: u64 = 32 << 10;
 /// Responses up to this size need no reservation, so that small lookups still succeed under memory pressure.
 const UNCOUNTED_BYTES: u64 = 64 << 10;
-/// How long a response waits for other queries to release memory. The query keeps its permit during the wait, which delays
-/// queued queries.
+/// How long a response waits for other queries to release memory. The query keeps its permit during the wait,
+/// which delays queued queries.
 const MEMORY_WAIT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Estimated size of a series without its values: the labels and the vector headers.
@@ -67,7 +68,8 @@ impl QueryResources {
     /// Sets the size of the memory reservation to `bytes`.
     ///
     /// # Errors
-    /// [`Error::Overloaded`] if the budget is exhausted, or [`Error::Execution`] if `bytes` exceeds the whole budget.
+    /// [`Error::Overloaded`] if the budget is exhausted, or [`Error::Execution`] if `bytes` exceeds the whole
+    /// budget.
     pub fn resize(&mut self, bytes: u64, budget: &MemoryBudget) -> Result<(), Error> {
         let fits = match bytes {
             ..=UNCOUNTED_BYTES => {
@@ -92,10 +94,10 @@ impl<'a> GrowingReservation<'a> {
         Self { budget, memory: None, bytes: 0 }
     }
 
-    /// Reserves `bytes` more. Waits up to [`MEMORY_WAIT`] if other queries hold the memory.
+    /// Reserves `bytes` more. Waits up to [`MEMORY_WAIT_TIMEOUT`] if other queries hold the memory.
     ///
     /// # Errors
-    /// `Overloaded` if the wait times out, or `Limit` if the total exceeds the whole budget.
+    /// `Overloaded` if the wait times out, or `Limit` if the total exceeds the entire budget.
     pub(crate) async fn add(&mut self, bytes: u64) -> Result<(), WireError> {
         self.bytes = self.bytes.saturating_add(bytes);
         if self.fits() {
@@ -117,7 +119,8 @@ impl<'a> GrowingReservation<'a> {
         bytes <= UNCOUNTED_BYTES || self.memory.get_or_insert_with(|| self.budget.empty()).try_resize(bytes)
     }
 
-    /// Shrinks the reservation to `bytes` after a partial has been decoded and its encoded form dropped. Never grows it.
+    /// Shrinks the reservation to `bytes` after a partial has been decoded and its encoded form dropped.
+    /// Never grows it.
     pub(crate) fn settle(&mut self, bytes: u64) {
         self.bytes = self.bytes.min(bytes);
         if let Some(memory) = &mut self.memory {

@@ -1,5 +1,5 @@
-//! Metric queries for rule evaluation. All three languages are evaluated on a PromQL grid and return a PromQL value. A missing
-//! shard fails the query.
+//! Metric queries for rule evaluation. All three languages are evaluated on a PromQL grid and return a PromQL
+//! value. A missing shard fails the query.
 
 use tricord_logql::ast::Expr as LogqlExpr;
 use tricord_logql::metric as log_metric;
@@ -59,7 +59,7 @@ pub async fn promql(
 /// Evaluates a LogQL metric query.
 ///
 /// # Errors
-/// As [`promql`].
+/// Same as [`evaluate_promql`].
 pub async fn logql(engine: &Engine, tenants: &[Tenant], text: &str, grid: Grid) -> Result<QueryValue, Error> {
     let nanos = |ms: i64| ms.saturating_mul(NANOS_PER_MS);
     let steps =
@@ -87,11 +87,11 @@ pub async fn logql(engine: &Engine, tenants: &[Tenant], text: &str, grid: Grid) 
     Ok(QueryValue::Vector(series.into_iter().map(column).collect()))
 }
 
-/// Evaluates a TraceQL metric query. Each point covers the spans of the step that ends at its timestamp, even if the grid has
-/// only one point.
+/// Evaluates a TraceQL metric query. Each point covers the spans of the step that ends at its timestamp, even
+/// if the grid has only one point.
 ///
 /// # Errors
-/// As [`promql`].
+/// Same as [`evaluate_promql`].
 pub async fn traceql(
     engine: &Engine,
     tenants: &[Tenant],

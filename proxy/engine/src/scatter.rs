@@ -1,5 +1,5 @@
-//! Runs a fragment on one in-sync replica per shard and collects the partials. Handles replica selection, retries, hedging
-//! and deadlines. Dropping the future cancels the calls in flight.
+//! Runs a fragment on one in-sync replica per shard and collects the partials. Handles replica selection,
+//! retries, hedging and deadlines. Dropping the future cancels the calls in flight.
 
 mod assign;
 mod call;
@@ -40,7 +40,8 @@ pub use missing::{MissingReason, MissingShard, missing_text, shard_ranges};
 pub enum Shards {
     /// All shards.
     All,
-    /// Every n-th shard, starting with the first. Spans are sharded by trace id, so this is a uniform sample of traces.
+    /// Every n-th shard, starting with the first. Spans are sharded by trace id, so this is a uniform sample
+    /// of traces.
     EveryNth(NonZeroUsize),
     /// The shard that stores the tenant's spans of a trace.
     OfTrace(TraceId),
@@ -108,10 +109,10 @@ impl ScatterResult {
 pub struct ScatterConfig {
     /// Maximum number of requests to data nodes in flight, over all queries.
     pub max_in_flight: usize,
-    /// How long to look for a live replica before a shard counts as missing.
+    /// How long to retry replicas before a shard counts as missing.
     pub retry_for: Duration,
-    /// Maximum delay before a call is also sent to another replica. The delay is shorter if the recent p95 latency is lower.
-    /// `None` disables hedging.
+    /// Maximum delay before a call is also sent to another replica. The delay is shorter if the recent p95
+    /// latency is lower. `None` disables hedging.
     pub hedge_after: Option<Duration>,
 }
 
@@ -144,7 +145,7 @@ pub struct Scatter {
 }
 
 impl Scatter {
-    /// Creates a sender for the data nodes of `cluster`.
+    /// Creates an executor for the data nodes of `cluster`.
     #[must_use]
     pub fn new(cluster: Cluster, config: ScatterConfig, metrics: Metrics, memory: MemoryBudget) -> Self {
         let permits = Arc::new(Semaphore::new(config.max_in_flight));
@@ -171,14 +172,15 @@ impl Scatter {
     /// Runs a fragment and collects its partials.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if the cluster has no shards yet, [`Error::Timeout`] at the deadline, and any data node error
-    /// that a retry on another replica would not fix. A shard without a live replica is not an error; it is listed in
-    /// [`ScatterResult::missing`].
+    /// [`Error::Unavailable`] if the cluster has no shards yet, [`Error::Timeout`] at the deadline, and any
+    /// data node error that a retry on another replica would not fix. A shard without a live replica is not
+    /// an error; it is listed in [`ScatterResult::missing`].
     pub async fn run(&self, job: &Job) -> Result<ScatterResult, Error> {
         if let Some(done) = self.at_once(job) {
             return Ok(done);
         }
-        // The future is large. Unboxed, it would be copied by every async function that awaits this one, for every query.
+        // The future is large. Unboxed, it would be copied by every async function that awaits this one, for
+        // every query.
         let run = Box::pin(self.run_to_end(job));
         let left = job.deadline.saturating_duration_since(Instant::now());
         match tokio::time::timeout(left, run).await {
@@ -246,7 +248,7 @@ impl Scatter {
         }
     }
 
-    /// Returns the shards of `job`. If the shard map is empty, waits up to `retry_for` for a newer map.
+    /// Returns the shards of `job`. If the shard map is empty, waits up to `retry_timeout` for a newer map.
     async fn shards(&self, job: &Job) -> Result<Vec<ShardId>, Error> {
         let mut map = self.cluster.map();
         if map.shards.is_empty()
@@ -264,6 +266,7 @@ impl Scatter {
         Ok(shards_of(job, &map))
     }
 
+    /// Schedules a retry for the shards of a failed call, or returns the error if a retry cannot help.
     fn refused(&self, refused: call::NodeFailure, progress: &mut Progress) -> Result<(), Error> {
         if refused.is_own {
             return Err(refused.error.into());
@@ -319,13 +322,13 @@ fn shards_of(job: &Job, map: &ShardMap) -> Vec<ShardId> {
     }
 }
 
-/// Groups a node's shards into one request, or into one request per shard if `alone` is set.
+/// Groups a node's shards into one request, or into one request per shard if `isolate_shards` is set.
 fn batches(shards: Vec<(ShardId, Epoch)>, alone: bool) -> Vec<Vec<(ShardId, Epoch)>> {
     if alone { shards.into_iter().map(|shard| vec![shard]).collect() } else { vec![shards] }
 }
 
-/// Returns the shards without a response. If the last error came from a live node that was overloaded or failed internally,
-/// returns that error instead.
+/// Returns the shards without a response. If the last error came from a live node that was overloaded or
+/// failed internally, returns that error instead.
 fn missing(progress: Progress) -> Result<Vec<MissingShard>, Error> {
     match progress.last_error {
         _ if progress.waiting.is_empty() => Ok(vec![]),

@@ -14,14 +14,15 @@ use crate::scatter::{ReplicaSelection, Shards};
 use crate::tenant_fanout::fetch;
 use crate::tenants::Tenants;
 
-/// A sequence of reads that share one sample limit. Each read has its own timeout, and a missing shard fails it.
+/// A sequence of reads that share one sample limit. Each read has its own timeout, and a missing shard fails
+/// it.
 #[derive(Debug)]
 pub struct SeriesReader {
     tenants: Tenants,
     limits: TenantQueryLimits,
     samples_left: u64,
-    /// The permit, and the memory that the caller reserves for its response. If the caller releases the permit, the next read
-    /// waits for a new one.
+    /// The permit, and the memory that the caller reserves for its response. If the caller releases the
+    /// permit, the next read waits for a new one.
     pub held: QueryResources,
 }
 
@@ -36,8 +37,8 @@ impl SeriesReader {
         Ok(Self { tenants, limits, samples_left: limits.limits.max_samples, held })
     }
 
-    /// Returns the matching series, sorted by labels, and the reservation of their memory. With `labels_only`, the series have
-    /// no samples.
+    /// Returns the matching series, sorted by labels, and the reservation of their memory. With
+    /// `labels_only`, the series have no samples.
     ///
     /// # Errors
     /// Fails if the read exceeds a limit or times out, or if a shard is missing.

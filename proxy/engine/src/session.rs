@@ -34,7 +34,7 @@ impl<'a> QuerySession<'a> {
         fetch(self.engine, &self.context, shards, selection, body).await
     }
 
-    /// Keeps `held` until the session's resources are dropped.
+    /// Keeps `resources` until the session's own resources are dropped.
     pub(crate) fn hold(&self, held: QueryResources) {
         self.held.lock().join(held);
     }

@@ -40,7 +40,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the time before which a tenant's data is past retention.
+    /// Returns the retention horizon: the time before which a tenant's data has expired.
     #[must_use]
     pub fn horizon_ms(&self, tenant: &Tenant, now_ms: i64) -> i64 {
         self.retention.of(tenant).horizon_ms(now_ms)

@@ -1,5 +1,5 @@
-//! Runs a fragment for all tenants of a query. Every read goes through [`fetch`], so callers need not know how many tenants
-//! there are.
+//! Runs a fragment for all tenants of a query. Every read goes through [`fetch`], so callers need not know
+//! how many tenants there are.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +16,12 @@ use crate::plan::tenants::{TenantFragment, ask};
 use crate::resources::LIGHT_PARTIAL_BYTES;
 use crate::scatter::{CallReport, Job, ReplicaSelection, ScatterResult, Shards};
 
-/// Runs a fragment for the tenants of `context`. With several tenants, the partials get a tenant label and then merge like
-/// those of one tenant.
+/// Runs a fragment for the tenants of `context`. With several tenants, the partials get a tenant label and
+/// then merge like those of one tenant.
 ///
 /// # Errors
-/// As [`Scatter::run`](crate::scatter::Scatter::run), and [`Error::Execution`] if all tenants together exceed a limit.
+/// Same as [`ScatterExecutor::run`](crate::scatter::ScatterExecutor::run), and [`Error::Execution`] if all
+/// tenants together exceed a limit.
 pub(crate) async fn fetch(
     engine: &Engine,
     context: &QueryContext,
@@ -113,7 +114,8 @@ impl Fanout<'_> {
     }
 }
 
-/// Applies the per-node series and byte limits to the sum over all tenants. The errors match those of a single-tenant query.
+/// Applies the per-node series and byte limits to the sum over all tenants. The errors match those of a
+/// single-tenant query.
 fn check(calls: &[CallReport], limits: QueryLimits) -> Result<(), Error> {
     let mut sums: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
     for call in calls {

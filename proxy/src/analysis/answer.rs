@@ -1,4 +1,4 @@
-//! The analysis of a trace, as it is answered.
+//! The response body of the trace analysis endpoint.
 
 use serde::Serialize;
 use tricord_proxy_engine::Error;
@@ -11,7 +11,8 @@ use super::own_time::OwnTime;
 use super::path::CriticalPath;
 use super::shown::{Limit, Overview, SpanLine};
 
-/// Where the time of a trace went, and what went wrong. No list is longer than a limit; what is cut are the least of each.
+/// Report on where a trace spent its time and what failed. A list that exceeds the limit loses its least
+/// important entries.
 #[derive(Debug, Serialize)]
 pub struct Analysis {
     #[serde(flatten)]
@@ -25,15 +26,15 @@ pub struct Analysis {
     asynchronous: Vec<Asynchronous>,
     links: Vec<LinkLine>,
     clock_shifts: Vec<ClockShift>,
-    /// Roots of trees beside the one that is read.
+    /// Roots of the span trees other than the main span's tree.
     other_roots: Vec<SpanLine>,
 }
 
 impl Analysis {
-    /// Makes it.
+    /// Builds the report.
     ///
     /// # Errors
-    /// [`Error::Internal`] where stored bytes are no OTLP.
+    /// [`Error::Internal`] if a stored span is not valid OTLP.
     pub fn new(reading: &Reading<'_>, limit: &Limit) -> Result<Self, Error> {
         let others = reading.tree.tops.iter().skip(1).copied().collect();
         Ok(Self {

@@ -1,4 +1,4 @@
-//! Calls between services, and how much of each went by on the way.
+//! Finds the calls between services in a trace, and the time that each call spent in transit.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -11,19 +11,19 @@ use super::Reading;
 use super::shown::{Limit, Overview, Shown};
 use super::spans::Text;
 
-/// What a call goes through.
+/// The kind of a call between services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Way {
     /// From a client to a server.
     Request,
     /// Through a queue.
     Message,
-    /// To somebody who sends no spans, such as a database.
+    /// To a system that sends no spans, such as a database.
     Outside,
 }
 
 impl Way {
-    /// What answers call it.
+    /// Returns the value of `kind` in responses.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Request => "request",
@@ -33,26 +33,27 @@ impl Way {
     }
 }
 
-/// A call.
+/// One call from a service to another service or to an external system.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Call {
-    /// Nobody where the call comes from outside, or from a lost span.
+    /// The calling service. Empty at the entry point of the trace, or if the caller's span is lost and its
+    /// service is unknown.
     pub(super) from: Text,
     pub(super) to: Text,
     pub(super) operation: Text,
     pub(super) way: Way,
-    /// The span of the called side, or of the caller where that is the only one.
+    /// The callee's span, or the caller's span if the callee has none.
     pub(super) span: u32,
     pub(super) is_failed: bool,
     pub(super) gap: Option<Gap>,
 }
 
-/// The part of a call during which neither side worked: it was on its way, or in a queue.
+/// The part of a call that was spent in transit or in a queue, when neither side was working.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Gap {
-    /// Until the called side began.
+    /// Time before the callee started.
     pub(super) before_ns: i64,
-    /// Since it ended.
+    /// Time after the callee ended.
     pub(super) after_ns: i64,
 }
 
@@ -62,10 +63,10 @@ impl Gap {
     }
 }
 
-/// All calls, the outer ones first.
+/// Returns all calls of the trace in breadth-first order.
 pub(super) fn calls(reading: &Reading<'_>) -> Vec<Call> {
     let mut calls = Vec::new();
-    // A client that several servers answer waits once.
+    // A client span with several server spans has only one gap.
     let mut has_gap = vec![false; reading.spans.len()];
     for at in reading.tree.order.iter().copied() {
         let span = &reading.spans[at as usize];
@@ -113,10 +114,10 @@ fn in_queue(reading: &Reading<'_>, producer: u32, consumer: u32) -> Option<Gap> 
     (sender.kind == Kind::Producer).then_some(Gap { before_ns, after_ns: 0 })
 }
 
-/// Calls that are told as one.
+/// Totals of calls that are reported as one entry.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Merged {
-    /// The one that took the longest.
+    /// The call with the longest measured time.
     pub(super) longest: Call,
     pub(super) longest_ns: i64,
     pub(super) total_ns: i64,
@@ -124,8 +125,8 @@ pub(super) struct Merged {
     pub(super) errors: u64,
 }
 
-/// Makes one of the calls that have the same key, the one with the most time first. `measure` tells what is summed up; calls
-/// without it are left out.
+/// Groups calls by `key` and sorts the groups by total time, highest first. `measure` returns the time to add
+/// for a call, or `None` to skip the call.
 pub(super) fn merged<K: Eq + Hash>(
     calls: &[Call],
     key: impl Fn(&Call) -> K,
@@ -151,7 +152,8 @@ pub(super) fn merged<K: Eq + Hash>(
     merged
 }
 
-/// Who called whom, with the calls of one service to the same operation of another as one.
+/// Report on the calls between services. All calls from one service to the same operation of another form one
+/// entry.
 #[derive(Debug, Serialize)]
 pub struct ServiceCalls {
     #[serde(flatten)]
@@ -161,7 +163,7 @@ pub struct ServiceCalls {
 
 #[derive(Debug, Serialize)]
 struct CallLine {
-    /// Nobody where the trace begins, or where it is not known.
+    /// `None` at the entry point of the trace, or if the caller is unknown.
     from: Option<Shown>,
     to: Option<Shown>,
     name: Shown,
@@ -174,7 +176,7 @@ struct CallLine {
 }
 
 impl ServiceCalls {
-    /// Makes it; the calls with the most time come first.
+    /// Builds the report, with the entries sorted by total time, highest first.
     #[must_use]
     pub fn new(reading: &Reading<'_>, limit: &Limit) -> Self {
         let key = |call: &Call| (call.from, call.to, call.operation, call.way);

@@ -1,5 +1,5 @@
-//! Clocks of services differ. A span that another process has called and that cannot have been when it says is moved, and
-//! what hangs below it with it.
+//! Clock skew correction. If the times of a called span are impossible given the times of its caller, the
+//! span is shifted together with its descendants.
 
 use std::collections::HashMap;
 
@@ -10,10 +10,10 @@ use super::tree::Tree;
 use super::waits::is_slight;
 use tricord_traceql::value::Kind;
 
-/// How far the clocks of services are off, as calls of them tell that hang below the main span.
+/// The nanoseconds to add to the timestamps of each service.
 pub(super) type Clocks = HashMap<Text, i64, RandomState>;
 
-/// Finds the clocks of all services that something tells of.
+/// Estimates each service's clock offset as the median shift of its spans in the main span's tree.
 pub(super) fn clocks(spans: &[Span], tree: &Tree) -> Clocks {
     let mut aligned = spans.to_vec();
     align(&mut aligned, tree, &Clocks::default());
@@ -35,7 +35,8 @@ pub(super) fn clocks(spans: &[Span], tree: &Tree) -> Clocks {
     shifts.into_iter().map(middle).collect()
 }
 
-/// Moves spans whose clocks differ from their callers'. `clocks` tells of those whose callers are lost.
+/// Shifts spans whose clock differs from their caller's. `offsets` supplies the shift for lost spans and
+/// their children.
 pub(super) fn align(spans: &mut [Span], tree: &Tree, clocks: &Clocks) {
     for at in &tree.order {
         let parent = tree.parent(*at).map(|parent| spans[parent as usize]);
@@ -52,7 +53,8 @@ pub(super) fn align(spans: &mut [Span], tree: &Tree, clocks: &Clocks) {
             Some(parent) if span.clock == parent.clock => parent.shifted_ns,
             Some(parent) if span.is_lost => {
                 let shift_ns = by_clock(span).unwrap_or(0);
-                // Below anything but a call it is by guess, which tells nothing of its clock.
+                // Unless the parent is a client span, the placement is only a guess and reveals nothing about
+                // the clock.
                 let is_answer = parent.kind == Kind::Client;
                 shift_ns + if is_answer { shift(&parent, &span.moved(shift_ns)) } else { 0 }
             }
@@ -62,19 +64,20 @@ pub(super) fn align(spans: &mut [Span], tree: &Tree, clocks: &Clocks) {
     }
 }
 
-/// What is to be added to the times of a span that `caller` has called.
+/// Returns the nanoseconds to add to the times of `span`, which was called by `caller`.
 fn shift(caller: &Span, span: &Span) -> i64 {
     let (room_ns, late_ns) = (caller.duration_ns() - span.duration_ns(), span.end_ns - caller.end_ns);
-    // Whoever has got an answer has waited for it; who has not may have given up.
+    // A client that received a response must have waited for the server. A failed client may have timed out
+    // earlier.
     let answers = span.kind == Kind::Server || span.is_lost;
     let has_answer = caller.kind == Kind::Client && answers && !caller.is_failed();
     let is_early = span.start_ns < caller.start_ns;
     let is_late = has_answer && room_ns >= 0 && !is_slight(late_ns, span.duration_ns());
     match span.kind {
         _ if !is_early && !is_late => 0,
-        // It lay in a queue for nobody knows how long.
+        // The time spent in the queue is unknown.
         Kind::Consumer => caller.start_ns - span.start_ns,
-        // The way there takes as long as the way back, as far as anybody knows.
+        // Assume that the request and the response spent the same time in transit.
         _ => caller.start_ns + room_ns.max(0) / 2 - span.start_ns,
     }
 }

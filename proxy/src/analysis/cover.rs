@@ -1,18 +1,18 @@
-//! For some stretches of time the shortest other one that covers each, all found in one pass.
+//! Finds the shortest enclosing interval for each of many time intervals, in a single sweep.
 
-/// A stretch of time, and what it belongs to.
+/// A time interval that belongs to a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stretch {
     pub(super) start_ns: i64,
     pub(super) end_ns: i64,
-    /// Stretches of one group do not cover each other.
+    /// An interval never counts as enclosing another interval of the same group.
     pub(super) group: u32,
 }
 
-/// A stretch by its length, its place and its group.
+/// An interval's length, index and group.
 type Candidate = (i64, u32, u32);
 
-/// The shortest stretch, and the shortest one of any other group.
+/// The shortest interval, and the shortest interval in any other group.
 type Best = [Option<Candidate>; 2];
 
 fn offer(best: &mut Best, candidate: Candidate) {
@@ -29,7 +29,8 @@ fn offer(best: &mut Best, candidate: Candidate) {
     }
 }
 
-/// The best stretches that end late enough: a Fenwick tree over the order of their ends, the latest first.
+/// Finds the shortest intervals that end at or after a given time. This is a Fenwick tree over the end times
+/// in descending order.
 struct Ends {
     ends: Vec<i64>,
     tree: Vec<Best>,
@@ -43,7 +44,7 @@ impl Ends {
         Self { tree: vec![[None; 2]; ends.len() + 1], ends }
     }
 
-    /// How many ends are no earlier.
+    /// Returns the number of distinct end times at or after `end_ns`.
     fn rank(&self, end_ns: i64) -> usize {
         self.ends.partition_point(|end| *end >= end_ns)
     }
@@ -56,7 +57,7 @@ impl Ends {
         }
     }
 
-    /// The best of those that end no earlier.
+    /// Returns the best candidates among the added intervals that end at or after `end_ns`.
     fn best(&self, end_ns: i64) -> Best {
         let (mut at, mut best) = (self.rank(end_ns), [None; 2]);
         while at > 0 {
@@ -67,7 +68,8 @@ impl Ends {
     }
 }
 
-/// For each of `gaps` the place of the shortest of `stretches` that covers it and is of another group.
+/// For each of `targets`, returns the index of the shortest of `intervals` that encloses it and belongs to
+/// another group.
 pub(super) fn shortest(stretches: &[Stretch], gaps: &[Stretch]) -> Vec<Option<u32>> {
     let by_start = |of: &[Stretch]| {
         let mut order: Vec<usize> = (0..of.len()).collect();

@@ -1,5 +1,5 @@
-//! What has failed: the chain of errors from the main span down to the one that failed first, and all failures that no other
-//! one below them explains.
+//! Error analysis: the chain of errors from the main span down to the span that failed first, and all
+//! failures that no descendant's failure explains.
 
 use std::collections::HashMap;
 
@@ -13,26 +13,25 @@ use super::shown::{Limit, SpanLine};
 use super::spans::Text;
 use super::waits::Bond;
 
-/// What has failed in a trace.
+/// The failed spans of a trace, by index.
 #[derive(Debug, Default)]
 pub(super) struct Found {
-    /// From the main span, or the first failed one below it, to the one that failed first. Lost spans between failed ones are
-    /// part of it.
+    /// The path from the main span, or its topmost failed descendant, to the span that failed first. Includes
+    /// lost spans between failed spans.
     pub(super) chain: Vec<u32>,
-    /// Failed spans without a failed one below them: those of one operation together, the first one with how many there
-    /// are, in the order in which they failed.
+    /// Failures that no descendant explains, grouped by operation and ordered by failure time. Each entry is
+    /// the first span of the operation and the number of its failed spans.
     pub(super) origins: Vec<(u32, u32)>,
 }
 
-/// The failure at or below a span that came closest to it; of several the first one.
+/// The closest failure at or below a span. The derived order breaks ties in favor of the earliest failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Nearest {
-    /// How far below the span it stopped.
+    /// Number of tree levels between the span and the failure.
     levels: u32,
     at_ns: i64,
 }
 
-/// Finds them.
 pub(super) fn find(reading: &Reading<'_>) -> Found {
     let (mut nearest, mut origins) = (vec![None; reading.spans.len()], Vec::new());
     for at in reading.tree.order.iter().rev().copied() {
@@ -49,8 +48,8 @@ pub(super) fn find(reading: &Reading<'_>) -> Found {
     Found { chain: chain(reading, &nearest), origins: merged(reading, origins) }
 }
 
-/// The child that may have made a span fail: one that has failed itself, else one that does not tell of what failed below it.
-/// Nobody fails because of what nobody waited for.
+/// Returns the child that most likely caused `span` to fail: a failed child, or else the child with the
+/// closest failed descendant. Only children that `span` waited for until their end are candidates.
 fn cause(reading: &Reading<'_>, nearest: &[Option<Nearest>], span: u32) -> Option<(Nearest, u32)> {
     let children = reading.tree.children(span).iter().copied();
     let waited_for = children.filter(|child| reading.bonds[*child as usize] == Bond::Waited);
@@ -72,7 +71,7 @@ fn chain(reading: &Reading<'_>, nearest: &[Option<Nearest>]) -> Vec<u32> {
     chain
 }
 
-/// Those of one operation together.
+/// Groups failed spans by service and name. Returns the earliest span and the size of each group.
 fn merged(reading: &Reading<'_>, mut origins: Vec<u32>) -> Vec<(u32, u32)> {
     origins.sort_by_key(|at| (reading.spans[*at as usize].end_ns, *at));
     let mut places: HashMap<(Text, Text), usize, RandomState> = HashMap::default();
@@ -88,7 +87,7 @@ fn merged(reading: &Reading<'_>, mut origins: Vec<u32>) -> Vec<(u32, u32)> {
     merged
 }
 
-/// What has failed, as it is answered.
+/// The `error_chain` and `failures` fields of the response.
 #[derive(Debug, Serialize)]
 pub(super) struct Failures {
     error_chain: Vec<Failure>,
@@ -103,7 +102,7 @@ struct Failure {
     message: Message,
 }
 
-/// An operation whose spans have failed, and the first of them.
+/// An operation with failed spans: their count and the first to fail.
 #[derive(Debug, Serialize)]
 struct FailedOperation {
     count: u32,
@@ -111,17 +110,17 @@ struct FailedOperation {
 }
 
 impl Failures {
-    /// Makes it.
+    /// Builds the report.
     ///
     /// # Errors
-    /// [`Error::Internal`] where stored bytes are no OTLP.
+    /// [`Error::Internal`] if a stored span is not valid OTLP.
     pub(super) fn new(reading: &Reading<'_>, limit: &Limit) -> Result<Self, Error> {
         let Found { mut chain, origins } = find(reading);
         let failure = |at: u32| {
             let message = reading.records.get(at as usize).map(Message::of).transpose()?.unwrap_or_default();
             Ok(Failure { span: reading.line(at), message })
         };
-        // The end of the chain is what it is for.
+        // Truncate from the top, because the root cause is at the end of the chain.
         chain.reverse();
         let chain = limit.of(chain).into_iter().rev();
         let operation = |(at, count)| Ok(FailedOperation { count, first: failure(at)? });

@@ -1,4 +1,5 @@
-//! How long calls between services were on their way, or in a queue: the time of a client that its server does not cover.
+//! Call gaps: the time that calls between services spent in transit or in a queue, such as the part of a
+//! client span that its server span does not cover.
 
 use serde::Serialize;
 
@@ -20,15 +21,15 @@ pub(super) struct GapLine {
 
 #[derive(Debug, Serialize)]
 struct LongestGap {
-    /// The span of the called side.
+    /// The callee's span.
     span_id: String,
-    /// From the caller's start, or for messages its end, until the called side began.
+    /// Time from the caller's start (for a message, the producer's end) to the callee's start.
     before_ns: i64,
-    /// From the called side's end until the caller went on.
+    /// Time from the callee's end until the caller resumed.
     after_ns: i64,
 }
 
-/// All of them, the longest ones first.
+/// Returns the gaps per pair of services and call kind, sorted by total time, highest first.
 pub(super) fn gaps(reading: &Reading<'_>, limit: &Limit) -> Vec<GapLine> {
     let rows =
         merged(&calls(reading), |call| (call.from, call.to, call.way), |call| call.gap.map(Gap::total_ns));

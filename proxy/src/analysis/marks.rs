@@ -1,5 +1,4 @@
-//! What is special about some spans of a trace: lost ones, those that nobody waited for, links to other traces, and clocks
-//! that differ.
+//! Reports lost spans, asynchronous spans, links to other traces and clock skew.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -12,19 +11,19 @@ use super::shown::{Limit, Shown, SpanLine};
 use super::spans::Text;
 use super::waits::Bond;
 
-/// A span that has not come, with the time that it must have covered.
+/// A span that never arrived, with the time range that its children cover.
 #[derive(Debug, Serialize)]
 pub(super) struct LostSpan {
     #[serde(flatten)]
     span: SpanLine,
     children: usize,
-    /// The span that it is taken to hang below, as that covers its time.
+    /// The parent that the analysis guessed from the span's time range.
     #[serde(skip_serializing_if = "Option::is_none")]
     assumed_parent_id: Option<String>,
 }
 
 impl LostSpan {
-    /// All, the longest ones first.
+    /// Returns the lost spans, longest first.
     pub(super) fn all(reading: &Reading<'_>, limit: &Limit) -> Vec<Self> {
         let lost = longest_first(reading, |at| reading.spans[at as usize].is_lost);
         let line = |at: u32| Self {
@@ -41,7 +40,7 @@ impl LostSpan {
     }
 }
 
-/// A span that its parent did not wait for, or not to its end.
+/// A span that its parent did not wait for, or stopped waiting for before it ended.
 #[derive(Debug, Serialize)]
 pub(super) struct Asynchronous {
     #[serde(flatten)]
@@ -51,7 +50,7 @@ pub(super) struct Asynchronous {
 }
 
 impl Asynchronous {
-    /// All, the longest ones first.
+    /// Returns the asynchronous spans, longest first.
     pub(super) fn all(reading: &Reading<'_>, limit: &Limit) -> Vec<Self> {
         let why = |at: u32| match reading.bonds[at as usize] {
             Bond::Message => Some("message"),
@@ -84,7 +83,7 @@ pub(super) struct LinkLine {
 }
 
 impl LinkLine {
-    /// All, in the order of their spans.
+    /// Returns the links in span order.
     pub(super) fn all(reading: &Reading<'_>, limit: &Limit) -> Vec<Self> {
         let links = limit.of(reading.links.iter().collect());
         let line = |link: &super::spans::Link| Self {
@@ -96,19 +95,19 @@ impl LinkLine {
     }
 }
 
-/// Services whose clocks differ, as the spans of calls between them tell.
+/// Clock skew between two services, detected from the calls between them.
 #[derive(Debug, Serialize)]
 pub(super) struct ClockShift {
     from: Shown,
     to: Shown,
-    /// How many spans of the called side were moved.
+    /// Number of callee spans that were shifted.
     spans: u64,
-    /// By how much at most.
+    /// The shift with the largest magnitude.
     shifted_ns: i64,
 }
 
 impl ClockShift {
-    /// All, the greatest ones first.
+    /// Returns the pairs of services with clock skew, largest shift first.
     pub(super) fn all(reading: &Reading<'_>, limit: &Limit) -> Vec<Self> {
         let mut shifts: HashMap<(Text, Text), (u64, i64), RandomState> = HashMap::default();
         for (at, span) in (0..).zip(&reading.spans).filter(|(_, span)| span.shifted_ns != 0) {

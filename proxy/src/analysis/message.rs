@@ -1,4 +1,4 @@
-//! What a failed span says of its failure.
+//! Extracts the error message and exception from a failed span.
 
 use opentelemetry_proto::tonic::trace::v1::Span;
 use serde::Serialize;
@@ -8,21 +8,21 @@ use tricord_proxy_engine::Error;
 use super::spans::{shortened, text};
 use crate::stored_spans::decode;
 
-/// Why a span has failed, in its own words; what it does not say is empty.
+/// The error details that a span recorded. Absent details are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Message {
-    /// The message of its status.
+    /// The span's status message.
     #[serde(skip_serializing_if = "String::is_empty")]
     message: String,
-    /// `error.type`, as `timeout` or `500`.
+    /// The `error.type` attribute, such as `timeout` or `500`.
     #[serde(skip_serializing_if = "String::is_empty")]
     error_type: String,
-    /// The exception that it has recorded; of several the last one.
+    /// The last exception event of the span.
     #[serde(skip_serializing_if = "Option::is_none")]
     exception: Option<Exception>,
 }
 
-/// An exception, without its stack trace: the span has that.
+/// An exception event. The stack trace is omitted; users can find it in the span.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Exception {
     /// `exception.type`
@@ -33,10 +33,10 @@ pub(super) struct Exception {
 }
 
 impl Message {
-    /// Reads it.
+    /// Decodes the error details of a stored span.
     ///
     /// # Errors
-    /// [`Error::Internal`] where stored bytes are no OTLP.
+    /// [`Error::Internal`] if the span is not valid OTLP.
     pub(super) fn of(record: &SpanRecord) -> Result<Self, Error> {
         let span = decode::<Span>(&record.span)?;
         let own = |text: &str| shortened(text).to_owned();

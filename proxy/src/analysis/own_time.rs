@@ -1,4 +1,4 @@
-//! Own time: how long a span went on without any of the children that it waited for.
+//! Self time: the part of a span's duration that is not covered by any child that it waited for.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -10,8 +10,8 @@ use super::shown::{Limit, Shown, SpanLine};
 use super::spans::Text;
 use super::{Own, Reading};
 
-/// The own times of all spans, in nanoseconds. Time that several children cover counts once; what covers the time of a lost
-/// span is not known.
+/// Returns the self time of every span, in nanoseconds. Time covered by overlapping children is subtracted
+/// once. A lost span's self time is unknown and reported as zero.
 pub(super) fn own_times(reading: &Reading<'_>) -> Vec<i64> {
     (0..reading.spans.len() as u32).map(|span| own_time(reading, span)).collect()
 }
@@ -35,7 +35,8 @@ fn own_time(reading: &Reading<'_>, at: u32) -> i64 {
     own_ns + span.end_ns - covered_until_ns
 }
 
-/// Own time by service and by span. The time of a client that a server has answered is left out, as it was spent on the way.
+/// Self time by service and by span. A client span's self time is excluded if the call has a server span,
+/// because that time was spent in transit.
 #[derive(Debug, Serialize)]
 pub(super) struct OwnTime {
     services: Vec<ServiceTime>,
@@ -48,7 +49,7 @@ struct ServiceTime {
     spans: u64,
     errors: u64,
     own_ns: i64,
-    /// What of it was spent on calls to others who send no spans.
+    /// The part of `own_ns` spent in calls to systems that send no spans.
     outside_ns: i64,
 }
 
@@ -60,7 +61,7 @@ struct SpanTime {
 }
 
 impl OwnTime {
-    /// Makes it; those with the most time come first.
+    /// Builds the report, with both lists sorted by self time, highest first.
     pub(super) fn new(reading: &Reading<'_>, limit: &Limit) -> Self {
         let mut services: HashMap<Text, ServiceTime, RandomState> = HashMap::default();
         let mut spans = Vec::new();

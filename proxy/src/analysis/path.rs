@@ -1,5 +1,6 @@
-//! The critical path: the spans that decide how long a trace takes. From the end of the main span it goes back into the child
-//! that ended last, at that child's start back to the parent, and into the child that ended last before that.
+//! The critical path: the spans that determine the duration of a trace. The search walks backward in time
+//! from the end of the main span. It descends into the child that ended last, returns to the parent at that
+//! child's start, and repeats with the last child that ended before that point.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -12,16 +13,16 @@ use super::spans::Text;
 use super::waits::is_slight;
 use super::{Own, Reading};
 
-/// A span that the path goes through, and how much of its length is the span's own.
+/// A span on the critical path, with the self time that it contributes to the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Step {
     pub(super) span: u32,
-    /// How many spans of the path it lies below.
+    /// Number of ancestors of the span.
     pub(super) depth: u32,
     pub(super) self_ns: i64,
 }
 
-/// A span on the path with the part of its time that is on it.
+/// The part of a span's time range that is on the critical path.
 #[derive(Clone, Copy)]
 struct Part {
     span: u32,
@@ -30,7 +31,8 @@ struct Part {
     until_ns: i64,
 }
 
-/// The path, each span before those below it. The steps' own times make up the length of the main span.
+/// Returns the critical path, parents before children. The self times of the steps add up to the duration of
+/// the main span.
 pub(super) fn critical_path(reading: &Reading<'_>) -> Vec<Step> {
     let main = reading.tree.tops.first().map(|main| {
         let span = &reading.spans[*main as usize];
@@ -44,10 +46,11 @@ pub(super) fn critical_path(reading: &Reading<'_>) -> Vec<Step> {
     steps
 }
 
-/// Adds the parts of a span's time that belong to its children; answers how much is left.
+/// Pushes the parts of `segment` that were spent waiting for children onto `pending`, and returns the
+/// remaining self time.
 fn go_through(reading: &Reading<'_>, part: Part, parts: &mut Vec<Part>) -> i64 {
     let mut children: Vec<u32> = reading.waited_for(part.span).collect();
-    // Of those that end together, the longest one is decisive.
+    // Among children that end at the same time, the longest is on the path.
     children.sort_by_key(|child| {
         let child = &reading.spans[*child as usize];
         (Reverse(child.end_ns), child.start_ns)
@@ -55,12 +58,12 @@ fn go_through(reading: &Reading<'_>, part: Part, parts: &mut Vec<Part>) -> i64 {
     let (mut at_ns, mut self_ns) = (part.until_ns, 0);
     for child in children {
         let span = &reading.spans[child as usize];
-        // Whoever gives up does not wait for what comes later.
+        // A child that outlives the segment counts only until the segment ends.
         let end_ns = span.end_ns.min(part.until_ns);
         if end_ns <= part.from_ns {
             break;
         }
-        // Nobody waited for a span that went on beside the next one.
+        // Skip a child that ran concurrently with the next span on the path: it did not delay the parent.
         let (until_ns, from_ns) = (end_ns.min(at_ns), span.start_ns.max(part.from_ns));
         if !is_slight(end_ns - at_ns, span.duration_ns()) || from_ns >= until_ns {
             continue;
@@ -72,14 +75,15 @@ fn go_through(reading: &Reading<'_>, part: Part, parts: &mut Vec<Part>) -> i64 {
     self_ns + at_ns - part.from_ns
 }
 
-/// The path as it is answered.
+/// The `critical_path` field of the response.
 #[derive(Debug, Serialize)]
 pub(super) struct CriticalPath {
-    /// How long the main span takes.
+    /// Duration of the main span.
     duration_ns: i64,
-    /// Its spans in the order of the tree; where there are too many, those with the most time.
+    /// The spans on the path, in tree order. If they exceed the limit, the spans with the most self time are
+    /// kept.
     steps: Vec<StepLine>,
-    /// Their time by operation, the most first.
+    /// Self time on the path by operation, highest first.
     operations: Vec<Operation>,
 }
 
@@ -89,7 +93,7 @@ struct StepLine {
     #[serde(flatten)]
     span: SpanLine,
     self_ns: i64,
-    /// Whether that is time between a client and its server.
+    /// Whether the self time was spent in transit between a client and its server.
     #[serde(skip_serializing_if = "is_false")]
     gap: bool,
 }
@@ -105,7 +109,6 @@ struct Operation {
 }
 
 impl CriticalPath {
-    /// Makes it.
     pub(super) fn new(reading: &Reading<'_>, limit: &Limit) -> Self {
         let steps = critical_path(reading);
         let duration_ns = steps.iter().map(|step| step.self_ns).sum();

@@ -1,4 +1,4 @@
-//! How spans and whole traces are told in answers, and how long lists may be.
+//! Span and trace summaries that the analysis reports share, and the limit on list lengths.
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -10,10 +10,10 @@ use serde::Serialize;
 use super::Reading;
 use super::spans::{Span, Text};
 
-/// A text that many spans may share.
+/// An interned string that many spans may share.
 pub(super) type Shown = Arc<str>;
 
-/// How many entries a list may have, and whether one would have had more.
+/// The maximum number of entries per list. Also records whether any list was truncated.
 #[derive(Debug)]
 pub struct Limit {
     most: usize,
@@ -21,19 +21,19 @@ pub struct Limit {
 }
 
 impl Limit {
-    /// At most so many.
+    /// Creates a limit of `max_entries` entries per list.
     #[must_use]
     pub fn new(most: usize) -> Self {
         Self { most, has_cut: Cell::new(false) }
     }
 
-    /// Whether a list was cut.
+    /// Returns whether any list exceeded the limit.
     #[must_use]
     pub fn has_cut(&self) -> bool {
         self.has_cut.get()
     }
 
-    /// The first ones.
+    /// Returns the first `max_entries` items, and records if any were dropped.
     pub(super) fn of<T>(&self, mut items: Vec<T>) -> Vec<T> {
         if items.len() > self.most {
             self.has_cut.set(true);
@@ -43,22 +43,22 @@ impl Limit {
     }
 }
 
-/// The trace as a whole.
+/// Totals for the entire trace.
 #[derive(Debug, Serialize)]
 pub(super) struct Overview {
     trace_id: String,
-    /// When it begins, as RFC 3339.
+    /// Start time in RFC 3339 format.
     start: String,
-    /// From its first start to its last end.
+    /// Time from the earliest span start to the latest span end.
     duration_ns: i64,
     spans: usize,
     errors: usize,
     services: usize,
-    /// What the trace is read from: its root, or what stands for it.
+    /// The main span: the root, or its substitute if the trace has none.
     root: Option<SpanLine>,
 }
 
-/// A span in a list.
+/// A span as it appears in a report.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct SpanLine {
     span_id: String,
@@ -68,16 +68,16 @@ pub(super) struct SpanLine {
     name: Shown,
     #[serde(skip_serializing_if = "Option::is_none")]
     kind: Option<&'static str>,
-    /// Whom it calls, by its own account.
+    /// The called system, according to the span's attributes.
     #[serde(skip_serializing_if = "is_empty")]
     peer: Shown,
-    /// When it began, since the start of the trace.
+    /// Start time relative to the start of the trace.
     offset_ns: i64,
     duration_ns: i64,
-    /// What was added to its times, as its clock differs from its caller's.
+    /// The clock skew correction that was added to the span's times.
     #[serde(skip_serializing_if = "is_zero")]
     shifted_ns: i64,
-    /// Whether only its children have come, whose time is told here.
+    /// Whether the span never arrived. Its times are then derived from its children.
     #[serde(skip_serializing_if = "is_false")]
     lost: bool,
 }
@@ -110,7 +110,6 @@ impl Reading<'_> {
         }
     }
 
-    /// A span for a list.
     pub(super) fn line(&self, at: u32) -> SpanLine {
         let span: &Span = &self.spans[at as usize];
         SpanLine {

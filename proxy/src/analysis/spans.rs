@@ -1,4 +1,5 @@
-//! The spans of a trace as they are reckoned with: their times count from the first one, and their texts are numbers.
+//! The compact span representation that the analysis uses: times are relative to the earliest span, and
+//! strings are interned.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,13 +17,14 @@ use tricord_traceql::value::{Kind, Status};
 
 use crate::stored_spans::decode;
 
-/// Texts are cut here: whoever wants all of them reads the trace.
+/// Longer strings are truncated in reports. Users can fetch the trace for the full value.
 const MAX_TEXT_BYTES: usize = 1000;
-/// Times lie no further apart, in nanoseconds, so that a few of them can be added: some 36 years.
+/// Maximum time offset from the earliest span, about 36 years. The limit allows adding a few offsets without
+/// overflow.
 const MAX_NS: u64 = 1 << 60;
 
-/// What is read of a stored span. Its attributes are looked at only where it calls somebody: decoded, they would take most of
-/// the time.
+/// The fields of a stored span that the analysis needs. Decoding attributes would dominate the run time, so
+/// they are read separately, and only for client and producer spans.
 #[derive(Default)]
 struct Stored<'a> {
     parent: &'a [u8],
@@ -49,7 +51,7 @@ impl<'a> Stored<'a> {
     }
 }
 
-/// What names the other side of a call, the best name first.
+/// Span attributes that name the called system, in order of preference.
 const PEERS: [&str; 11] = [
     "peer.service",
     "server.address",
@@ -73,7 +75,8 @@ fn host(resource: &Resource) -> &str {
     names.find(|name| !matches!(*name, "" | "localhost")).unwrap_or_default()
 }
 
-/// The best name that the attributes of a call have for its other side; empty where there is none.
+/// Returns the name of the called system from an encoded span's attributes, or an empty string if there is
+/// none.
 fn peer(span: &[u8]) -> &str {
     let names = protobuf::messages(span, 9).filter_map(|attribute| {
         let key = protobuf::text(attribute, 1);
@@ -84,31 +87,32 @@ fn peer(span: &[u8]) -> &str {
     names.min_by_key(|(place, _)| *place).map_or("", |(_, name)| name)
 }
 
-/// A span, or the place of one that has not come.
+/// A stored span, or the placeholder for a lost span.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub(super) id: [u8; 8],
     pub(super) service: Text,
-    /// The service by whose clock its times are: its own, or that of a lost span's children.
+    /// The service whose clock recorded the times: the span's service, or for a lost span the service of its
+    /// first child.
     pub(super) clock: Text,
     /// The machine that recorded the span; empty if unknown.
     host: Text,
     pub(super) name: Text,
-    /// Whom it calls, by its own account.
+    /// The called system, according to the span's attributes.
     pub(super) peer: Text,
     pub(super) kind: Kind,
     pub(super) status: Status,
-    /// Whether only its children have come. Its times are then those that they cover, and its service is known where they
-    /// belong to the same one.
+    /// Whether this is a placeholder for a span that never arrived. Its time range is then the range that its
+    /// children cover, and its service is known only if it has an internal, client or producer child.
     pub(super) is_lost: bool,
     pub(super) start_ns: i64,
     pub(super) end_ns: i64,
-    /// What was added to its times, as its clock differs from its caller's.
+    /// The clock skew correction that was added to the span's times.
     pub(super) shifted_ns: i64,
 }
 
 impl Span {
-    /// One that has not come, of which a child tells the id.
+    /// Creates the placeholder for the lost parent of `child`.
     pub(super) fn lost(id: [u8; 8], child: &Self) -> Self {
         Self {
             id,
@@ -126,13 +130,12 @@ impl Span {
         }
     }
 
-    /// The same by a clock that is so far ahead.
+    /// Returns a copy with `by_ns` added to its times.
     pub(super) fn moved(&self, by_ns: i64) -> Self {
         let (start_ns, end_ns) = (self.start_ns + by_ns, self.end_ns + by_ns);
         Self { start_ns, end_ns, shifted_ns: self.shifted_ns + by_ns, ..*self }
     }
 
-    /// How long it lasts, in nanoseconds.
     pub(super) fn duration_ns(&self) -> i64 {
         self.end_ns - self.start_ns
     }
@@ -141,12 +144,12 @@ impl Span {
         self.status == Status::Error
     }
 
-    /// Whether it is a service's own view of a call to another one.
+    /// Returns whether the span is the caller's side of a call to another service.
     pub(super) fn is_call(&self) -> bool {
         matches!(self.kind, Kind::Client | Kind::Producer)
     }
 
-    /// Whether a service begins with it to work for somebody.
+    /// Returns whether the span is where a request or message enters a service.
     pub(super) fn is_entry(&self) -> bool {
         matches!(self.kind, Kind::Server | Kind::Consumer)
     }
@@ -156,15 +159,15 @@ impl Span {
         self.host != Text::default() && self.host == other.host
     }
 
-    /// Whether it came from another process than its parent, so that a network or a queue lies between them. Of lost spans
-    /// that is known only where both services are.
+    /// Returns whether the span ran in a different process than `parent`, with a network or queue between
+    /// them. Service names are compared only if both are known, which may not be the case for lost spans.
     pub(super) fn is_called_by(&self, parent: &Self) -> bool {
         let is_known = |span: &Self| !span.is_lost || span.service != Text::default();
         self.is_entry() || (self.service != parent.service && is_known(self) && is_known(parent))
     }
 }
 
-/// A link of a span to another trace.
+/// A link from a span to another trace.
 #[derive(Clone, Debug)]
 pub(super) struct Link {
     pub(super) span: u32,
@@ -172,11 +175,11 @@ pub(super) struct Link {
     pub(super) span_id: Bytes,
 }
 
-/// The place of a text; the first one is empty.
+/// The ID of a string in a [`StringInterner`]. The default ID is the empty string.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Text(u32);
 
-/// Texts, each once.
+/// Stores each distinct string once.
 #[derive(Debug)]
 pub(super) struct Texts {
     places: HashMap<Arc<str>, Text, RandomState>,
@@ -190,7 +193,7 @@ impl Texts {
         texts
     }
 
-    /// The place of a text, which is kept if it is new.
+    /// Returns the ID of `text`, adding it if it is new. Long strings are truncated first.
     pub(super) fn place(&mut self, text: &str) -> Text {
         let text = shortened(text);
         if let Some(place) = self.places.get(text) {
@@ -207,7 +210,7 @@ impl Texts {
     }
 }
 
-/// As much of a text as is shown.
+/// Truncates `text` to at most [`MAX_STRING_BYTES`], at a character boundary.
 pub(super) fn shortened(text: &str) -> &str {
     let mut end = text.len().min(MAX_TEXT_BYTES);
     while !text.is_char_boundary(end) {
@@ -216,7 +219,7 @@ pub(super) fn shortened(text: &str) -> &str {
     &text[..end]
 }
 
-/// The text of an attribute; empty where there is none.
+/// Returns the value of a string attribute, or an empty string if it is absent or has another type.
 pub(super) fn text<'a>(attributes: &'a [KeyValue], key: &str) -> &'a str {
     let mut named = attributes.iter().filter(|attribute| attribute.key == key);
     match named.next().and_then(|attribute| attribute.value.as_ref()?.value.as_ref()) {
@@ -228,21 +231,21 @@ pub(super) fn text<'a>(attributes: &'a [KeyValue], key: &str) -> &'a str {
 /// All spans of a trace.
 #[derive(Debug)]
 pub(super) struct Spans {
-    /// As they are stored, and behind them those that are lost.
+    /// The spans in record order. Building the tree appends the placeholders for lost spans.
     pub(super) all: Vec<Span>,
-    /// What the tree is made of, for each that is stored.
+    /// The IDs and times from which the tree is built, one entry per stored span.
     pub(super) heads: Vec<Head>,
     pub(super) texts: Texts,
     pub(super) links: Vec<Link>,
-    /// When the first one began by its own clock, in nanoseconds since the Unix epoch.
+    /// The earliest span start before skew correction, in nanoseconds since the Unix epoch.
     pub(super) epoch_ns: u64,
 }
 
 impl Spans {
-    /// Reads stored spans.
+    /// Decodes stored spans.
     ///
     /// # Errors
-    /// [`Error::Internal`] where their bytes are no OTLP.
+    /// [`Error::Internal`] if a resource is not valid OTLP.
     pub(super) fn read(records: &[SpanRecord]) -> Result<Self, Error> {
         let epoch_ns = records.iter().map(|record| record.start_ns).min().unwrap_or(0);
         let mut spans = Self {

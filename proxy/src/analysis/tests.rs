@@ -1,4 +1,4 @@
-//! Readings of small traces that are made up, a line for each span.
+//! Tests of the trace analysis on synthetic traces, written as one line per span.
 
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
@@ -37,8 +37,9 @@ fn record(service: &str, span: &Span) -> SpanRecord {
     }
 }
 
-/// `id parent service kind name start end`, times in nanoseconds since the trace began; `-` is no parent. `error=TEXT`,
-/// `exception=TYPE`, `link=ID` and other attributes may follow. Write `service@node` to set the Kubernetes node.
+/// Parses `id parent service kind name start end`. Times are nanoseconds since `EPOCH_NS`, and `-` means no
+/// parent. `error=TEXT`, `exception=TYPE`, `link=ID` and other attributes may follow. Write `service@node` to
+/// set the Kubernetes node.
 fn span(line: &str) -> SpanRecord {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [own, parent, service, kind, name, start, end, more @ ..] = words.as_slice() else {
@@ -91,13 +92,13 @@ fn analysis(lines: &[&str]) -> Value {
     written(&Analysis::new(&reading, &Limit::new(100)).unwrap())
 }
 
-/// The letter of a span's id.
+/// Returns the letter from which a span ID was generated.
 fn letter(id: &Value) -> char {
     let id = hex::decode(id.as_str().unwrap()).unwrap();
     char::from(id[0])
 }
 
-/// `a5 b10`: ids, each with a number.
+/// Formats each entry of `list` as its ID letter followed by the value of `field`, such as `a5 b10`.
 fn told(list: &Value, number: &str) -> String {
     let entry = |entry: &Value| {
         let number = entry.get(number).map(Value::to_string).unwrap_or_default();
@@ -115,7 +116,8 @@ fn check_path(lines: &[&str], expected: &str) {
 #[test]
 fn the_path_goes_back_from_the_end_through_what_ended_last() {
     check_path(&["a - shop server / 0 100"], "a100");
-    // Of two at a time the later one decides; what ended before it began is waited for again.
+    // Of two concurrent spans, the one that ends later is on the path. So is a span that ended before it
+    // started.
     check_path(
         &[
             "a - shop server / 0 100",
@@ -126,7 +128,7 @@ fn the_path_goes_back_from_the_end_through_what_ended_last() {
         ],
         "a20 b20 d10 e50",
     );
-    // Ends that are measured a little late do not take a span off the path.
+    // A slight overlap caused by measurement error does not remove a span from the path.
     check_path(
         &["a - shop server / 0 100", "b a shop internal one 0 51", "c a shop internal two 50 100"],
         "a0 b50 c50",
@@ -152,7 +154,7 @@ fn nobody_waits_for_messages_and_for_what_goes_on_later() {
     assert_eq!(found["duration_ns"], 900);
     assert_eq!(told(&found["asynchronous"], "why"), "c\"message\" d\"outlives its parent\"");
     assert_eq!(told(&found["links"], "linked_trace_id"), format!("b\"{}\"", "78".repeat(16)));
-    // The message lay in the queue for no time that is known.
+    // The call is reported although the message spent no measurable time in the queue.
     assert_eq!(found["call_gaps"][0]["kind"], "message");
 }
 
@@ -196,7 +198,7 @@ fn clocks_that_differ_are_put_right_for_the_reckoning() {
         "longest": { "span_id": "62".repeat(8), "before_ns": 20, "after_ns": 20 },
     });
     assert_eq!(found["call_gaps"][0], gap);
-    // An answer that came before it was given is one of another clock, unless nobody waited for it.
+    // A server span that ends after its client span indicates clock skew, unless the client failed.
     let late = ["a - shop client call 0 100", "b a cart server answer 70 150"];
     assert_eq!(told(&analysis(&late)["critical_path"]["steps"], "shifted_ns"), "a b-60");
     let given_up = ["a - shop client call 0 100 error=timeout", "b a cart server answer 70 150"];
@@ -222,7 +224,7 @@ fn a_lost_span_is_a_gap_with_its_id_and_time() {
     }]);
     assert_eq!(found["lost_spans"], lost);
     assert_eq!((&found["spans"], &found["other_roots"]), (&json!(6), &json!([])));
-    // A trace that still runs is read from the span that most is known of.
+    // If the root has not arrived yet, the longest lost span becomes the main span.
     let found = analysis(&[
         "b x shop client one 20 40",
         "c x shop client two 50 80",
@@ -235,7 +237,7 @@ fn a_lost_span_is_a_gap_with_its_id_and_time() {
 
 #[test]
 fn lost_spans_are_found_a_place_whatever_their_clocks_say() {
-    // The clock of the cart is 1000 behind, which another call of it tells.
+    // The clock of `cart` is 1000 ns slow, which its other call reveals.
     let found = analysis(&[
         "a - web server / 0 1000",
         "b a web client one 100 300",
@@ -246,7 +248,7 @@ fn lost_spans_are_found_a_place_whatever_their_clocks_say() {
     let lost = &found["lost_spans"][0];
     assert_eq!((letter(&lost["assumed_parent_id"]), &lost["offset_ns"]), ('d', &json!(450)), "{found:#}");
     assert_eq!(found["duration_ns"], 1000);
-    // Nothing tells of the clock, but there is a call without an answer that took about as long.
+    // The clock offset is unknown, but a client span without a server span has a similar duration.
     let found = analysis(&[
         "a - web server / 0 1000 error=500",
         "b a web client pay 100 700 error=unavailable",
@@ -274,7 +276,7 @@ fn errors_are_followed_down_to_the_first_one() {
         "h a web internal log 10 95 error=unwritten",
         "i h web consumer later 20 30 error=lost",
     ]);
-    // The hint had failed before, but for a reason that came later.
+    // `f` failed first. Its server span `g` failed only later, so it cannot be the cause.
     assert_eq!(told(&found["error_chain"], "name"), "a\"/\" f\"hint\"");
     let failed = |at: usize| {
         (letter(&found["failures"][at]["first"]["span_id"]), found["failures"][at]["count"].clone())
@@ -287,7 +289,7 @@ fn errors_are_followed_down_to_the_first_one() {
     assert_eq!(first["exception"], json!({ "type": "Refused", "message": "" }));
     assert_eq!((&first["message"], &first["error_type"]), (&json!("refused"), &json!("connect")));
 
-    // Through a span that does not tell, and through one that has not come.
+    // The chain passes through a span without an error status and through a lost span.
     let found = analysis(&[
         "a - web server / 0 100 error=500",
         "b a web client pay 10 90 error=unavailable",
@@ -295,7 +297,7 @@ fn errors_are_followed_down_to_the_first_one() {
         "d c pay client charge 20 40 error=refused",
     ]);
     assert_eq!(told(&found["error_chain"], "message"), "a\"500\" b\"unavailable\" x d\"refused\"");
-    // Where the root has not failed, what came closest to it is what matters.
+    // If the root did not fail, the chain starts at the failure closest to the root.
     let found = analysis(&[
         "a - web server / 0 100",
         "b a web internal one 1 20",
@@ -303,7 +305,7 @@ fn errors_are_followed_down_to_the_first_one() {
         "d a web client two 30 90 error=full",
     ]);
     assert_eq!(told(&found["error_chain"], "message"), "d\"full\"");
-    // Nothing has failed.
+    // No span failed.
     let found = analysis(&["a - web server / 0 100"]);
     assert_eq!((&found["error_chain"], &found["failures"]), (&json!([]), &json!([])));
 }
@@ -363,7 +365,7 @@ fn calls_to_the_same_operation_are_one() {
     assert_eq!((&found["calls"][2], limit.has_cut()), (&expected, false));
 }
 
-/// So many spans, each of which is the child of the one that `parent` names.
+/// Generates `count` spans. `parent` maps a span's index to the index of its parent.
 fn many(count: u64, parent: impl Fn(u64) -> Option<u64>) -> Vec<SpanRecord> {
     let id = |at: u64| (at + 1).to_be_bytes().to_vec();
     let span = |at: u64| Span {
@@ -388,9 +390,9 @@ fn huge_traces_are_read_whatever_their_shape() {
     for (records, lost, steps) in [
         (many(COUNT, deep), none, all),
         (many(COUNT, wide), none, 2),
-        // Each lies within the one before it.
+        // Each span is enclosed by the previous span.
         (many(COUNT, lost), all - 1, 2 * all - 1),
-        // Each outlives the one that it hangs below.
+        // Each span outlives its parent.
         (many(COUNT, circle), none, 2),
     ] {
         let reading = Reading::new(&records).unwrap();
@@ -401,7 +403,8 @@ fn huge_traces_are_read_whatever_their_shape() {
     }
 }
 
-/// Spans of which anything may be: unknown parents, circles, ids that come twice, ends before starts.
+/// Generates malformed traces, with unknown parents, cycles, duplicate IDs and spans that end before they
+/// start.
 fn anything() -> impl Strategy<Value = Vec<SpanRecord>> {
     let one = (0..12u8, 0..14u8, 0..3u8, 0..6i32, -50..200i64, -20..100i64, 0..3i32);
     let one = one.prop_map(|(id, parent, service, kind, start, length, code)| {

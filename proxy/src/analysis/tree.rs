@@ -1,5 +1,5 @@
-//! How the spans of a trace hang together, also where some of them have not come: each of these gets a place of its own,
-//! which the ids of its children tell, and hangs where its time fits.
+//! Builds the span tree of a trace. A parent that is referenced but never arrived gets a placeholder, which
+//! is attached to the span that best fits its time range.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -12,24 +12,24 @@ use tricord_traceql::value::Kind;
 use super::cover::{Stretch, shortest};
 use super::spans::Span;
 
-/// Calls that are looked at for a lost span.
+/// Maximum number of client spans that are considered as the parent of one lost span.
 const MOST_TRIED: usize = 8;
 
-/// The tree.
+/// The parent-child relationships between the spans of a trace, by span index.
 #[derive(Debug)]
 pub(super) struct Tree {
     parents: Vec<Option<u32>>,
-    /// Where the children of each span begin in `children`; one more than there are spans.
+    /// The offset of each span's children in `children`, followed by the length of `children`.
     begins: Vec<u32>,
     children: Vec<u32>,
-    /// All spans, each before those below it.
+    /// All spans in breadth-first order, so parents precede their children.
     pub(super) order: Vec<u32>,
-    /// The spans that hang below none. The first one is that from which the trace is read: the root that lasts longest, or
-    /// whatever stands for it.
+    /// The spans without a parent. The first is the main span, from which the analysis starts: the longest
+    /// root span or, if the trace has none, the longest span without a parent.
     pub(super) tops: Vec<u32>,
 }
 
-/// Spans that tell nothing but their places.
+/// Presents span heads, without attributes, to the TraceQL tree builder.
 struct Heads<'a>(&'a [Head]);
 
 impl Known for Heads<'_> {
@@ -54,7 +54,7 @@ impl Known for Heads<'_> {
     }
 }
 
-/// Which spans hang together: sets that are joined.
+/// Union-find structure that tracks which spans are in the same tree.
 struct Pieces(Vec<u32>);
 
 impl Pieces {
@@ -62,7 +62,7 @@ impl Pieces {
         Self((0..count as u32).collect())
     }
 
-    /// What stands for the piece of a span.
+    /// Returns the representative of the set that contains `span`.
     fn of(&mut self, span: u32) -> u32 {
         let mut at = span as usize;
         while self.0[at] as usize != at {
@@ -73,7 +73,7 @@ impl Pieces {
         at as u32
     }
 
-    /// Makes one piece of two; whether they were two.
+    /// Merges the sets of `a` and `b`. Returns `false` if they were already one set.
     fn join(&mut self, a: u32, b: u32) -> bool {
         let (a, b) = (self.of(a), self.of(b));
         self.0[a as usize] = b;
@@ -82,7 +82,8 @@ impl Pieces {
 }
 
 impl Tree {
-    /// The tree of stored spans, to which those are added that are lost. Nobody tells the parents of these: they hang below none.
+    /// Builds the tree and appends placeholders for lost spans to `spans`. The parents of lost spans are
+    /// unknown, so they start as roots.
     pub(super) fn new(spans: &mut Vec<Span>, heads: &[Head]) -> Self {
         let known = KnownTree::new(&Heads(heads));
         let mut parents: Vec<Option<u32>> =
@@ -90,7 +91,7 @@ impl Tree {
         add_lost(spans, heads, &mut parents);
         let mut pieces = Pieces::new(spans.len());
         for (at, parent) in (0..).zip(&mut parents) {
-            // A circle of parents is cut where it closes.
+            // Drop the edge that would close a cycle.
             *parent = parent.filter(|parent| pieces.join(at, *parent));
         }
         let mut tops: Vec<u32> =
@@ -102,7 +103,8 @@ impl Tree {
         Self::hung(parents, tops)
     }
 
-    /// The same with lost spans where their times fit; `spans` have clocks that agree, as far as these are known.
+    /// Attaches each lost span to a parent that fits its time range. The caller must have corrected the known
+    /// clock skew in `spans`.
     pub(super) fn with_lost_placed(self, spans: &[Span]) -> Self {
         let Self { mut parents, mut tops, .. } = self;
         let Some(main) = tops.first().copied() else { return Self::hung(parents, tops) };
@@ -147,13 +149,13 @@ impl Tree {
         self.parents[span as usize]
     }
 
-    /// The spans right below one, in the order in which they began by their own clocks.
+    /// Returns the direct children of `span`, ordered by uncorrected start time.
     pub(super) fn children(&self, span: u32) -> &[u32] {
         &self.children[self.range(span)]
     }
 }
 
-/// Adds each span that others name as their parent and that is not there, with the time that they cover.
+/// Adds a placeholder for each missing parent, with the time range that its children cover.
 fn add_lost(spans: &mut Vec<Span>, heads: &[Head], parents: &mut Vec<Option<u32>>) {
     let ids: HashSet<[u8; 8], RandomState> = heads.iter().map(|head| head.id).collect();
     let mut lost: HashMap<[u8; 8], u32, RandomState> = HashMap::default();
@@ -168,7 +170,7 @@ fn add_lost(spans: &mut Vec<Span>, heads: &[Head], parents: &mut Vec<Option<u32>
             parents.len() as u32 - 1
         });
         parents[at] = Some(place);
-        // What was taken out of a queue does not tell until when its sender went on.
+        // A consumer can outlive its producer, so only its start time is used.
         let end_ns = if child.kind == Kind::Consumer { child.start_ns } else { child.end_ns };
         let parent = &mut spans[place as usize];
         if matches!(child.kind, Kind::Internal | Kind::Client | Kind::Producer) {
@@ -179,7 +181,7 @@ fn add_lost(spans: &mut Vec<Span>, heads: &[Head], parents: &mut Vec<Option<u32>
     }
 }
 
-/// Calls of others that nobody has answered, by how long they took.
+/// Client spans without children, ordered by duration.
 struct Unanswered(BTreeSet<(i64, u32)>);
 
 impl Unanswered {
@@ -195,7 +197,7 @@ impl Unanswered {
         Self(calls)
     }
 
-    /// One that took about as long as a lost span, and that another service made. It is answered then.
+    /// Removes and returns a client span of another service that took as long as `lost`, or up to 25% longer.
     fn take(&mut self, spans: &[Span], lost: &Span) -> Option<u32> {
         let least_ns = lost.duration_ns();
         let fitting = self.0.range((least_ns, 0)..=(least_ns.saturating_add(least_ns / 4), u32::MAX));
@@ -206,8 +208,9 @@ impl Unanswered {
     }
 }
 
-/// Hangs lost spans that nobody tells the parent of below the shortest span that covers their time. Where there is none, clocks
-/// differ that nothing else tells of: then it is a call that nobody has answered, else the main span.
+/// Attaches each lost span to the shortest span that covers its time range. If no span does, the clocks must
+/// have undetected skew, and the parent is an unmatched client span of similar duration, or else the main
+/// span.
 fn place_lost(spans: &[Span], parents: &mut [Option<u32>], pieces: &mut Pieces, main: u32) {
     let mut lost: Vec<u32> = (0..).zip(spans).filter(|(_, span)| span.is_lost).map(|(at, _)| at).collect();
     lost.retain(|at| *at != main);
@@ -224,7 +227,7 @@ fn place_lost(spans: &[Span], parents: &mut [Option<u32>], pieces: &mut Pieces, 
     let mut unanswered = Unanswered::new(spans, parents);
     for (at, found) in lost.into_iter().zip(shortest(&all, &gaps)) {
         let found = found.or_else(|| unanswered.take(spans, &spans[at as usize]));
-        // Not below what hangs below itself by now.
+        // Reject a parent that has since become a descendant, which would create a cycle.
         let found = found.filter(|parent| pieces.join(at, *parent));
         parents[at as usize] = found.or_else(|| pieces.join(at, main).then_some(main));
     }

@@ -1,38 +1,38 @@
-//! Which spans their parents wait for.
+//! Classifies each span by whether its parent waits for it.
 
 use tricord_traceql::value::Kind;
 
 use super::spans::Span;
 use super::tree::Tree;
 
-/// How a span stands to its parent.
+/// The relationship between a span and its parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bond {
-    /// The parent waits until it ends.
+    /// The parent waits until the span ends.
     Waited,
-    /// The parent waits, but gives up before it ends.
+    /// The parent is a client that stops waiting before the span ends.
     GivenUp,
-    /// It was taken out of a queue.
+    /// The span consumes a message from a queue.
     Message,
-    /// It goes on when its parent has ended.
+    /// The span continues after its parent has ended.
     Outlives,
-    /// It has no parent.
+    /// The span has no parent.
     Top,
 }
 
 impl Bond {
-    /// Whether the parent's time was spent on it.
+    /// Returns whether the parent spent time waiting for the span.
     pub(super) fn is_waited_for(self) -> bool {
         matches!(self, Self::Waited | Self::GivenUp)
     }
 }
 
-/// Whether spans overlap by so little that it comes from how they are measured.
+/// Returns whether an overlap is small enough to be measurement error: at most 5% of the span's duration.
 pub(super) fn is_slight(overlap_ns: i64, duration_ns: i64) -> bool {
     overlap_ns <= duration_ns / 20
 }
 
-/// The bonds of all spans.
+/// Returns the relationship of every span to its parent, by span index.
 pub(super) fn bonds(spans: &[Span], tree: &Tree) -> Vec<Bond> {
     let bond = |(at, span): (u32, &Span)| {
         tree.parent(at).map_or(Bond::Top, |parent| bond(&spans[parent as usize], span))

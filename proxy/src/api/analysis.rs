@@ -1,4 +1,4 @@
-//! `GET /api/v1/traces/{id}/analysis`: what a trace tells, for people who would have to read all of its spans.
+//! `GET /api/v1/traces/{id}/analysis`: summarizes a trace so that users do not have to inspect every span.
 
 use axum::extract::{Path, State};
 use serde::Serialize;
@@ -12,19 +12,19 @@ use crate::analysis::{Analysis, BYTES_PER_SPAN, Limit, Reading, ServiceCalls};
 use crate::outgoing::whole;
 use crate::state::Proxy;
 
-/// How many entries each list has where a request does not say.
+/// Default number of entries per list.
 const DEFAULT_LIMIT: usize = 100;
-/// The most entries that may be asked for.
+/// Maximum value of the `limit` parameter.
 const MAX_LIMIT: u64 = 1000;
-/// Up to so many spans it takes longer to hand the work over than to do it.
+/// Traces up to this size are analyzed inline, because that is faster than handing them to the blocking pool.
 const LIGHT_SPANS: usize = 500;
 
-/// What is asked of a trace.
+/// The report that the `view` parameter selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum View {
-    /// Everything.
+    /// The complete analysis.
     Analysis,
-    /// The calls between services.
+    /// Only the calls between services.
     Calls,
 }
 
@@ -48,7 +48,8 @@ fn limit(context: &RequestContext) -> Result<usize, Error> {
     }
 }
 
-/// `?view=calls` answers the calls between services alone, `limit` says how many entries a list may have.
+/// Analyzes a trace. `view=calls` returns only the calls between services, and `limit` sets the maximum
+/// length of each list.
 pub(super) async fn analysis(
     State(proxy): State<Proxy>,
     Path(id): Path<String>,
@@ -66,7 +67,7 @@ pub(super) async fn analysis(
         reading_takes.resize(spans.len() as u64 * BYTES_PER_SPAN, proxy.engine().memory())?;
         let is_heavy = spans.len() > LIGHT_SPANS;
         let work = move || {
-            // Whoever asked may be gone before the work is done, and its memory is taken until then.
+            // Hold the memory reservations until the work finishes, even if the client disconnects first.
             let _held = (held, reading_takes);
             let (reading, limit) = (Reading::new(&spans)?, Limit::new(limit));
             let text = match view {

@@ -1,4 +1,4 @@
-//! A request as handlers see it: tenant, parameters, and who asks.
+//! The request context that handlers receive: tenants, parameters and the originating Grafana panel.
 
 use axum::body::to_bytes;
 use axum::extract::{FromRequest, Request};
@@ -12,23 +12,23 @@ use super::form::Form;
 use super::params::Params;
 use super::reply::respond;
 
-/// The largest form body, in bytes.
+/// Maximum size of a form body.
 const MAX_FORM_BYTES: usize = 4 << 20;
 
-/// A request.
+/// The parsed parts of a request that handlers use.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
-    /// Whose data.
+    /// The tenants whose data is queried.
     pub tenants: Tenants,
-    /// Query string and form body.
+    /// Parameters from the query string and the form body.
     pub params: Params,
-    /// Who asks.
+    /// The Grafana panel that sent the request, if any.
     pub origin: Origin,
-    /// The time of asking, in milliseconds.
+    /// The time of the request, in Unix milliseconds.
     pub now_ms: i64,
 }
 
-/// What Grafana tells about the asking panel.
+/// The Grafana panel that sent a request, according to the request headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
     /// `X-Dashboard-Uid`
@@ -62,9 +62,10 @@ fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
-/// What `partial_response` may say for an answer with warnings; the numbers and truth values are Thanos'.
+/// Values of `partial_response` that allow a partial result with warnings. The numbers and booleans are for
+/// Thanos compatibility.
 const ALLOW_PARTIAL: [&str; 4] = ["", "allow", "true", "1"];
-/// What it may say for an error instead.
+/// Values of `partial_response` that turn a partial result into an error.
 const DENY_PARTIAL: [&str; 3] = ["deny", "false", "0"];
 
 impl RequestContext {
@@ -84,7 +85,8 @@ impl RequestContext {
             }
             None => Params::parse(&[in_uri]),
         };
-        // Refused here rather than taken for "allow": a typo must not turn the safety off.
+        // Reject unknown values instead of defaulting to "allow", so that a typo cannot silently permit
+        // partial results.
         let partial = params.get("partial_response");
         if !ALLOW_PARTIAL.contains(&partial) && !DENY_PARTIAL.contains(&partial) {
             return Err(Error::BadData(format!("partial_response is {partial:?}: use allow or deny")));
@@ -92,16 +94,16 @@ impl RequestContext {
         Ok(Self { tenants, params, origin: Origin::read(&parts.headers), now_ms: now_ms() })
     }
 
-    /// A request of which headers and parameters are known.
+    /// Creates a context from headers and decoded parameters.
     ///
     /// # Errors
-    /// [`Error::BadData`] where a tenant's name is not valid.
+    /// [`Error::BadData`] if a tenant name is invalid.
     pub(crate) fn of(headers: &HeaderMap, params: Vec<(String, String)>) -> Result<Self, Error> {
         let (tenants, params) = (read_tenants(headers)?, Params::with_form(params, b""));
         Ok(Self { tenants, params, origin: Origin::read(headers), now_ms: now_ms() })
     }
 
-    /// Whether an answer that lacks shards is to be an error.
+    /// Returns whether missing shards must fail the request.
     pub(crate) fn denies_partial(&self) -> bool {
         DENY_PARTIAL.contains(&self.params.get("partial_response"))
     }

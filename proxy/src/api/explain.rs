@@ -22,7 +22,8 @@ pub(super) fn wants_text(context: &RequestContext) -> Result<bool, Error> {
     }
 }
 
-/// Returns whether to execute the query. Without `analyze`, it is executed if any parameter in `times` is set.
+/// Returns whether to execute the query. Without `analyze`, it is executed if any parameter in `time_params`
+/// is set.
 pub(super) fn analyzes(context: &RequestContext, times: &[&str]) -> Result<bool, Error> {
     match context.params.get("analyze") {
         "" => Ok(times.iter().any(|name| !context.params.get(name).is_empty())),
@@ -32,7 +33,8 @@ pub(super) fn analyzes(context: &RequestContext, times: &[&str]) -> Result<bool,
     }
 }
 
-/// Adds `parts` and `totals` to `data`. `costs` renders the statistics that are relevant to the query language.
+/// Adds `parts` and `totals` to `data`. `render_stats` renders the statistics that are relevant to the query
+/// language.
 pub(super) fn write_stats<R: Serialize>(
     measured: &ExecutionStats,
     tree: &Step<R>,

@@ -20,7 +20,7 @@ pub async fn not_found(OriginalUri(uri): OriginalUri) -> Response {
     missing(format!("there is no {path}{meant}"))
 }
 
-/// Returns a 404 response with the message `text`.
+/// Returns a 404 response with `message`.
 #[must_use]
 pub fn missing(text: String) -> Response {
     respond(&Error::NotFound(text))
@@ -34,8 +34,8 @@ pub(super) async fn wrong_method(method: Method, OriginalUri(uri): OriginalUri) 
     response
 }
 
-/// Returns a suffix for a 404 message if the path ends like an OTLP path, otherwise an empty string. OTLP exporters
-/// append their path to the configured endpoint, which may be that of another protocol.
+/// Returns a suffix for a 404 message if the path ends like an OTLP path, otherwise an empty string. OTLP
+/// exporters append their path to the configured endpoint, which may be that of another protocol.
 pub(super) fn otlp_hint(path: &str) -> &'static str {
     if ["/v1/metrics", "/v1/traces", "/v1/logs"].iter().any(|suffix| path.ends_with(*suffix)) {
         "; to send OTLP, use /v1/metrics, /v1/traces and /v1/logs on an ingester, without a prefix"

@@ -1,26 +1,26 @@
-//! The body of a form: pairs as in a query string, or parts as `curl -F` sends them. What parameters mean is for others.
+//! Decodes URL-encoded and multipart (`curl -F`) form bodies into name-value pairs.
 //!
-//! The multipart parser is hand-written because `multer` returns the same error for a truncated body and for a part without
-//! the empty line after its headers, and clients get a different message for each.
+//! The multipart parser is hand-written because `multer` returns the same error for a truncated body and for
+//! a part without the empty line after its headers, and clients get a different message for each.
 
 use axum::http::{HeaderMap, header};
 
 use super::params::decode_pairs;
 
-/// How a form is written.
+/// The encoding of a form body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     /// `a=b&c=d`
     Pairs,
-    /// Parts between lines with this boundary.
+    /// `multipart/form-data` with this boundary.
     Parts(String),
 }
 
 impl Form {
-    /// The form that a body has by its `Content-Type`; `None` where it is no form.
+    /// Returns the encoding that `Content-Type` specifies, or `None` if the body is not a form.
     ///
     /// # Errors
-    /// The reason, where the parts cannot be told apart.
+    /// An error message if a multipart content type has no boundary.
     pub(super) fn of(headers: &HeaderMap) -> Result<Option<Self>, String> {
         let kind = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
         let (kind, attributes) = kind.split_once(';').unwrap_or((kind, ""));
@@ -34,10 +34,10 @@ impl Form {
         }
     }
 
-    /// The names and values of a body.
+    /// Decodes `body` into names and values.
     ///
     /// # Errors
-    /// The reason, where the body is not as it says.
+    /// An error message if a multipart body is malformed.
     pub(super) fn pairs(&self, body: &[u8]) -> Result<Vec<(String, String)>, String> {
         match self {
             Self::Pairs => Ok(decode_pairs(body).collect()),
@@ -46,7 +46,7 @@ impl Form {
     }
 }
 
-/// A value such as `b` in `a=b; c="d"`.
+/// Returns the value of an attribute in a header value such as `a=b; c="d"`.
 fn attribute(text: &str, wanted: &str) -> Option<String> {
     let mut rest = text;
     loop {
@@ -66,7 +66,7 @@ fn attribute(text: &str, wanted: &str) -> Option<String> {
     }
 }
 
-/// A text up to its closing quote, and what follows.
+/// Parses a quoted string after its opening quote. Returns the unescaped value and the remaining input.
 fn unquote(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut chars = text.char_indices();
@@ -80,13 +80,14 @@ fn unquote(text: &str) -> Option<(String, &str)> {
     None
 }
 
-/// Reads parts. The content of a file is a value as any other: a long query may well come from one.
+/// Decodes a multipart body. An uploaded file is treated as an ordinary value, so a long query can come from
+/// a file.
 fn parts(body: &[u8], boundary: &str) -> Result<Vec<(String, String)>, String> {
     let line = format!("--{boundary}");
     let line = line.as_bytes();
     let cut = || "it ends before its last boundary".to_owned();
     let mut pairs = Vec::new();
-    // What stands before the first boundary says nothing.
+    // Skip the preamble before the first boundary.
     let mut rest = match body.starts_with(line) {
         true => &body[line.len()..],
         false => behind(body, &[b"\r\n", line].concat()).ok_or_else(cut)?.1,
@@ -103,7 +104,7 @@ fn parts(body: &[u8], boundary: &str) -> Result<Vec<(String, String)>, String> {
     Ok(pairs)
 }
 
-/// What stands before and behind the first place of a mark.
+/// Splits `bytes` around the first occurrence of `separator`.
 fn behind<'a>(text: &'a [u8], mark: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     let at = text.windows(mark.len()).position(|window| window == mark)?;
     Some((&text[..at], &text[at + mark.len()..]))

@@ -1,8 +1,8 @@
-//! What the gRPC services of the HTTP port have in common: requests as handlers see them, answers in messages that every
-//! client takes, and errors as codes.
+//! Shared code for the gRPC services on the HTTP port: request contexts, message size limits, response
+//! streaming and the mapping of errors to status codes.
 //!
-//! A streamed answer is made by a task of its own, which ends as soon as its client has gone. No permit is held while a
-//! message waits for its reader.
+//! A separate task produces each streamed response, and stops as soon as the client disconnects. No query
+//! permit is held while a message waits for the client to read it.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -32,15 +32,15 @@ use crate::outgoing::PATIENCE;
 use crate::panics::guard_task;
 use crate::state::Proxy;
 
-/// What is long is cut into messages of about this size.
+/// Large responses are split into messages of about this size.
 pub(super) const MESSAGE_BYTES: usize = 1 << 20;
-/// No message may be larger: most clients take 4 MiB.
+/// Maximum message size, just below the 4 MiB that most clients accept by default.
 pub(super) const MAX_MESSAGE_BYTES: usize = (4 << 20) - (64 << 10);
 
-/// The messages of an answer.
+/// The messages of a streamed response.
 pub(super) type Messages<M> = Pin<Box<dyn Stream<Item = Result<M, Status>> + Send>>;
 
-/// A service at its path, for gRPC alone: to others there is nothing.
+/// Mounts a gRPC service at its path. Requests that are not gRPC get a 404 response.
 pub(super) fn route<S>(service: S) -> Router
 where
     S: Service<Request, Error = Infallible> + NamedService + Clone + Send + Sync + 'static,
@@ -59,11 +59,12 @@ async fn grpc_only(OriginalUri(uri): OriginalUri, request: Request, next: Next) 
 }
 
 impl RequestContext {
-    /// A gRPC request: its metadata are the headers, and its fields the parameters of the same request over HTTP. Those
-    /// with an empty text are not given.
+    /// Creates the context of a gRPC request. `metadata` is used as the HTTP headers, and `params` holds the
+    /// request's fields as the equivalent HTTP parameters. An empty value means that the parameter is not
+    /// set.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` where the tenant's name is not valid.
+    /// `INVALID_ARGUMENT` if a tenant name is invalid.
     pub(super) fn of_grpc<const N: usize>(
         metadata: &MetadataMap,
         params: [(&str, String); N],
@@ -73,7 +74,7 @@ impl RequestContext {
     }
 }
 
-/// An error as clients of gRPC know it; the codes are those that the HTTP statuses of the same API stand for.
+/// Converts an error to the gRPC status that corresponds to its HTTP status in the same API.
 pub(super) fn status(error: &Error) -> Status {
     let code = match error.kind() {
         ErrorKind::BadData | ErrorKind::Execution => Code::InvalidArgument,
@@ -86,7 +87,7 @@ pub(super) fn status(error: &Error) -> Status {
     Status::new(code, error.to_string())
 }
 
-/// Metadata that name the shards which an answer lacks, and how many spans it has no room for.
+/// Returns metadata that reports the missing shards and the number of spans omitted because of size limits.
 fn partial_metadata(missing: &[MissingShard], left_out: u64) -> MetadataMap {
     let mut headers = HeaderMap::new();
     name_missing(&mut headers, missing);
@@ -94,17 +95,17 @@ fn partial_metadata(missing: &[MissingShard], left_out: u64) -> MetadataMap {
     MetadataMap::from_headers(headers)
 }
 
-/// Where the messages of a streamed answer go.
+/// The sending side of a streamed response.
 pub(super) struct Outbox<M> {
     sender: mpsc::Sender<Result<M, Status>>,
     left_out: Arc<AtomicU64>,
 }
 
 impl<M> Outbox<M> {
-    /// Sends a message once its reader has taken the one before.
+    /// Sends a message, waiting until the client has read the previous one.
     ///
     /// # Errors
-    /// [`Error::Canceled`] where the reader takes nothing.
+    /// [`Error::Canceled`] if the client disconnects or does not read in time.
     pub(super) async fn send(&self, message: M) -> Result<(), Error> {
         match tokio::time::timeout(PATIENCE, self.sender.send(Ok(message))).await {
             Ok(Ok(())) => Ok(()),
@@ -113,7 +114,7 @@ impl<M> Outbox<M> {
         }
     }
 
-    /// Notes that there was no room for so many spans.
+    /// Records that `spans` spans were omitted because of size limits.
     pub(super) fn leave_out(&self, spans: u64) {
         self.left_out.fetch_add(spans, Ordering::Relaxed);
     }
@@ -123,7 +124,8 @@ fn gone() -> Error {
     Error::Canceled("the client has gone".to_owned())
 }
 
-/// Streams what `work` sends. It tells which shards the answer lacks, and is dropped when the client goes away.
+/// Streams the messages that `work` sends. `work` returns the missing shards, and is dropped if the client
+/// disconnects.
 pub(super) fn answer<M, W>(proxy: &Proxy, work: impl FnOnce(Outbox<M>) -> W) -> tonic::Response<Messages<M>>
 where
     M: Send + 'static,
@@ -141,7 +143,8 @@ where
         };
         proxy.count("trace", outcome(result.as_deref()), started);
         let end = match result {
-            // A status is told behind the last message, whatever it is; this one has room for metadata.
+            // Send the final status as an `Err` even on success, because that is how it can carry trailing
+            // metadata.
             Ok(missing) => Status::with_metadata(
                 Code::Ok,
                 "",
@@ -157,17 +160,17 @@ where
         match receiver.recv().await {
             Some(Ok(message)) => Some((Ok(message), Some(receiver))),
             Some(Err(end)) => Some((Err(end), None)),
-            // Never taken for a whole answer.
+            // The task ended without a status. The client must not mistake this for a complete response.
             None => Some((Err(Status::internal("the answer broke off: see the server's log")), None)),
         }
     });
     tonic::Response::new(Box::pin(messages))
 }
 
-/// Answers with one message. `work` tells which shards it lacks.
+/// Responds with a single message. `work` returns the message and the missing shards.
 ///
 /// # Errors
-/// What `work` fails with.
+/// The error of `work`, as a gRPC status.
 pub(super) async fn answer_once<M>(
     proxy: &Proxy,
     work: impl Future<Output = Result<(M, Vec<MissingShard>), Error>>,
@@ -189,7 +192,8 @@ fn outcome(result: Result<&[MissingShard], &Error>) -> &'static str {
     }
 }
 
-/// Cuts a list into parts that fit a message each. There is one at least, and an item that is too large has its own.
+/// Splits `items` into batches that each fit in a message. Always returns at least one batch. An oversized
+/// item gets its own batch.
 pub(super) fn parts<T>(items: impl IntoIterator<Item = T>, bytes: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let (mut parts, mut part, mut size) = (Vec::new(), Vec::new(), 0);
     for item in items {

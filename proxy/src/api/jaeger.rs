@@ -1,5 +1,6 @@
-//! The JSON API of Jaeger's query service, as Grafana's Jaeger datasource and Jaeger's UI call it. The newer UI finds
-//! traces by version 3, and shows one by the older API still. `storage` is for a Jaeger that stores its traces here.
+//! The JSON API of Jaeger's query service, as used by Grafana's Jaeger data source and the Jaeger UI. Newer
+//! versions of the UI search with API v3, but still fetch a single trace with the older API. `storage`
+//! implements the gRPC API for a Jaeger server that uses Tricord as its remote storage.
 
 mod conditions;
 mod convert;

@@ -1,4 +1,4 @@
-//! The HTTP API of Loki, as Grafana's datasource, its Logs Drilldown and logcli call it.
+//! The Loki HTTP API, as used by Grafana's Loki data source, Logs Drilldown and logcli.
 
 mod delete;
 mod explain;
@@ -48,7 +48,7 @@ pub(super) fn read_parameters(context: &RequestContext) {
 }
 
 fn queries() -> Router<Proxy> {
-    // Clients send what may grow long as a form.
+    // Clients send long queries as a form POST.
     macro_rules! both {
         ($handler:expr) => {
             MethodRouter::new().get($handler).post($handler)

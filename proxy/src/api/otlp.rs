@@ -1,5 +1,6 @@
-//! A trace as OTLP has it, within Tempo's envelopes, written span by span as it is sent: decoded and as a whole text, a
-//! trace of 100,000 spans would take gigabytes.
+//! Renders a trace as OTLP JSON or protobuf, in the envelopes of Tempo and Jaeger. Spans are written one at a
+//! time while the response is sent, because decoding and buffering a trace of 100,000 spans would use
+//! gigabytes.
 
 use bytes::Bytes;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
@@ -17,12 +18,14 @@ use super::traces::NO_SERVICE;
 use crate::outgoing::Parts;
 use crate::stored_spans::{ResourceGroup, ScopeGroup, decode};
 
-/// Whether a trace stands alone (version 1 of Tempo's API) or in an envelope (version 2, and version 3 of Jaeger's).
+/// The envelope around a trace in a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TraceEnvelope {
+    /// No envelope, as in version 1 of Tempo's API.
     Bare,
+    /// The envelope of version 2 of Tempo's API, which can report a partial trace.
     Enveloped,
-    /// Only in JSON.
+    /// The envelope of version 3 of Jaeger's API. Supported only in JSON.
     Jaeger,
 }
 
@@ -33,7 +36,8 @@ const SPAN_STATUS: u32 = 15;
 /// An encoded `Span.status` field with default values.
 const UNSET_STATUS: &[u8] = &[0x7a, 0];
 
-/// Adds a placeholder `service.name` to a resource without attributes, because Grafana drops the spans of such a resource.
+/// Adds a placeholder `service.name` to a resource without attributes, because Grafana drops the spans of
+/// such a resource.
 pub(super) fn fill_empty_resource(group: &mut ResourceGroup) {
     if messages(&group.resource, RESOURCE_ATTRIBUTES).next().is_some() {
         return;
@@ -46,21 +50,23 @@ pub(super) fn fill_empty_resource(group: &mut ResourceGroup) {
     group.resource = resource.into();
 }
 
-/// Returns the bytes to append to an encoded span so that it has a status. OTLP allows spans without one, but Grafana
-/// dereferences the field unchecked.
+/// Returns the bytes to append to an encoded span so that it has a status. OTLP allows spans without one, but
+/// Grafana dereferences the field unchecked.
 fn status_suffix(span: &[u8]) -> &'static [u8] {
     if messages(span, SPAN_STATUS).next().is_some() { &[] } else { UNSET_STATUS }
 }
 
-/// What comes next of a trace.
+/// The next item of a streamed trace.
 enum Step {
-    /// Text that is ready.
+    /// Bytes that are ready to be written.
     Text(Vec<u8>),
-    /// A span, and whether it is the first of its list.
+    /// A stored span, and whether it is the first in its scope.
     Span(Bytes, bool),
 }
 
-/// The spans of some groups with what stands around them, made group by group.
+/// Lazily yields the spans of `groups`, surrounded by the bytes that open and close each resource and scope.
+/// The `begin` callbacks also receive whether the group is the first in its list, and `end` receives the
+/// group's schema URL.
 fn steps(
     groups: Vec<ResourceGroup>,
     begin_resource: impl Fn(&ResourceGroup, bool) -> Result<Vec<u8>, Error> + Send + 'static,
@@ -98,7 +104,8 @@ fn write_json<T: Serialize>(out: &mut Vec<u8>, value: &T) -> Result<(), Error> {
     serde_json::to_writer(out, value).map_err(|error| Error::Internal(error.to_string()))
 }
 
-/// A trace in OTLP's JSON. An envelope of Tempo says what the trace lacks.
+/// Renders a trace as OTLP JSON. `partial_message` describes what is missing from the trace, and is reported
+/// only in Tempo's envelope.
 pub(super) fn json(groups: Vec<ResourceGroup>, form: TraceEnvelope, lack: Option<String>) -> Parts {
     let (begin, end) = match (form, lack) {
         (TraceEnvelope::Bare, _) => ("{\"batches\":[", "]}".to_owned()),
@@ -151,22 +158,23 @@ pub(super) fn json(groups: Vec<ResourceGroup>, form: TraceEnvelope, lack: Option
     })
 }
 
-/// The keys of the fields 1 to 3 of a message, all of which have a length.
+/// Protobuf tags of the length-delimited fields 1 to 3.
 const FIELD_1: u8 = 0x0a;
 const FIELD_2: u8 = 0x12;
 const FIELD_3: u8 = 0x1a;
-/// A number in field 3, and a text in field 4, of `tempopb.TraceByIDResponse`.
+/// Protobuf tags of `status` (field 3, varint) and `message` (field 4, string) in
+/// `tempopb.TraceByIDResponse`.
 const STATUS: u8 = 0x18;
 const MESSAGE: u8 = 0x22;
 /// `tempopb.PartialStatus`
 const PARTIAL: u8 = 1;
 
-/// What a field takes whose content has so many bytes.
+/// Returns the encoded size of a length-delimited field with `len` bytes of content.
 fn field_len(len: usize) -> usize {
     1 + encoded_len_varint(len as u64) + len
 }
 
-/// `schema_url`, which is left out where it is empty.
+/// Returns the encoded size of a `schema_url` field, which is omitted if it is empty.
 fn url_len(url: &str) -> usize {
     if url.is_empty() { 0 } else { field_len(url.len()) }
 }
@@ -187,8 +195,9 @@ fn begin_field(key: u8, len: usize, out: &mut Vec<u8>) {
     encode_varint(len as u64, out);
 }
 
-/// A trace in protobuf: `tempopb.Trace`, whose field 1 are `ResourceSpans`, or `tempopb.TraceByIDResponse`, whose field 1
-/// is the trace; status and message have their defaults where it lacks nothing. Spans are not re-encoded.
+/// Renders a trace as protobuf, without re-encoding its spans. A bare trace is a `tempopb.Trace`, with the
+/// `ResourceSpans` in field 1. In Tempo's envelope, it is field 1 of a `tempopb.TraceByIDResponse`, whose
+/// status and message are set only if there is a `partial_message`.
 pub(super) fn protobuf(groups: Vec<ResourceGroup>, form: TraceEnvelope, lack: Option<String>) -> Parts {
     let (mut begin, mut end_all) = (Vec::new(), Vec::new());
     if let (TraceEnvelope::Enveloped, Some(lack)) = (form, lack) {
@@ -243,7 +252,7 @@ mod tests {
     use super::*;
     use crate::stored_spans::{grouped, resource_spans};
 
-    /// Spans of two resources, one of which has two scopes.
+    /// Returns spans of several resources and scopes, with and without schema URLs.
     fn records() -> Vec<SpanRecord> {
         let record = |id: u8, resource: u32, scope: &str| {
             let resource = Resource { dropped_attributes_count: resource, ..Resource::default() };

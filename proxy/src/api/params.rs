@@ -1,47 +1,48 @@
-//! Parameters of a request: query string and form body, and the texts for times and durations of Prometheus' API.
+//! Request parameters from the query string and form body, and the time and duration formats of the
+//! Prometheus API.
 
 use percent_encoding::percent_decode;
 use tricord_model::units_ms;
 use tricord_proxy_engine::Error;
 
-/// Name and value pairs; those of a form body come before those of the query string.
+/// The name-value pairs of a request. Pairs from the form body precede pairs from the query string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Params(Vec<(String, String)>);
 
-/// The earliest and the latest time that a parameter can name, in milliseconds.
+/// The earliest time that a parameter can specify, in Unix milliseconds.
 pub const MIN_TIME_MS: i64 = i64::MIN / 4;
-/// See [`MIN_TIME_MS`].
+/// The latest time that a parameter can specify, in Unix milliseconds.
 pub const MAX_TIME_MS: i64 = i64::MAX / 4;
 
 impl Params {
-    /// Reads `a=b&c=d` texts, percent-encoded.
+    /// Parses and concatenates URL-encoded inputs such as `a=b&c=d`.
     #[must_use]
     pub fn parse(texts: &[&[u8]]) -> Self {
         Self(texts.iter().flat_map(|text| decode_pairs(text)).collect())
     }
 
-    /// The pairs of a form, and behind them those of a query string.
+    /// Combines the decoded pairs of a form with a URL-encoded query string.
     #[must_use]
     pub fn with_form(mut form: Vec<(String, String)>, query: &[u8]) -> Self {
         form.extend(decode_pairs(query));
         Self(form)
     }
 
-    /// The first value of a name; empty where it is not given.
+    /// Returns the first value of `name`, or an empty string if it is not set.
     #[must_use]
     pub fn get(&self, name: &str) -> &str {
         self.0.iter().find(|(n, _)| n == name).map_or("", |(_, value)| value)
     }
 
-    /// All values of a name.
+    /// Returns all values of `name`.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> + 'a {
         self.0.iter().filter(move |(n, _)| n == name).map(|(_, value)| value.as_str())
     }
 
-    /// A time in milliseconds; `None` where it is not given.
+    /// Parses a time parameter as Unix milliseconds. Returns `None` if it is not set.
     ///
     /// # Errors
-    /// [`Error::BadData`] where the text is no time.
+    /// [`Error::BadData`] if the value is not a valid time.
     pub fn time(&self, name: &str) -> Result<Option<i64>, Error> {
         match self.get(name) {
             "" => Ok(None),
@@ -49,18 +50,18 @@ impl Params {
         }
     }
 
-    /// A time that must be given.
+    /// Parses a required time parameter as Unix milliseconds.
     ///
     /// # Errors
-    /// [`Error::BadData`] where the text is missing or no time.
+    /// [`Error::BadData`] if the value is missing or not a valid time.
     pub fn required_time(&self, name: &str) -> Result<i64, Error> {
         parse_time(self.get(name)).map_err(|why| Error::parameter(name, why))
     }
 
-    /// A duration in milliseconds; `None` where it is not given.
+    /// Parses a duration parameter in milliseconds. Returns `None` if it is not set.
     ///
     /// # Errors
-    /// [`Error::BadData`] where the text is no duration.
+    /// [`Error::BadData`] if the value is not a valid duration.
     pub fn duration(&self, name: &str) -> Result<Option<i64>, Error> {
         match self.get(name) {
             "" => Ok(None),
@@ -68,10 +69,10 @@ impl Params {
         }
     }
 
-    /// A count, 0 where it is not given.
+    /// Parses a non-negative integer parameter. Returns 0 if it is not set.
     ///
     /// # Errors
-    /// [`Error::BadData`] where the text is no number or negative.
+    /// [`Error::BadData`] if the value is negative or not an integer.
     pub fn count(&self, name: &str) -> Result<u64, Error> {
         match self.get(name) {
             "" => Ok(0),
@@ -84,7 +85,7 @@ impl Params {
     }
 }
 
-/// The pairs of an `a=b&c=d` text.
+/// Decodes the pairs of a URL-encoded input such as `a=b&c=d`.
 pub(super) fn decode_pairs(text: &[u8]) -> impl Iterator<Item = (String, String)> {
     text.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()).map(|pair| {
         let mut sides = pair.splitn(2, |byte| *byte == b'=');
@@ -97,17 +98,17 @@ fn decode(text: &[u8]) -> String {
     percent_decode(&spaced).decode_utf8_lossy().into_owned()
 }
 
-/// A time as float seconds or RFC 3339, in milliseconds.
+/// Parses fractional Unix seconds or RFC 3339, and returns Unix milliseconds.
 fn parse_time(text: &str) -> Result<i64, String> {
     if let Ok(seconds) = text.parse::<f64>() {
-        // As Prometheus: whole seconds, and a fraction rounded to milliseconds.
+        // As in Prometheus, round the fraction to milliseconds separately from the seconds.
         let millis = seconds.trunc() * 1000.0 + (seconds.fract() * 1000.0).round();
         if millis.is_finite() && (MIN_TIME_MS as f64..=MAX_TIME_MS as f64).contains(&millis) {
             return Ok(millis as i64);
         }
     }
     match text {
-        // The texts of the earliest and latest times that Prometheus' clients send.
+        // The minimum and maximum times as Prometheus clients format them.
         "-292273086-05-16T16:47:06Z" => Ok(MIN_TIME_MS),
         "292277025-08-18T07:12:54.999999999Z" => Ok(MAX_TIME_MS),
         _ => rfc3339_ms(text).ok_or_else(|| format!("cannot parse {text:?} to a valid timestamp")),
@@ -118,15 +119,16 @@ fn rfc3339_ms(text: &str) -> Option<i64> {
     rfc3339(text).map(jiff::Timestamp::as_millisecond)
 }
 
-/// `2026-11-22T01:02:03.5Z`, or with an offset as `+02:00`, whose sign reads as a space where it was not escaped.
+/// Parses a time such as `2026-11-22T01:02:03.5Z`. Also accepts a space instead of the `+` of an offset such
+/// as `+02:00`, because an unescaped `+` in a URL decodes to a space.
 pub(super) fn rfc3339(text: &str) -> Option<jiff::Timestamp> {
     text.parse().or_else(|_| text.replace(' ', "+").parse()).ok()
 }
 
-/// A duration as float seconds or as `1h30m`, in milliseconds.
+/// Parses fractional seconds or a duration such as `1h30m`, and returns milliseconds.
 ///
 /// # Errors
-/// The reason, in Prometheus' words.
+/// A message worded as in Prometheus, if the duration is invalid or too large.
 pub fn parse_duration(text: &str) -> Result<i64, String> {
     if let Ok(seconds) = text.parse::<f64>() {
         let millis = seconds * 1000.0;

@@ -1,4 +1,4 @@
-//! `POST /api/v1/traces/pin`: keeps the traces that a query finds from being sampled.
+//! `POST /api/v1/traces/pin`: protects the traces that match a query from being dropped by sampling rules.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -12,7 +12,8 @@ use super::context::RequestContext;
 use super::reply::ErrorReply;
 use crate::state::Proxy;
 
-/// `q` finds the traces, which have a span that begins between `start` and `end`; without an end up to now.
+/// Pins the traces that match `q` and have a span that starts between `start` and `end`. `end` defaults to
+/// now.
 pub(super) async fn pin(
     State(proxy): State<Proxy>,
     context: RequestContext,

@@ -1,4 +1,4 @@
-//! The HTTP API of Prometheus, as Grafana and its other clients call it.
+//! The Prometheus HTTP API, as used by Grafana and other clients.
 
 mod admin;
 mod cardinality;
@@ -18,7 +18,8 @@ use super::fallback::not_found;
 use super::rules::{RuleRoutes, state_of_rules};
 use crate::state::Proxy;
 
-/// The routes under a base such as `/api/v1`. They are not nested: that would make a new URI for each request.
+/// Returns the routes under `base`, such as `/api/v1`. The paths are prefixed instead of nested, because
+/// nesting builds a new URI for each request.
 pub(super) fn routes(base: &str, rules: Option<&RuleRoutes>) -> Router<Proxy> {
     let can_change = rules.is_some_and(|rules| rules.can_change);
     let at = |path: &str| format!("{base}{path}");
@@ -62,6 +63,7 @@ pub(super) fn routes(base: &str, rules: Option<&RuleRoutes>) -> Router<Proxy> {
         .route(&at("/admin/tsdb/snapshot"), post(admin::snapshot).put(admin::snapshot))
         .route(&at("/admin/flush"), post(admin::flush))
         .route(&at("/admin/merge"), post(admin::merge))
-        // Everything else, `status/flags` among it: Grafana takes an answer there for another product.
+        // All other paths get a 404. This includes `status/flags`: if it responded, Grafana would mistake
+        // Tricord for another product.
         .route(&at("/{*rest}"), get(not_found).post(not_found))
 }

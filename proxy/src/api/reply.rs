@@ -1,4 +1,5 @@
-//! Answers on their way out: status, headers, envelope.
+//! Responses in the Prometheus JSON envelope, and the error responses and partial-result headers that all
+//! APIs share.
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -12,27 +13,27 @@ use crate::http_status::HttpStatus;
 use crate::outgoing::{self, Parts, chain, whole};
 use crate::render::{Envelope, error_envelope};
 
-/// Names the shards that an answer lacks.
+/// Lists the shards that are missing from a response.
 const MISSING_HEADER: &str = "x-tricord-missing-shards";
-/// Names the shards of which an answer may lack the newest writes.
+/// Lists the shards whose newest writes may be missing from a response.
 const BEHIND_HEADER: &str = "x-tricord-behind-shards";
-/// Tells how many spans of traces an answer has no room for.
+/// Contains the number of spans omitted from truncated traces.
 const LEFT_OUT_HEADER: &str = "x-tricord-missing-spans";
-/// The warning of Prometheus for lists that a limit has cut.
+/// Prometheus' warning for a list that was truncated by `limit`.
 const TRUNCATED: &str = "results truncated due to limit";
 
-/// A successful answer.
+/// A successful response in the Prometheus JSON envelope.
 pub(crate) struct Reply {
-    /// JSON of the envelope's `data`.
+    /// Writes the JSON of the envelope's `data` field.
     pub(crate) data: Parts,
-    /// Whether the data is an object that is sent without an envelope, and takes the notes itself: its last brace is then
-    /// left out.
+    /// Whether `data` is an object that is sent without the envelope. It then has no closing brace, so that
+    /// warnings and infos can be appended to it.
     pub(crate) is_bare: bool,
-    /// What the answer holds until it has gone out.
+    /// The permit and memory that are held until the response has been sent.
     pub(crate) held: QueryResources,
-    /// Notes.
+    /// Warnings and infos.
     pub(crate) annotations: Annotations,
-    /// Shards that had no live replica, are damaged, or may lack the newest writes.
+    /// Shards that have no live replica, are corrupt, or may be stale.
     pub(crate) missing: Vec<MissingShard>,
 }
 
@@ -43,29 +44,30 @@ impl Default for Reply {
 }
 
 impl Reply {
-    /// An answer without notes.
+    /// Creates a reply from rendered JSON.
     pub(crate) fn new(data: Vec<u8>) -> Self {
         Self::parts(whole(data), QueryResources::default())
     }
 
-    /// An answer that is written as it is sent.
+    /// Creates a reply whose data is rendered while it is sent.
     pub(crate) fn parts(data: Parts, held: QueryResources) -> Self {
         Self { data, is_bare: false, held, annotations: Annotations::default(), missing: vec![] }
     }
 
-    /// An answer from a JSON value.
+    /// Creates a reply from a JSON value.
     pub(crate) fn json(value: &serde_json::Value) -> Self {
         Self::new(value.to_string().into_bytes())
     }
 
-    /// An answer whose fields stand at the top, as Mimir's own APIs have it; the value must be an object.
+    /// Creates a reply with the fields of `value` at the top level, as in Mimir's own APIs. `value` must be
+    /// an object.
     pub(crate) fn fields(value: &serde_json::Value) -> Self {
         let mut text = value.to_string().into_bytes();
         text.pop();
         Self { is_bare: true, ..Self::new(text) }
     }
 
-    /// Notes that a limit has cut the answer.
+    /// Adds the truncation warning if `is_truncated` is set.
     pub(crate) fn truncated(mut self, truncated: bool) -> Self {
         if truncated {
             self.annotations.warnings.insert(TRUNCATED.to_owned());
@@ -73,15 +75,16 @@ impl Reply {
         self
     }
 
-    /// Adds a warning.
+    /// Adds `warning`, if there is one.
     pub(crate) fn warned(mut self, warning: Option<String>) -> Self {
         self.annotations.warnings.extend(warning);
         self
     }
 
-    /// Notes which shards the answer lacks; where the asker wants all or nothing, that is an error.
+    /// Reports missing shards in a warning and in headers. Fails instead if a shard is missing and
+    /// `deny_partial` is set.
     pub(crate) fn missing(mut self, mut missing: Vec<MissingShard>, deny: bool) -> Result<Self, Error> {
-        // An answer may be made of several lookups, each of which lacks them.
+        // A reply may combine several lookups, each of which reports the same shards.
         missing.sort_unstable();
         missing.dedup();
         if !missing.is_empty() {
@@ -95,7 +98,7 @@ impl Reply {
     }
 }
 
-/// Names in an answer's headers the shards that it lacks, or may lack the newest writes of.
+/// Sets the headers that list missing and possibly stale shards.
 pub(super) fn name_missing(headers: &mut HeaderMap, missing: &[MissingShard]) {
     let named =
         [(MISSING_HEADER, MissingShard::numbers(missing)), (BEHIND_HEADER, MissingShard::behind(missing))];
@@ -106,7 +109,7 @@ pub(super) fn name_missing(headers: &mut HeaderMap, missing: &[MissingShard]) {
     }
 }
 
-/// Tells in an answer's headers how many spans of traces it has no room for.
+/// Sets the header with the number of omitted spans, unless it is zero.
 pub(super) fn name_left_out(headers: &mut HeaderMap, spans: u64) {
     if spans > 0 {
         headers.insert(LEFT_OUT_HEADER, HeaderValue::from(spans));
@@ -135,16 +138,16 @@ impl IntoResponse for Reply {
     }
 }
 
-/// An error as a response.
+/// Renders an error in the Prometheus envelope.
 pub(crate) fn respond(error: &Error) -> Response {
     let status = StatusCode::from_u16(error.kind().status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     with_retry_after(error, json(status, Body::from(error_envelope(error))))
 }
 
-/// An error as a response of an API for traces, with a body in that API's form.
+/// Renders an error for a tracing API. `body` creates the body in that API's format.
 pub(super) fn respond_trace<B: IntoResponse>(error: &Error, body: impl FnOnce(StatusCode) -> B) -> Response {
     let status = match error.kind().status() {
-        // A query that cannot be run is the asker's: Tempo and Jaeger know no 422.
+        // Tempo and Jaeger do not use 422. They report a query that cannot be executed as a bad request.
         422 => StatusCode::BAD_REQUEST,
         status => StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
     };

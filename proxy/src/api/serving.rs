@@ -1,4 +1,5 @@
-//! The middleware of all HTTP routes, as a single layer because each layer adds microseconds to every request.
+//! The middleware of all HTTP routes, as a single layer because each layer adds microseconds to every
+//! request.
 
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
@@ -27,8 +28,11 @@ use tricord_runtime::{FairScheduler, fair_scheduler};
 use super::reply::respond;
 use crate::panics::{guard_body, record_panic};
 
-/// Has what requests compute count for their tenant, so that no other one waits for that; turns panics into answers, and counts
-/// them; compresses answers for those who take that; and tells browsers which pages may read them.
+/// Wraps `routes` in middleware that:
+/// - charges each request's CPU time to its tenant, so that one tenant cannot starve the others;
+/// - counts panics and converts them to error responses;
+/// - compresses responses for clients that accept gzip;
+/// - applies the CORS policy.
 pub(super) fn around(
     routes: Router,
     scheduler: FairScheduler,
@@ -46,7 +50,8 @@ pub(super) fn around(
 
 type FuseBodyFn = fn(Response) -> Response<Fuse<Body>>;
 
-/// Makes a body safe to poll after its end. The compressor does so to look for trailers, and many streams panic then.
+/// Makes a body safe to poll after its end. The compressor does so to look for trailers, and many streams
+/// panic then.
 fn fuse_body(response: Response) -> Response<Fuse<Body>> {
     response.map(Fuse::new)
 }

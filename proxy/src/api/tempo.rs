@@ -1,5 +1,8 @@
-//! The API of Tempo, as Grafana's Tempo datasource calls it: a trace by its id, search, tags, and series made of spans.
-//! Each module reads a request and answers it; `streaming` does the same for gRPC.
+//! The Tempo API, as Grafana's Tempo data source uses it: trace lookup by ID, search, tags and TraceQL
+//! metrics.
+//!
+//! Each endpoint's module parses the request and renders the response. `streaming` serves the same queries
+//! over gRPC.
 
 mod error;
 mod explain;
@@ -25,7 +28,7 @@ use super::response::ApiResponse;
 use crate::state::Proxy;
 use error::Failure;
 
-/// The routes, relative to `/tempo`.
+/// Returns the routes, relative to `/tempo`.
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
         .route("/api/echo", get(|| async { "echo" }))
@@ -43,6 +46,7 @@ pub(super) fn routes() -> Router<Proxy> {
         .route("/{*rest}", get(unknown))
 }
 
+/// Runs the request parsers and discards their results, for fuzzing.
 pub(super) fn read_parameters(context: &RequestContext) {
     let _ = (search::read(context), metrics::range_grid(context), metrics::instant_grid(context));
 }

@@ -1,5 +1,5 @@
-//! The web page of the cluster: files that are part of the binary, and the way there from `/` for browsers. What it shows
-//! comes from `status/cluster`, which the page asks itself.
+//! The cluster status page: static files embedded in the binary, and a redirect from `/` for browsers. The
+//! page fetches its data from `status/cluster`.
 
 use axum::Router;
 use axum::extract::OriginalUri;
@@ -10,11 +10,11 @@ use axum::routing::{any, get};
 use super::fallback::not_found;
 use crate::state::Proxy;
 
-/// The page loads and asks nothing but what this listener serves, and no other page may frame it.
+/// Restricts the page to resources from this listener, and forbids embedding it in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// A file of the page.
+/// An embedded file of the status page.
 #[derive(Clone, Copy)]
 struct File {
     path: &'static str,
@@ -46,7 +46,7 @@ const FILES: [File; 5] = [
     File { path: "/ui/icon.svg", content_type: "image/svg+xml", text: include_str!("ui/icon.svg") },
 ];
 
-/// The routes, from `/`.
+/// Returns the routes, relative to `/`.
 pub(super) fn routes() -> Router<Proxy> {
     let ways = ["/", "/ui", "/ui/"].iter().fold(Router::new(), |router, path| router.route(path, any(home)));
     FILES.into_iter().fold(ways, |router, file| {
@@ -54,20 +54,21 @@ pub(super) fn routes() -> Router<Proxy> {
     })
 }
 
-/// Leads browsers to the page. Whoever does not ask for a page gets what any unknown path gets.
+/// Redirects browsers to the status page. Requests that do not accept HTML get the usual 404 response.
 async fn home(method: Method, uri: OriginalUri, headers: HeaderMap) -> Response {
     let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     if !matches!(method, Method::GET | Method::HEAD) || !accepted.contains("text/html") {
         return not_found(uri).await;
     }
-    // Relative, so that it holds behind a reverse proxy's prefix too.
+    // The location is relative, so that it also works under a reverse proxy's path prefix.
     let page = if uri.path().ends_with("/ui/") { "cluster" } else { "ui/cluster" };
     let headers = [(header::LOCATION, page), (header::VARY, "accept"), (header::CACHE_CONTROL, "no-store")];
     (StatusCode::TEMPORARY_REDIRECT, headers).into_response()
 }
 
 impl File {
-    /// The file, or that the browser's copy is still good: it asks each time, as another build has other files.
+    /// Responds with the file, or with 304 if the browser's cached copy is current. Browsers must revalidate
+    /// on every request, because the files change between versions.
     fn answer(self, request: &HeaderMap) -> Response {
         let tag = format!("W/\"{:08x}\"", crc32c::crc32c(self.text.as_bytes()));
         let known = request.get(header::IF_NONE_MATCH).and_then(|known| known.to_str().ok());
@@ -103,7 +104,7 @@ mod tests {
     #[test]
     fn the_page_needs_nothing_from_elsewhere() {
         for file in FILES {
-            // The name of a language is not fetched.
+            // The SVG namespace is an identifier and is never fetched.
             let text = file.text.replace("http://www.w3.org/2000/svg", "");
             assert!(!text.contains("http:") && !text.contains("https:"), "{}", file.path);
             assert!(!text.contains("url("), "{}", file.path);

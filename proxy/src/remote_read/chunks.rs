@@ -1,5 +1,6 @@
-//! Samples as the chunks of Prometheus, which remote read streams: floats in XOR chunks, native histograms in chunks of
-//! float histograms. The encodings are those of its own blocks, so that readers take them as they are.
+//! Encodes samples as Prometheus chunks for streamed remote read: XOR chunks for floats, and float histogram
+//! chunks for native histograms. These are the encodings of Prometheus' TSDB, so clients can use the chunks
+//! without conversion.
 
 mod bits;
 mod histogram;
@@ -10,16 +11,17 @@ use tricord_model::Points;
 use super::wire::pb;
 use histogram::HistogramChunk;
 
-/// Samples per chunk: as many as Prometheus itself puts into one.
+/// Maximum number of samples per chunk, as in Prometheus.
 const SAMPLES: usize = 120;
-/// A chunk of histograms ends at this size, in bytes, so that a frame holds several.
+/// A histogram chunk is closed when it reaches this size, so that several fit in a frame.
 const HISTOGRAM_BYTES: usize = 64 << 10;
 
-/// The chunks of a series, in order of time.
+/// An iterator over the chunks of a series, in time order.
 pub(super) struct Chunks {
     points: Points,
-    /// The next sample, and which of the histograms is the next.
+    /// Index of the next sample in `points`.
     at: usize,
+    /// Index of the next histogram in `points.histograms`.
     histogram: usize,
 }
 
@@ -28,7 +30,7 @@ impl Chunks {
         Self { points, at: 0, histogram: 0 }
     }
 
-    /// Floats up to the next histogram.
+    /// Encodes floats up to the next histogram, or until the chunk is full.
     fn floats(&mut self) -> pb::Chunk {
         let next_histogram = self.points.histograms.get(self.histogram).map(|(at, _)| *at as usize);
         let end = next_histogram.unwrap_or(self.points.len()).min(self.at + SAMPLES);
@@ -36,7 +38,7 @@ impl Chunks {
         self.chunk(pb::chunk::Encoding::Xor, end, data)
     }
 
-    /// Histograms up to the next float, or to one that the chunk does not take.
+    /// Encodes histograms up to the next float, or until a histogram needs a new chunk.
     fn histograms(&mut self) -> pb::Chunk {
         let mut end = self.at;
         let mut chunk: Option<HistogramChunk> = None;

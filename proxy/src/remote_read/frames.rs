@@ -1,4 +1,5 @@
-//! The answer with `STREAMED_XOR_CHUNKS`: frames, each a length, a checksum and a message with chunks of one series.
+//! Encodes `STREAMED_XOR_CHUNKS` responses. Each frame has a length, a checksum and a message with chunks of
+//! one series.
 
 use std::iter::Peekable;
 
@@ -8,27 +9,27 @@ use tricord_model::{Labels, Points};
 use super::chunks::Chunks;
 use super::wire::{self, pb};
 
-/// A frame's message is at most this long, in bytes, unless a single chunk is longer.
+/// Maximum size of a frame's message, unless a single chunk is larger.
 const FRAME_BYTES: usize = 1 << 20;
-/// Short frames are sent together up to this size, in bytes.
+/// Small frames are batched until they reach this size.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// The frames of one query's series, batch by batch. A series without samples has a frame too: readers that want a list
-/// of series take the labels from there.
+/// Encodes the series of one query as batches of frames. A series without samples also gets a frame, because
+/// clients that only list series need its labels.
 pub(super) struct Frames {
     query_index: i64,
     series: std::vec::IntoIter<(Labels, Points)>,
-    /// The rest of a series that does not fit one frame.
+    /// The labels and remaining chunks of a series that did not fit in the previous frame.
     current: Option<(Vec<pb::Label>, Peekable<Chunks>)>,
 }
 
 impl Frames {
-    /// The frames of the query at a place in the request; its series sorted by labels.
+    /// Creates an encoder for the query at `query_index` in the request. `series` must be sorted by labels.
     pub(super) fn new(query_index: usize, series: Vec<(Labels, Points)>) -> Self {
         Self { query_index: query_index as i64, series: series.into_iter(), current: None }
     }
 
-    /// The next bytes of the body; `None` behind the last frame.
+    /// Returns the next batch of frames, or `None` after the last frame.
     pub(super) fn next_batch(&mut self) -> Option<Vec<u8>> {
         let mut batch = Vec::new();
         while batch.len() < BATCH_BYTES {
@@ -49,7 +50,7 @@ impl Frames {
         let series = pb::ChunkedSeries { labels: labels.clone(), chunks: vec![] };
         let mut message =
             pb::ChunkedReadResponse { chunked_series: vec![series], query_index: self.query_index };
-        // What the message's own keys and lengths may add.
+        // Reserve 32 bytes for the message's own field tags and length prefixes.
         let mut left = FRAME_BYTES.saturating_sub(message.encoded_len() + 32);
         while let Some(chunk) = chunks.peek() {
             let size = chunk.encoded_len() + 8;
@@ -65,7 +66,7 @@ impl Frames {
     }
 }
 
-/// Length, CRC-32 (Castagnoli) with its highest byte first, and the message.
+/// Appends a frame: the length as a varint, the big-endian CRC-32C, and the message.
 fn append_frame(message: &[u8], out: &mut Vec<u8>) {
     prost::encoding::encode_varint(message.len() as u64, out);
     out.extend_from_slice(&crc32c::crc32c(message).to_be_bytes());
@@ -81,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_long_series_is_split_over_frames_of_bounded_size() {
-        // Values whose bits have nothing in common make the longest chunks.
+        // Random bit patterns produce the largest chunks.
         let noise = |at: u64| f64::from_bits(at.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 2);
         let points: Points = (0..400_000u64).map(|at| Sample::float(at as i64 * 1000, noise(at))).collect();
         let labels = Labels::from_pairs([("__name__", "noise")]);

@@ -1,21 +1,22 @@
-//! The answer with `SAMPLES`: one message with every sample as a pair of numbers.
+//! Encodes `SAMPLES` responses: one message with a timestamp and a value for every sample.
 
 use prost::Message;
 use tricord_model::{Labels, Points};
 
 use super::wire::{self, pb};
 
-/// The key of field 1 as a message, which both `timeseries` and `results` have.
+/// The protobuf tag of a length-delimited field 1, which is the number of both `timeseries` and `results`.
 const FIELD_1: u8 = 0x0a;
 
-/// Appends the result of one query to an encoded answer. Series are encoded one after the other and dropped, so that
-/// they are not held twice.
+/// Appends one query's result to an encoded response. Each series is dropped after it is encoded, so that the
+/// result is not in memory twice.
 pub(super) fn append_result(series: Vec<(Labels, Points)>, answer: &mut Vec<u8>) {
     let begin = answer.len();
     for (labels, points) in series {
         append_message(&time_series(&labels, &points).encode_to_vec(), answer);
     }
-    // How long the result is stands before it, and is known only now: it makes room, rather than being copied elsewhere.
+    // The length prefix is known only now. Shift the result in place to insert it, which avoids a second
+    // buffer.
     let len = answer.len() - begin;
     let mut head = vec![FIELD_1];
     prost::encoding::encode_varint(len as u64, &mut head);

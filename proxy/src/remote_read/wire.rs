@@ -1,10 +1,10 @@
-//! The messages of remote read, and what they are in Tricord's own terms.
+//! The remote read protobuf messages, and conversions between them and Tricord's types.
 
 use tricord_fragment::LabelQuery;
 use tricord_model::{BucketSpan, FloatHistogram, Labels, MatchOp, Matcher};
 use tricord_proxy_engine::Error;
 
-/// The messages, as prost generates them from `proto/`.
+/// The messages that prost generates from `proto/`.
 #[allow(missing_docs, unreachable_pub, dead_code, clippy::all, clippy::pedantic)]
 pub(super) mod pb {
     tonic::include_proto!("tricord.remote_read");
@@ -13,20 +13,20 @@ pub(super) mod pb {
 /// One query of a request.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Selection {
-    /// Which samples of which series.
+    /// The matchers and the time range.
     pub(super) query: LabelQuery,
-    /// Whether the reader wants to know which series there are, and no samples.
+    /// Whether the client needs only the label sets, without samples.
     pub(super) series_only: bool,
 }
 
 impl Selection {
-    /// What a query asks for.
+    /// Validates a query's matchers and narrows its time range by its hints.
     pub(super) fn of(query: pb::Query) -> Result<Self, Error> {
         let matchers = query.matchers.iter().map(matcher).collect::<Result<_, _>>()?;
         let (mut start_ms, mut end_ms) = (query.start_timestamp_ms, query.end_timestamp_ms);
         let mut series_only = false;
         if let Some(hints) = &query.hints {
-            // The name of no function: Prometheus marks so what it looks up for its list of series.
+            // Prometheus uses the pseudo-function `series` to mark lookups that need no samples.
             series_only = hints.func == "series";
             if hints.start_ms <= hints.end_ms && (hints.start_ms, hints.end_ms) != (0, 0) {
                 (start_ms, end_ms) = (start_ms.max(hints.start_ms), end_ms.min(hints.end_ms));
@@ -36,7 +36,7 @@ impl Selection {
         Ok(Self { query, series_only })
     }
 
-    /// Whether no sample can lie in the range.
+    /// Returns whether the time range is empty.
     pub(super) fn is_empty(&self) -> bool {
         self.query.start_ms > self.query.end_ms
     }
@@ -53,17 +53,17 @@ fn matcher(matcher: &pb::LabelMatcher) -> Result<Matcher, Error> {
     Matcher::new(&matcher.name, op, &matcher.value).map_err(|error| Error::BadData(error.to_string()))
 }
 
-/// Labels as pairs, which are sorted by name already.
+/// Converts labels, keeping them sorted by name.
 pub(super) fn labels(labels: &Labels) -> Vec<pb::Label> {
     labels.iter().map(|(name, value)| pb::Label { name: name.to_owned(), value: value.to_owned() }).collect()
 }
 
-/// A float that is left out where it is what readers take for granted; -0 is not.
+/// Returns `None` for +0, the protobuf default, so that the field is omitted. -0 is kept.
 pub(super) fn nonzero(value: f64) -> Option<f64> {
     (value.to_bits() != 0).then_some(value)
 }
 
-/// A native histogram as a float histogram.
+/// Converts a native histogram, using the float variants of all counts.
 pub(super) fn histogram(t_ms: i64, histogram: &FloatHistogram) -> pb::Histogram {
     pb::Histogram {
         count: Some(pb::histogram::Count::CountFloat(histogram.count)),
@@ -77,7 +77,7 @@ pub(super) fn histogram(t_ms: i64, histogram: &FloatHistogram) -> pb::Histogram 
         positive_spans: spans(&histogram.positive_spans),
         positive_deltas: vec![],
         positive_counts: histogram.positive_buckets.clone(),
-        // The numbers are the same.
+        // Both enums use the same numeric values.
         reset_hint: histogram.counter_reset_hint as i32,
         timestamp: t_ms,
         custom_values: histogram.custom_values.clone(),

@@ -1,4 +1,5 @@
-//! An explained query as a tree of text, for people.
+//! Renders `explain` output as a human-readable tree. This module has the PromQL format and the shared tree
+//! drawing.
 
 mod logs;
 mod parts;
@@ -14,22 +15,22 @@ use tricord_view::many;
 
 pub use parts::{ExplainedParts, explain_parts};
 
-/// What is told of a query.
+/// The plan of a PromQL query, with its result if it was run.
 #[derive(Clone, Copy, Debug)]
 pub struct Explained<'a> {
-    /// The query.
+    /// The query text.
     pub query: &'a str,
-    /// How many steps it is evaluated at.
+    /// The number of evaluation steps.
     pub steps: usize,
     /// The plan.
     pub tree: &'a Step,
-    /// What running it took; nothing where it was only planned.
+    /// The result and its statistics, or `None` if the query was not run.
     pub answer: Option<&'a QueryResult>,
-    /// The whole time, in microseconds.
+    /// The total duration in microseconds.
     pub micros: u64,
 }
 
-/// The tree as lines.
+/// Renders a summary of the query, followed by its plan as a tree.
 #[must_use]
 pub fn explain_text(explained: &Explained<'_>) -> String {
     let mut out = format!("{}\n", explained.query);
@@ -63,10 +64,12 @@ pub fn explain_text(explained: &Explained<'_>) -> String {
     out
 }
 
-/// What stands behind a step's words, and what stands below it beside its own steps.
+/// Additional text for a node of the plan tree.
 #[derive(Default)]
 struct Beside {
+    /// Appended to the node's line.
     behind: String,
+    /// Printed as leaves after the node's children.
     below: Vec<String>,
 }
 

@@ -1,4 +1,5 @@
-//! Native histograms as Prometheus' JSON has them: count, sum and the populated buckets with their bounds.
+//! Renders native histograms in Prometheus' JSON format: the count, the sum, and the non-empty buckets with
+//! their bounds.
 
 use std::io::Write as _;
 
@@ -7,7 +8,7 @@ use tricord_promql::histogram::all_buckets;
 
 use super::number::write_float;
 
-/// Appends the object of one histogram.
+/// Appends a histogram as a JSON object.
 pub(super) fn write_histogram(out: &mut Vec<u8>, histogram: &FloatHistogram) {
     let quoted = |out: &mut Vec<u8>, value: f64| {
         out.push(b'"');

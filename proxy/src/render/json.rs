@@ -1,11 +1,12 @@
-//! JSON texts and the envelope around every answer.
+//! JSON strings and arrays, and the envelope of Prometheus API responses.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
 
 use tricord_proxy_engine::Error;
 
-/// The bytes that a string must not have as they are. Those of longer characters are all above these.
+/// The bytes that must be escaped in a JSON string. All are ASCII, so multibyte UTF-8 sequences are
+/// unaffected.
 static IS_ESCAPED: [bool; 256] = {
     let (mut all, mut byte) = ([false; 256], 0u8);
     while byte.is_ascii() {
@@ -37,7 +38,7 @@ pub fn write_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
 }
 
-/// Appends items between brackets, separated by commas.
+/// Appends a JSON array. `write_item` renders one item.
 pub(super) fn write_list<T>(
     out: &mut Vec<u8>,
     items: impl IntoIterator<Item = T>,
@@ -53,20 +54,20 @@ pub(super) fn write_list<T>(
     out.push(b']');
 }
 
-/// What surrounds the data of a successful answer.
+/// The JSON object that wraps the data of a successful response.
 #[derive(Clone, Debug, Default)]
 pub struct Envelope {
-    /// The answer may be wrong or cut.
+    /// Indicate that the result may be incorrect or incomplete.
     pub warnings: BTreeSet<String>,
-    /// The query may not mean what its writer thinks.
+    /// Indicate that the query may not do what its author intended.
     pub infos: BTreeSet<String>,
 }
 
 impl Envelope {
-    /// What stands before the data.
+    /// The text before the data.
     pub const BEGIN: &[u8] = b"{\"status\":\"success\",\"data\":";
 
-    /// What stands behind the data: the notes, and the end of the object.
+    /// Returns the text after the data: the warnings, the infos and the closing brace.
     #[must_use]
     pub fn end(&self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -81,7 +82,7 @@ impl Envelope {
     }
 }
 
-/// The body of a failed request.
+/// Returns the body of an error response.
 #[must_use]
 pub fn error_envelope(error: &Error) -> Vec<u8> {
     let mut out = Vec::with_capacity(128);

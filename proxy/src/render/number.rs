@@ -1,15 +1,16 @@
-//! Numbers in the form of Go's strconv, as Prometheus' JSON has them.
+//! Formats numbers like Go's `strconv`, as in Prometheus' JSON responses.
 
 use std::io::Write as _;
 
-/// Integers below this are exact, and are written as integers.
+/// 2^53. Integers of smaller magnitude are exact in an `f64` and are formatted as integers.
 const MAX_PLAIN_INTEGER: f64 = 9_007_199_254_740_992.0;
 
-/// Below this a number with three digits of fraction has at most 15, and no shorter text reads back as the same float.
+/// Limit for [`write_thousandths`]. A smaller number with three decimal places has at most 15 digits, so no
+/// shorter string parses to the same float.
 const MAX_SHORT: f64 = 1e12;
 
-/// Appends a float without quotes: the shortest decimal text that reads back to the same bits, with an exponent below
-/// 1e-6 and from 1e21 on; `+Inf`, `-Inf`, `NaN`.
+/// Appends the shortest decimal string that parses back to `value`, without quotes. Uses an exponent for
+/// magnitudes below 1e-6 or from 1e21. Non-finite values are `+Inf`, `-Inf` and `NaN`.
 pub(crate) fn write_float(out: &mut Vec<u8>, value: f64) {
     if value.is_nan() {
         return out.extend_from_slice(b"NaN");
@@ -27,11 +28,12 @@ pub(crate) fn write_float(out: &mut Vec<u8>, value: f64) {
     if magnitude < MAX_SHORT && write_thousandths(out, value) {
         return;
     }
-    // Of two shortest texts that are equally near, Go takes the even one; so does this, unlike Rust's Display.
+    // If two shortest strings are equally close, Go picks the even one. So does `zmij`, but Rust's `Display`
+    // does not.
     let mut buffer = zmij::Buffer::new();
     let text = buffer.format_finite(value);
     if (1e-4..1e15).contains(&magnitude) {
-        // As nearly all are: it has a fraction, and no exponent.
+        // The common case: a fraction and no exponent.
         return out.extend_from_slice(text.as_bytes());
     }
     let Some((mantissa, exponent)) = text.split_once('e') else {
@@ -47,7 +49,8 @@ pub(crate) fn write_float(out: &mut Vec<u8>, value: f64) {
     let _ = write!(out, "e{sign}{:02}", exponent.unsigned_abs());
 }
 
-/// Appends a number with a fraction if three digits of that are all, as with loads and seconds; answers whether they are.
+/// Fast path for non-integers with at most three decimal places, such as load averages and durations. Returns
+/// `false` and writes nothing if `value` has more.
 fn write_thousandths(out: &mut Vec<u8>, value: f64) -> bool {
     let thousandths = (value.abs() * 1e3 + 0.5) as i64;
     if thousandths as f64 / 1e3 != value.abs() {
@@ -66,7 +69,8 @@ fn write_thousandths(out: &mut Vec<u8>, value: f64) -> bool {
     true
 }
 
-/// Appends a number with one digit before its point, times a power of ten, without an exponent.
+/// Appends `mantissa` times 10^`exponent` in positional notation. `mantissa` has one digit before the decimal
+/// point.
 fn write_plain(out: &mut Vec<u8>, mantissa: &str, exponent: i32) {
     let (sign, mantissa) = mantissa.strip_prefix('-').map_or(("", mantissa), |rest| ("-", rest));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
@@ -89,7 +93,7 @@ fn write_plain(out: &mut Vec<u8>, mantissa: &str, exponent: i32) {
     }
 }
 
-/// Appends a time in milliseconds as seconds: `1.5` s is `1.500`, whole seconds have no fraction.
+/// Appends a millisecond timestamp as seconds, with three decimal places (`1.500`) or none for whole seconds.
 pub(crate) fn write_timestamp(out: &mut Vec<u8>, t_ms: i64) {
     if t_ms < 0 {
         out.push(b'-');

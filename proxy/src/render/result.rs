@@ -1,4 +1,4 @@
-//! Results of queries as JSON, written part by part: an answer may hold millions of numbers.
+//! Renders query results as JSON incrementally, because a result may contain millions of numbers.
 
 use std::borrow::Borrow;
 use std::io::Write as _;
@@ -13,39 +13,40 @@ use super::number::{write_float, write_timestamp};
 use super::stamps::Stamps;
 use super::value::write_labels;
 
-/// A part is at most so long, in bytes, but for what one value takes.
+/// Maximum size of a part. The last value in a part may extend past it.
 const PART_BYTES: usize = 16 << 10;
 
 /// Whether a vector is written as one value per series or as a series of values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResultShape {
-    /// Of an instant query.
+    /// The result of an instant query, with one value per series.
     Instant,
-    /// Of a range query.
+    /// The result of a range query, with a list of values per series.
     Range,
 }
 
-/// Appends `"resultType":…,"result":…`, which stand in an object that the caller opens and closes.
+/// Appends `"resultType":…,"result":…`. The caller writes the braces of the enclosing object.
 pub fn write_result(out: &mut Vec<u8>, value: &QueryValue, grid: Grid, shape: ResultShape) {
     let mut writer = ResultWriter::new(value, grid, shape);
     while writer.write_part(out) {}
 }
 
-/// Writes what [`write_result`] does, part by part.
+/// Produces the same output as [`write_result`], one part at a time.
 #[derive(Debug)]
 pub struct ResultWriter<V> {
     value: V,
     grid: Grid,
     shape: ResultShape,
     stamps: Stamps,
-    /// The series at hand, and what comes next of it.
+    /// Index of the series that is being written, or [`usize::MAX`] after the last series.
     series: usize,
     next: Next,
     is_begun: bool,
     is_over: bool,
 }
 
-/// What comes next of a series. Lists are opened by their first item: one without any is left out.
+/// The next element to write within a series. `is_open` is set once the array's first item is written; an
+/// array without items is omitted.
 #[derive(Clone, Copy, Debug)]
 enum Next {
     Labels,
@@ -54,7 +55,7 @@ enum Next {
 }
 
 impl<V: Borrow<QueryValue>> ResultWriter<V> {
-    /// A writer of a value over the steps of a grid.
+    /// Creates a writer for `value`, which was evaluated at the steps of `grid`.
     pub fn new(value: V, grid: Grid, shape: ResultShape) -> Self {
         let has_steps =
             matches!((value.borrow(), shape), (QueryValue::Matrix(_), _) | (_, ResultShape::Range));
@@ -63,7 +64,7 @@ impl<V: Borrow<QueryValue>> ResultWriter<V> {
         Self { value, grid, shape, stamps, series: 0, next, is_begun: false, is_over: false }
     }
 
-    /// Appends the next part; `false` where there is none.
+    /// Appends the next part. Returns `false` if the result was already complete.
     pub fn write_part(&mut self, out: &mut Vec<u8>) -> bool {
         if self.is_over {
             return false;
@@ -136,8 +137,10 @@ impl<V: Borrow<QueryValue>> ResultWriter<V> {
     }
 }
 
-/// Writes items of a list from the one at hand on until a part is full, and the bracket at its end. `write` is given what
-/// goes before an item's beginning, and says whether the item is finished. Behind the end the place is [`usize::MAX`].
+/// Writes a JSON array, resuming at `index`, until `out` reaches `max_len`. At the end of the array, closes
+/// it and sets `index` to [`usize::MAX`].
+///
+/// `write` receives the separator that precedes the item, and returns whether it finished the item.
 fn write_some<T>(
     out: &mut Vec<u8>,
     until: usize,
@@ -156,21 +159,21 @@ fn write_some<T>(
     *at = usize::MAX;
 }
 
-/// The values of a series by their places.
+/// Indexed access to the points of a series.
 trait Values {
-    /// How many places there are.
+    /// Returns the number of points, including absent ones.
     fn len(&self) -> usize;
-    /// The float at a place, if there is one.
+    /// Returns the float at `index`, or `None` if the point is absent, stale or a histogram.
     fn float(&self, at: usize) -> Option<f64>;
-    /// Appends `[time,"` of a place.
+    /// Appends `[time,"` for the point at `index`.
     fn write_stamp(&self, out: &mut Vec<u8>, at: usize);
-    /// The histograms, each with its place.
+    /// Returns the histograms, each with the index of its point.
     fn histograms(&self) -> &[(u32, Arc<FloatHistogram>)];
-    /// The time of a place, in milliseconds.
+    /// Returns the timestamp at `index`, in milliseconds.
     fn t_ms(&self, at: usize) -> Option<i64>;
 }
 
-/// The values of a series over the steps of a grid.
+/// A series with one point per step of a grid.
 struct Steps<'a> {
     floats: &'a [f64],
     histograms: &'a [(u32, Arc<FloatHistogram>)],
@@ -225,7 +228,8 @@ impl Values for Points {
     }
 }
 
-/// Writes a series from where it was left until a part is full; whether it is finished.
+/// Writes a series, resuming at `position`, until `out` reaches `max_len`. Returns whether the series is
+/// finished.
 fn write_series(
     out: &mut Vec<u8>,
     until: usize,

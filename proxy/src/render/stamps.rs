@@ -1,18 +1,19 @@
-//! `[time,"` of each step of a grid, written once for all series.
+//! Preformats the prefix `[time,"` for each step of a grid, so that all series of a result can reuse it.
 
 use tricord_promql::value::Grid;
 
 use super::number::write_timestamp;
 
-/// The longest one has a sign, 16 digits and a fraction.
+/// Size of the longest prefix, whose timestamp has a sign, 16 digits and a fraction.
 const MAX_BYTES: usize = 24;
-/// Within so many milliseconds, times in seconds differ in their last four digits alone.
+/// Within each aligned period of this length, timestamps in seconds differ only in their last four digits.
+/// The previous step's text can then be patched instead of formatting a new one.
 const NEAR_MS: i64 = 10_000_000;
 
-/// The text of one step, and its length.
+/// The prefix of one step, and its length.
 type Stamp = ([u8; MAX_BYTES], u8);
 
-/// Those of all steps.
+/// The prefixes of all steps of a grid.
 #[derive(Debug, Default)]
 pub(super) struct Stamps(Vec<Stamp>);
 
@@ -38,7 +39,7 @@ impl Stamps {
         Self(stamps)
     }
 
-    /// Appends that of a step. To copy a fixed number of bytes takes no call.
+    /// Appends the prefix of `step`. Copies a fixed size and then truncates, which avoids a `memcpy` call.
     #[inline]
     pub(super) fn write(&self, out: &mut Vec<u8>, step: usize) {
         let (bytes, len) = &self.0[step];

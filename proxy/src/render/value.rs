@@ -1,4 +1,4 @@
-//! Label sets, names, exemplars and metadata as JSON.
+//! Renders label sets, exemplars and metric metadata as JSON.
 
 use std::io::Write as _;
 
@@ -43,7 +43,7 @@ pub fn write_exemplars(out: &mut Vec<u8>, labels: &Labels, exemplars: &[Exemplar
     out.push(b'}');
 }
 
-/// The data of `metadata`.
+/// Renders the `data` field of a `metadata` response.
 #[must_use]
 pub fn metadata_json(families: &[(String, Vec<MetricMetadata>)]) -> Vec<u8> {
     let mut out = vec![b'{'];

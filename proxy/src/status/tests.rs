@@ -1,3 +1,5 @@
+//! Tests of the cluster status cache.
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Semaphore;
@@ -7,7 +9,7 @@ use tricord_wire::{Error as WireError, ErrorKind, Metadata, ResponseStream};
 use super::*;
 use crate::http_status::HttpStatus;
 
-/// A metadata member that counts who asks for its status, and answers as many as it is allowed to.
+/// A metadata member that counts status calls. Each call waits for a permit before it responds.
 struct Counting {
     asked: AtomicUsize,
     running: AtomicUsize,
@@ -72,7 +74,7 @@ async fn many_askers_cost_one_call() {
     let (member, status) = scene();
     let now = Instant::now();
     let mut waiting: Vec<_> = (0..50).map(|_| status.call(now)).collect();
-    // One that takes longer than a second is waited for, not made twice.
+    // A call in flight is joined even after the TTL has expired.
     waiting.extend((0..50).map(|_| status.call(now + FRESH * 2)));
     member.allowed.add_permits(1);
     for answer in &mut waiting {

@@ -1,4 +1,5 @@
-//! The same answer to the byte, however series are spread over shards and nodes: that of the engine over all of them.
+//! Checks that a response is byte-identical to a local evaluation over all series, however the series are
+//! distributed over shards and nodes.
 
 use tricord_promql::eval::{EvalOptions, NoSources, evaluate};
 use tricord_promql::parser::{ParserOptions, parse};
@@ -85,7 +86,7 @@ pub(super) const QUERIES: &[&str] = &[
     "(up > 0) * on (job) group_left sum by (job) (limits)",
     "delta(requests_total[1m]) or vector(0)",
     "count(count by (job) (up))",
-    // Notes, whose places in the query must not depend on what was pushed.
+    // These produce annotations, whose positions in the query must not depend on what was pushed down.
     "  sum by (job) ( rate(limits [1m]) )",
     "rate(limits[1m]) + on (job) group_right rate(limits[1m]) + sum by (job) (rate(limits[2m]))",
     "quantile(scalar(k), quantile by (job) (2, up))",
@@ -103,7 +104,7 @@ pub(super) const FAILING: &[&str] = &[
     "topk(scalar(nothing), up)",
 ];
 
-/// What one process answers: the engine over all series.
+/// Returns the expected response body or error, by running the PromQL evaluator directly over all series.
 fn direct(query: &str, grid: Grid, shape: ResultShape) -> Result<String, String> {
     direct_with(query, grid, shape, false)
 }

@@ -1,4 +1,4 @@
-//! Requests as Grafana and other clients send them.
+//! Tests of the Prometheus API, with requests as Grafana and other clients send them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +24,7 @@ async fn save_and_test_of_grafana_passes() {
     assert!(body["data"].get("features").is_none() && body["data"].get("application").is_none());
     let (status, body) = cluster.get("/api/v1/status/flags").await;
     assert_eq!((status, &body["errorType"]), (StatusCode::NOT_FOUND, &json!("not_found")));
-    // The exemplar probe has milliseconds where seconds belong.
+    // Grafana's exemplar probe sends milliseconds instead of seconds.
     let probe = "query=test&start=1763500000000&end=1763503600000";
     let (status, body) = cluster.post("/api/v1/query_exemplars", probe).await;
     assert_eq!((status, &body["data"]), (StatusCode::OK, &json!([])));

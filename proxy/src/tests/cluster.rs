@@ -1,4 +1,4 @@
-//! Fake data nodes over samples in memory, and a proxy before them.
+//! The test fixture: a real proxy in front of fake data nodes that keep their data in memory.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -36,7 +36,7 @@ use tricord_wire::{DataNode, Error as WireError, ErrorKind, ResponseStream};
 use super::logs::{Logs, Stream};
 use crate::{Config, Deps, Proxy};
 
-/// Series with their samples.
+/// In-memory series and their samples.
 #[derive(Clone, Default)]
 pub(super) struct Memory(pub(super) Vec<(Labels, Points)>);
 
@@ -59,31 +59,31 @@ fn matches(labels: &Labels, matchers: &[Matcher]) -> bool {
     matchers.iter().all(|matcher| matcher.matches(labels.get(&matcher.name).unwrap_or("")))
 }
 
-/// Samples by shard, and logs.
+/// A tenant's series by shard, and its logs.
 type OfTenant = (HashMap<ShardId, Memory>, Logs);
 
-/// A data node with some shards.
+/// A data node with in-memory data and fault injection.
 #[derive(Default)]
 pub(super) struct FakeNode {
-    /// All shards' samples; a node answers for those it is asked for.
+    /// The series of all shards. A request reads only the shards that it lists.
     pub(super) shards: HashMap<ShardId, Memory>,
-    /// All shards' logs.
+    /// The logs of all shards.
     pub(super) logs: Mutex<Logs>,
-    /// What tenants have that have data of their own; the others share what stands above.
+    /// Per-tenant data. Tenants without an entry share `shards` and `logs`.
     of_tenants: Mutex<HashMap<String, OfTenant>>,
-    /// What the next calls are refused with.
+    /// Errors for upcoming execute and delete calls. Each call pops one.
     pub(super) refusals: Mutex<Vec<WireError>>,
-    /// Shards whose data is damaged here.
+    /// Shards for which this node reports corruption.
     pub(super) damaged: Mutex<Vec<ShardId>>,
-    /// Whether it cannot know if others go on without it.
+    /// Whether the node has lost its lease, and so serves only requests that accept stale data.
     pub(super) lapsed: AtomicBool,
-    /// Whether it takes requests and never answers.
+    /// Whether execute calls never return.
     pub(super) hangs: AtomicBool,
-    /// The deletes that it took.
+    /// The delete requests that the node accepted.
     pub(super) deletes: Mutex<Vec<pb::DeleteRequest>>,
-    /// Deletes that it says are left when it has cleaned.
+    /// The number of pending deletes to report after cleaning tombstones.
     pub(super) deletes_left: AtomicUsize,
-    /// How often it was asked to execute.
+    /// The number of execute calls received.
     pub(super) asked: AtomicUsize,
 }
 
@@ -272,7 +272,7 @@ impl DataNode for FakeNode {
         if self.hangs.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
-        // In pieces of 100 bytes, as a stream may cut anywhere.
+        // Use 100-byte chunks, because a stream may split a partial at any offset.
         let bytes = self.run(&request)?.encode().map_err(WireError::internal)?;
         let chunk = |piece: &[u8]| pb::ExecuteChunk { partial: piece.to_vec().into(), ends_partial: false };
         let chunks: Vec<_> = bytes.chunks(100).map(|piece| Ok(chunk(piece))).collect();
@@ -291,7 +291,7 @@ impl DataNode for FakeNode {
     }
 }
 
-/// Series by their shards.
+/// Distributes series over shards with the production routing function.
 fn spread(tenant: &Tenant, data: &Memory, shards: u32) -> HashMap<ShardId, Memory> {
     let mut parts: HashMap<ShardId, Memory> = HashMap::new();
     for series in &data.0 {
@@ -307,22 +307,23 @@ pub(super) struct FakeCluster {
     pub(super) proxy: Proxy,
     router: Router,
     metrics: Metrics,
-    /// The process' bound.
+    /// The process's memory budget.
     pub(super) memory: MemoryBudget,
 }
 
 impl FakeCluster {
-    /// Spreads series over shards by the real rule, shards over nodes, each on `copies` of them.
+    /// Creates a cluster that stores `data` in `shards` shards, each replicated on `replicas` of the `nodes`
+    /// nodes.
     pub(super) fn new(data: &Memory, shards: u32, nodes: u64, copies: u64) -> Self {
         Self::with(data, shards, nodes, copies, Config::default())
     }
 
-    /// As [`FakeCluster::new`], with other settings for queries.
+    /// Like [`FakeCluster::new`], with custom proxy settings.
     pub(super) fn with(data: &Memory, shards: u32, nodes: u64, copies: u64, config: Config) -> Self {
         Self::within(1 << 30, data, (shards, nodes, copies), config)
     }
 
-    /// As [`FakeCluster::with`], in a process with so many bytes of memory.
+    /// Like [`FakeCluster::with`], with a process memory limit in bytes.
     pub(super) fn within(
         memory: u64,
         data: &Memory,
@@ -387,7 +388,7 @@ impl FakeCluster {
         }
     }
 
-    /// Gives a tenant data of its own.
+    /// Gives a tenant its own series and log streams.
     pub(super) fn hold(&self, tenant: &str, data: &Memory, streams: &[Stream]) {
         let shards = self.cluster.map().shards.len() as u32;
         let parts = spread(&Tenant::new(tenant).unwrap(), data, shards);
@@ -405,7 +406,7 @@ impl FakeCluster {
         &self.metrics
     }
 
-    /// Waits until something holds.
+    /// Polls until `condition` is true. Panics after 30 seconds.
     pub(super) async fn until(&self, mut holds: impl FnMut(&Self) -> bool) {
         let deadline = Instant::now() + Duration::from_secs(30);
         while !holds(self) {
@@ -434,12 +435,13 @@ impl FakeCluster {
     }
 }
 
-/// A query text as part of a URL.
+/// Percent-encodes every byte of `text`.
 pub(super) fn escaped(text: &str) -> String {
     text.bytes().map(|byte| format!("%{byte:02X}")).collect()
 }
 
-/// 3 jobs with 4 instances each, scraped every 15 s from 0 to 600 s, and series that lack `instance`.
+/// Returns 3 jobs with 4 instances each, scraped every 15 s from 0 to 600 s, and a few series without
+/// `instance`.
 pub(super) fn example() -> Memory {
     let mut series = Vec::new();
     let mut add = |pairs: &[(&str, &str)], value: &dyn Fn(i64) -> f64| {

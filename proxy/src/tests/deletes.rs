@@ -1,4 +1,5 @@
-//! Deleting series: to every primary, again while that may help, and by name where it does not.
+//! Tests of series deletion: requests reach every primary, transient errors are retried, and failures name
+//! their shards.
 
 use std::sync::atomic::Ordering;
 

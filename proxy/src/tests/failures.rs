@@ -1,4 +1,4 @@
-//! Nodes that refuse, and shards that nobody answers for.
+//! Tests of queries when data nodes fail or shards are unavailable.
 
 use std::sync::atomic::Ordering;
 
@@ -97,7 +97,7 @@ async fn a_shard_that_is_damaged_everywhere_is_named_at_once_and_the_others_answ
     assert!(count(&body) > 0 && count(&body) < count(&whole), "{body} {whole}");
     let (status, body) = cluster.get("/api/v1/query?query=up&time=400&partial_response=deny").await;
     assert_eq!((status, &body["error"]), (StatusCode::SERVICE_UNAVAILABLE, &json!(warning)));
-    // Of one that only one replica has damaged, the other one answers.
+    // If only one replica is corrupt, the other replica serves the shard.
     cluster.nodes[1].damaged.lock().clear();
     let (_, body) = cluster.get("/api/v1/query?query=count(up)&time=400").await;
     assert_eq!(body, whole);
@@ -122,7 +122,7 @@ async fn a_survivor_answers_with_what_it_has_and_that_is_said() {
     assert_eq!((status, &body["error"]), (StatusCode::SERVICE_UNAVAILABLE, &json!(warning)));
     let (status, body) = cluster.get("/api/v1/query?query=absent(nothing)&time=400").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE, "what is not there yet may be elsewhere: {body}");
-    // Of a shard that is damaged there, nothing can be had.
+    // A shard that is corrupt on the last replica is missing entirely.
     cluster.nodes[0].damaged.lock().push(ShardId(1));
     let (status, body) = cluster.get("/api/v1/query?query=up&time=400").await;
     let warnings = body["warnings"][0].as_str().unwrap();

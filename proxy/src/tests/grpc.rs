@@ -1,4 +1,4 @@
-//! gRPC on the HTTP port: codes, trailers, and clients that go away.
+//! Tests of gRPC on the HTTP port: status codes, trailers and client disconnects.
 
 use std::sync::atomic::Ordering;
 
@@ -17,7 +17,7 @@ fn request(path: &str, message: &[u8]) -> Request<Body> {
     Request::post(path).header("content-type", "application/grpc").body(Body::from(frame)).unwrap()
 }
 
-/// A search for a query, which is field 8.
+/// Builds a search request. The query is protobuf field 8.
 fn search(query: &str) -> Request<Body> {
     request(SEARCH, &[&[0x42, query.len() as u8], query.as_bytes()].concat())
 }
@@ -28,11 +28,11 @@ async fn send(cluster: &FakeCluster, request: Request<Body>) -> Response<Body> {
     response
 }
 
-/// How many bytes of messages came, and what stood behind them.
+/// Returns the size of the body in bytes, and the trailers.
 async fn read(response: Response<Body>) -> (usize, HeaderMap) {
     let headers = response.headers().clone();
     let body = response.into_body().collect().await.unwrap();
-    // An answer without any message has its trailers in front.
+    // A response without messages carries its trailers in the headers.
     let trailers = body.trailers().cloned().unwrap_or(headers);
     (body.to_bytes().len(), trailers)
 }

@@ -1,4 +1,4 @@
-//! What answers hold until they have gone out: memory within a bound, and their permits.
+//! Tests of the memory and permits that responses hold until they have been sent.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use tricord_model::{Labels, Sample};
 use super::cluster::{FakeCluster, Memory};
 use crate::Config;
 
-/// So many series over 1,000 seconds, of which a range query takes half a megabyte for 100.
+/// Generates `series` series that span 1,000 seconds. A range query needs about 0.5 MB per 100 series.
 fn many(series: usize) -> Memory {
     let series = (0..series).map(|at| {
         let labels = Labels::from_pairs([("__name__", "many"), ("at", &format!("{at:04}"))]);
@@ -42,7 +42,7 @@ async fn answers_that_nobody_reads_take_what_they_may_and_no_more() {
         assert!(cluster.memory.usage() <= 8 << 20, "queries may take a quarter");
         assert!(unread.len() < 20, "there is no bound");
     }
-    // 1.6 MB each, and as much for a moment while one more is decoded.
+    // Each response holds 1.6 MB, and decoding the next one briefly needs the same amount again.
     assert!(unread.len() >= 3, "{} answers are held", unread.len());
     let (status, body) = cluster.get("/api/v1/query?query=count(many)&time=500").await;
     assert_eq!((status, &body["data"]["result"][0]["value"][1]), (StatusCode::OK, &"200".into()));

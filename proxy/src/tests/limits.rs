@@ -1,4 +1,4 @@
-//! Bounds on queries: what is said when one is passed, and what becomes of queries whose askers go.
+//! Tests of query limits: their error messages, and the release of permits when clients disconnect.
 
 use std::sync::atomic::Ordering;
 
@@ -70,7 +70,7 @@ async fn one_runs_one_waits_and_more_are_refused() {
     let (_, body) = cluster.get("/api/v1/labels").await;
     let text = body["error"].as_str().unwrap();
     assert!(text.contains("max_concurrent_queries") && text.contains("max_queued_queries"), "{text}");
-    // Whoever goes makes room, be it from the queue or in the middle of a query.
+    // A disconnect frees the query's slot, whether the query is queued or running.
     waiting.abort();
     cluster.until(|cluster| cluster.metrics().queued.get() == 0).await;
     running.abort();

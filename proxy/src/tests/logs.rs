@@ -1,4 +1,4 @@
-//! Logs as Loki's clients ask for them.
+//! Tests of the Loki API, and the fixtures that they share.
 
 mod explain;
 mod export;
@@ -31,8 +31,8 @@ fn stream(labels: &[(&str, &str)], lines: impl IntoIterator<Item = (i64, String)
     }
 }
 
-/// Ten lines each of two shops and a gate, a second apart, with words, logfmt and JSON; two streams have lines of the same
-/// times.
+/// Returns three streams of ten lines, one second apart: two `shop` streams in logfmt with identical
+/// timestamps, and a `gate` stream in JSON with structured metadata.
 pub(super) fn example() -> Vec<Stream> {
     let shop = |city: &str| {
         let lines = (0..10).map(|at| (at, format!("city={city} at={at} took={}ms size={at}kB", at * 10)));
@@ -47,7 +47,7 @@ pub(super) fn example() -> Vec<Stream> {
     vec![shop("oslo"), shop("rome"), gate]
 }
 
-/// Nodes with these streams, spread over so many shards, each on so many of the nodes.
+/// Creates a cluster with the given topology that stores `streams`.
 fn cluster_of(streams: &[Stream], (shards, nodes, copies): (u32, u64, u64), config: Config) -> FakeCluster {
     let cluster = FakeCluster::with(&Memory::default(), shards, nodes, copies, config);
     for node in &cluster.nodes {
@@ -66,21 +66,21 @@ async fn ask(cluster: &FakeCluster, path: &str) -> (StatusCode, HeaderMap, Strin
     (status, headers, String::from_utf8(body).unwrap())
 }
 
-/// The JSON of an answer that succeeds.
+/// Returns the JSON body of a request that must succeed.
 async fn get(cluster: &FakeCluster, path: &str) -> Value {
     let (status, _, body) = ask(cluster, path).await;
     assert_eq!(status, StatusCode::OK, "{path}: {body}");
     serde_json::from_str(&body).unwrap_or_else(|_| panic!("{path}: {body}"))
 }
 
-/// The streams, series or number that a query answers; `parameters` begin with `&`.
+/// Returns `data.result` of a query. `parameters` must start with `&`.
 async fn result(cluster: &FakeCluster, endpoint: &str, query: &str, parameters: &str) -> Value {
     let path = format!("/api/v1/{endpoint}?query={}{parameters}", escaped(query));
     let mut body = get(cluster, &path).await;
     body["data"]["result"].take()
 }
 
-/// All lines of an answer as time in seconds and text, by their streams.
+/// Returns the timestamp in seconds and the text of every line in a result, stream by stream.
 fn texts(result: &Value) -> Vec<(i64, String)> {
     let lines = result.as_array().unwrap().iter().flat_map(|stream| stream["values"].as_array().unwrap());
     lines

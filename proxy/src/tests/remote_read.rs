@@ -1,4 +1,4 @@
-//! Remote read: both kinds of answers, and what fails.
+//! Tests of remote read: both response types, and failures.
 
 use std::sync::atomic::Ordering;
 
@@ -28,7 +28,7 @@ async fn read(
     cluster.send(request(queries, accepted)).await
 }
 
-/// The frames of an answer, put together as series by query.
+/// Reassembles the frames of a streamed response into the series of each query.
 fn from_frames(body: &[u8], queries: usize) -> Vec<Vec<ReadSeries>> {
     let mut results: Vec<Vec<ReadSeries>> = vec![vec![]; queries];
     for frame in frames(body).unwrap() {
@@ -87,7 +87,7 @@ async fn a_list_of_series_is_asked_for_by_a_hint() {
     let query = ReadQuery { hints, ..ReadQuery::named("limits", 0, 600_000) };
     let (_, _, body) = read(&cluster, std::slice::from_ref(&query), &[]).await;
     let series = samples(&body).unwrap().remove(0);
-    // As Prometheus asks since 3.0.
+    // Prometheus 3.0 and later accept these types.
     let (_, _, body) = read(&cluster, &[query], &[STREAMED_XOR_CHUNKS, SAMPLES]).await;
     assert_eq!(from_frames(&body, 1), std::slice::from_ref(&series));
     assert_eq!(series.len(), 3);
@@ -107,7 +107,7 @@ async fn a_missing_shard_is_an_error() {
     }
 }
 
-/// A series that is too long for what is sent ahead of a slow reader.
+/// Returns a series that is too large for the proxy's send buffer.
 fn long() -> Memory {
     let noise = |at: u64| f64::from_bits(at.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 2);
     let points: Points = (0..400_000u64).map(|at| Sample::float(at as i64, noise(at))).collect();
@@ -122,7 +122,7 @@ async fn what_fails_on_the_way_breaks_the_answer_off() {
     assert_eq!(response.status(), StatusCode::OK);
     let mut body = response.into_body().into_data_stream();
     assert!(body.next().await.unwrap().is_ok());
-    // The second query is not asked before the first one's samples are taken.
+    // The second query does not start until the client has read the first query's samples.
     *cluster.nodes[0].refusals.lock() = vec![WireError::new(ErrorKind::Limit, "refused by the test"); 100];
     let mut last = None;
     while let Some(piece) = body.next().await {

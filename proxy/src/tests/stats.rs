@@ -1,4 +1,4 @@
-//! What `stats` tells, however the series are spread.
+//! Tests of query statistics (`stats`), which must not depend on how series are sharded.
 
 use serde_json::{Value, json};
 
@@ -13,26 +13,26 @@ fn counts(per_step: &Value) -> Vec<u64> {
     per_step.as_array().unwrap().iter().map(|pair| pair[1].as_u64().unwrap()).collect()
 }
 
-/// Queries over 100 s to 200 s in steps of 20 s, with what each step takes and what it reads again. Samples lie 15 s
-/// apart.
+/// Queries from 100 s to 200 s with a 20 s step, each with its expected queryable samples and samples read
+/// per step. Samples are 15 s apart.
 const PER_STEP: &[(&str, [u64; 6], [u64; 6])] = &[
     ("1 + 2", [0; 6], [0; 6]),
     ("up", [12; 6], [12; 6]),
     ("up + up", [24; 6], [24; 6]),
     ("sum by (job) (up)", [12; 6], [12; 6]),
-    // Windows of 60 s hold 4 samples; a step of 20 s brings one or two.
+    // A 60 s window contains 4 samples per series, of which one or two are new at each step.
     ("rate(requests_total[1m])", [96; 6], [96, 48, 24, 24, 48, 24]),
     ("sum(rate(requests_total[1m])) / count(up)", [108; 6], [108, 60, 36, 36, 60, 36]),
     ("sum(up @ 100)", [12; 6], [12, 0, 0, 0, 0, 0]),
     ("up - up @ 100", [24; 6], [24, 12, 12, 12, 12, 12]),
     ("rate(requests_total[1m] @ 150)", [96; 6], [96, 0, 0, 0, 0, 0]),
-    // The subquery's own steps at 45, 60, … each read 24 samples, and are read once.
+    // Each subquery step (45 s, 60 s, …) reads 24 samples and is counted only once.
     ("max_over_time(sum(requests_total)[1m:15s])", [4; 6], [96, 48, 24, 24, 48, 24]),
     ("max_over_time(requests_total[1m:15s])", [96; 6], [96, 48, 24, 24, 48, 24]),
-    // Steps of 20 s look at 5 s each: what lies between is not read.
+    // Each 20 s step covers only 5 s, and the gaps are not read.
     ("max_over_time(sum(up)[5s:5s])", [1; 6], [12; 6]),
     ("quantile_over_time(scalar(k) / 4, requests_total[1m])", [97; 6], [97, 49, 25, 25, 49, 25]),
-    // Half a minute earlier.
+    // The window is shifted back by 30 s.
     ("seasonal_median(up[30s], 30s, 1)", [24; 6], [24, 24, 12, 12, 24, 12]),
     ("absent(nothing)", [0; 6], [0; 6]),
     ("absent_over_time(up[1m])", [48; 6], [48, 24, 12, 12, 24, 12]),

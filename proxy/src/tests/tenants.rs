@@ -1,5 +1,5 @@
-//! Several tenants at once: what they answer together is what one answers that has the series and streams of all, with a label
-//! that tells whose each is.
+//! Tests of multi-tenant queries. A query across tenants must return the same result as a query of one tenant
+//! that has all their series and streams, each with a `__tenant_id__` label.
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
@@ -15,7 +15,7 @@ use crate::Config;
 const TENANT: &str = "__tenant_id__";
 const STORED: &str = "original___tenant_id__";
 
-/// Queries that name the label in one way or another.
+/// Queries that use the tenant label.
 const BY_TENANT: &[&str] = &[
     "up{__tenant_id__=\"a\"}",
     "up{__tenant_id__!=\"a\"}",
@@ -52,7 +52,8 @@ const BY_TENANT: &[&str] = &[
     "sum without (__tenant_id__) (nested)",
 ];
 
-/// Another tenant's series: some of the same names, some that the first lacks, and one with a label of the reserved name.
+/// Returns the series of tenant `b`. Some overlap with those of tenant `a`, some are new, and one has a
+/// stored `__tenant_id__` label.
 fn other() -> Memory {
     let is_same = |labels: &Labels| ["up", "requests_total", "limits"].contains(&labels.name());
     let mut series: Vec<(Labels, Points)> = example().0;
@@ -75,7 +76,8 @@ fn with_tenant(labels: &Labels, tenant: &str) -> Labels {
     told.set(TENANT, tenant).finish()
 }
 
-/// Tenants `a` and `b`, with `c` beside them, and one tenant that has what `a` and `b` have.
+/// Returns a cluster with the tenants `a`, `b` and `c`, and a cluster whose default tenant has the combined
+/// data of `a` and `b`.
 fn clusters(config: &Config) -> (FakeCluster, FakeCluster) {
     let several = FakeCluster::with(&Memory::default(), 7, 3, 2, config.clone());
     let (mut all, mut streams) = (Memory::default(), Vec::new());
@@ -100,7 +102,7 @@ async fn ask(cluster: &FakeCluster, tenants: Option<&str>, path: &str) -> (Statu
     (status, String::from_utf8(body).unwrap())
 }
 
-/// Asks both for the same.
+/// Asserts that the two responses are identical.
 #[track_caller]
 fn check(path: &str, several: &(StatusCode, String), one: &(StatusCode, String)) {
     assert_eq!(several, one, "{path}");

@@ -1,4 +1,4 @@
-//! Traces as the clients of their APIs take them.
+//! Tests of the Tempo, Jaeger and trace analysis APIs.
 
 use std::sync::atomic::Ordering;
 

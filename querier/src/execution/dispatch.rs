@@ -14,8 +14,8 @@ use super::{invalid, log, trace};
 /// Evaluates a fragment over a reader.
 ///
 /// # Errors
-/// `Limit` if the fragment exceeds a limit or its series do not allow the operation, `Invalid` if the fragment is invalid,
-/// `Cancelled` after `cancelled` is set, or a storage error.
+/// `Limit` if the fragment exceeds a limit or its series do not allow the operation, `Invalid` if the
+/// fragment is invalid, `Cancelled` after `cancelled` is set, or a storage error.
 pub(crate) fn evaluate(
     reader: &Reader,
     fragment: &Fragment,

@@ -1,7 +1,7 @@
 //! Cache of fragments whose last run was fast.
 //!
-//! Dashboards and rules repeat the same queries with later time ranges. For a small query, the handoff to another thread
-//! costs more than the evaluation.
+//! Dashboards and rules repeat the same queries with later time ranges. For a small query, the handoff to
+//! another thread costs more than the evaluation.
 
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,8 +42,8 @@ impl FastPathCache {
         shards: usize,
         fragment: &Fragment,
     ) -> Option<FragmentFingerprint> {
-        // Bucket the range's length and age by powers of two: clients round its ends, and older data is usually on disk or
-        // absent.
+        // Bucket the range's length and age by powers of two, because clients round the start and end, and
+        // older data is usually on disk or absent.
         let about = |start_ms: i64, end_ms: i64| {
             let hours_ago = fragment.now_ms.saturating_sub(end_ms).max(0) / HOUR_MS;
             (end_ms.abs_diff(start_ms).leading_zeros(), hours_ago.leading_zeros())
@@ -78,8 +78,8 @@ impl FastPathCache {
         self.slot(fingerprint).load(Ordering::Relaxed) == fingerprint.0
     }
 
-    /// Removes a fingerprint at the start of a run, so that a failed or cancelled run does not count as fast. Returns
-    /// whether the previous run was fast.
+    /// Removes a fingerprint at the start of a run, so that a failed or cancelled run does not count as fast.
+    /// Returns whether the previous run was fast.
     pub(crate) fn begin(&self, fingerprint: FragmentFingerprint) -> bool {
         self.has(fingerprint) && self.slot(fingerprint).swap(0, Ordering::Relaxed) == fingerprint.0
     }

@@ -142,8 +142,8 @@ impl FragmentExecutor {
         Task::new(self.replicas.store.clone(), context.tenant.clone(), shards, fragment, cancelled)
     }
 
-    /// Returns the partial if it can be computed without blocking. Errors are ignored because the rerun in the pool reports
-    /// them.
+    /// Returns the partial if it can be computed without blocking. Errors are ignored because the rerun in
+    /// the pool reports them.
     fn run_inline(&self, context: &FragmentContext<'_>, fragment: &Fragment) -> Option<Partial> {
         let work = || {
             self.task(context, fragment.clone(), Arc::default())
@@ -158,7 +158,7 @@ impl FragmentExecutor {
         Some(partial)
     }
 
-    /// Executes a fragment on the thread pools, with the timeout `limit`.
+    /// Executes a fragment on the thread pools. Times out after `time_limit`.
     async fn run_in_pool(
         &self,
         context: &FragmentContext<'_>,

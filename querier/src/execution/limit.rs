@@ -13,7 +13,7 @@ use tricord_wire::Error;
 pub(super) struct FetchLimit {
     ask: usize,
     keep: usize,
-    /// Whether exceeding `keep` is an error instead of a truncation.
+    /// Whether exceeding `max_results` is an error instead of a truncation.
     bounded: bool,
 }
 
@@ -53,8 +53,8 @@ impl FetchLimit {
         Ok(truncated)
     }
 
-    /// Sorts, deduplicates and truncates a list that has reached the limit. If the list is still full, returns its last
-    /// item, which is the cutoff for other batches.
+    /// Sorts, deduplicates and truncates a list that has reached the limit. If the list is still full,
+    /// returns its last item, which is the cutoff for other batches.
     fn fold<'i, T: Ord>(&self, items: &'i mut Vec<T>) -> Result<Option<&'i T>, Error> {
         if items.len() < self.ask {
             return Ok(None);
@@ -74,7 +74,7 @@ impl FetchLimit {
 pub(crate) struct LimitCutoff {
     text: Mutex<Option<String>>,
     labels: Mutex<Option<Labels>>,
-    /// The timestamp of a log line, encoded by [`turned`].
+    /// The timestamp of a log line, encoded by [`direction_key`].
     time_ns: Mutex<Option<i64>>,
 }
 
@@ -93,7 +93,8 @@ impl LimitCutoff {
         Ok(())
     }
 
-    /// Keeps the `first` PromQL result series in label order and updates the cutoff. A `first` of 0 means no limit.
+    /// Keeps the first `limit` PromQL result series in label order and updates the cutoff. A `limit` of 0 is
+    /// unlimited.
     pub(crate) fn fold_columns(&self, first: u64, columns: &mut Vec<Column>) {
         let first = usize::try_from(first).unwrap_or(usize::MAX);
         if first == 0 || columns.len() < first {
@@ -104,7 +105,7 @@ impl LimitCutoff {
         note(&self.labels, columns.last().map(|column| &column.labels));
     }
 
-    /// Like [`LimitCutoff::fold_columns`], for raw samples.
+    /// Like [`LimitCutoff::trim_columns`], for raw samples.
     pub(crate) fn fold_raw(&self, first: u64, series: &mut Vec<(Labels, Points)>) {
         if first == 0 || (series.len() as u64) < first {
             return;
@@ -164,8 +165,8 @@ pub(crate) fn cut(fragment: &Fragment, partial: &mut Partial) -> Result<(), Erro
     Ok(())
 }
 
-/// Truncates sorted series after the `first` series that have a value other than a stale marker. Returns how many series
-/// with a value remain.
+/// Truncates sorted series after the first `limit` series that have a value other than a stale marker.
+/// Returns how many series with a value remain.
 pub(super) fn keep_first(series: &mut Vec<(Labels, Points)>, first: u64) -> u64 {
     let has_value = |points: &Points| {
         points.histograms.iter().any(|(_, histogram)| !is_stale(histogram.sum))

@@ -28,7 +28,7 @@ use series::Series;
 
 const NS_PER_MS: i64 = 1_000_000;
 
-/// The first lines of a query.
+/// Returns the first `limit` lines of a log query, in query direction.
 pub(super) fn lines(
     reader: &Reader,
     fragment: &Fragment,
@@ -46,7 +46,8 @@ pub(super) fn lines(
     if let Some(LogPlace { time_ns, stream, before }) = query.from {
         let moment = (time_ns.max(query.start_ns), time_ns.saturating_add(1).min(query.end_ns));
         if before > 0 {
-            // Which of its lines stand before the place tells their order alone.
+            // Only arrival order determines which lines with the cursor's timestamp and stream precede the
+            // cursor, so read those lines in a separate forward scan.
             let mut of_moment =
                 LogsQuery { start_ns: moment.0, end_ns: moment.1, forward: true, ..selected.clone() };
             let is_of = move |labels: &Labels| lines::hash(labels) == stream & lines::HASH;
@@ -65,7 +66,7 @@ pub(super) fn lines(
     Ok(partial(reader, read, PartialBody::LogLines(found)))
 }
 
-/// The states of a range aggregation.
+/// Returns the aggregation states of a LogQL range aggregation.
 pub(super) fn series(reader: &Reader, fragment: &Fragment, query: &LogSeriesQuery) -> Result<Partial, Error> {
     let Expr::Metric(MetricExpr::Range(range)) = read(&query.query)? else {
         return Err(invalid("a query for series has no range"));
@@ -82,7 +83,7 @@ pub(super) fn series(reader: &Reader, fragment: &Fragment, query: &LogSeriesQuer
     selected.by_minute = is_counted && folder.is_by(MINUTE_NS);
     selected.forward = true;
     (selected.start_ns, selected.end_ns) = (after_ns.saturating_add(1), until_ns.saturating_add(1));
-    // Without stages a line's series depends on its labels alone.
+    // Without pipeline stages, the stream labels determine the series of a line.
     let told_by = match folder.needs() {
         Needs::Only(names) if part.range.log.stages.is_empty() && !part.by_names => Some(names),
         _ => None,
@@ -93,7 +94,7 @@ pub(super) fn series(reader: &Reader, fragment: &Fragment, query: &LogSeriesQuer
     Ok(partial(reader, lines, PartialBody::LogSeries(folded)))
 }
 
-/// Streams that have lines, in as much detail as is asked for.
+/// Returns the matching streams that have lines in the time range, at the requested level of detail.
 pub(super) fn streams(
     reader: &Reader,
     fragment: &Fragment,
@@ -147,7 +148,7 @@ fn summaries(streams: BTreeMap<Labels, StreamCounts>, max: u64) -> Result<Partia
     Ok(PartialBody::LogStreams(streams.into_iter().map(summary).collect()))
 }
 
-/// Texts, sorted and once each.
+/// Returns the distinct strings in sorted order. `noun` names them in the error if there are too many.
 fn texts<'a>(all: impl Iterator<Item = &'a str>, what: &str, max: u64) -> Result<PartialBody, Error> {
     let texts: BTreeSet<&str> = all.collect();
     check_count(texts.len(), what, max)?;
@@ -164,12 +165,12 @@ fn check_count(count: usize, what: &str, max: u64) -> Result<(), Error> {
     Err(Error::new(ErrorKind::Limit, text))
 }
 
-/// A query that the proxy has checked.
+/// Parses a query that the proxy has already validated.
 fn read(query: &str) -> Result<Expr, Error> {
     parse_checked(query).map_err(|error| invalid(error.0))
 }
 
-/// The query's own time.
+/// Returns the query's evaluation time.
 fn now_ns(fragment: &Fragment) -> i64 {
     fragment.now_ms.saturating_mul(NS_PER_MS)
 }
@@ -181,11 +182,12 @@ fn partial(reader: &Reader, lines: u64, body: PartialBody) -> Partial {
     Partial { stats, ..Partial::of(body) }
 }
 
-/// The lines that a query may let pass. What it asks of their texts before anything else is told where they lie.
+/// Builds the storage query for the lines that may match `log`. Leading line filters are moved out of
+/// `pipeline` and pushed down to storage.
 fn selection(log: &LogExpr, pipeline: &mut Pipeline) -> LogsQuery {
     let needles = pipeline::needles(log).into_iter().filter_map(|needle| {
         let any: Vec<_> = needle.any.iter().map(|text| Needle::new(text, needle.ignore_case)).collect();
-        // Of short texts the filters of blocks know nothing.
+        // Block filters cannot rule out a block for a very short search string.
         let is_known = !any.iter().any(Needle::is_everywhere);
         is_known
             .then(|| LogsNeedle { any, is_in_labels: Arc::new(move |labels| needle.is_in_labels(labels)) })

@@ -24,7 +24,7 @@ use super::limit::{LimitCutoff, keep_first};
 use series_limit::run_over_first;
 use tricord_storage::Reader;
 
-/// What all batches of a fragment may read and keep together, and what they have.
+/// The limits that all batches of a fragment share, and their usage so far.
 pub(crate) struct Budget {
     limits: QueryLimits,
     samples: AtomicU64,
@@ -38,12 +38,11 @@ impl Budget {
         Self { limits, samples, series, kept_bytes }
     }
 
-    /// How many samples may still be read.
     fn samples_left(&self) -> u64 {
         self.limits.max_samples.saturating_sub(self.samples.load(Ordering::Relaxed))
     }
 
-    /// Counts what was read.
+    /// Charges the series and their samples to the budget. Fails if either limit is exceeded.
     fn read(&self, series: &[(Labels, Points)]) -> Result<(), String> {
         let samples: u64 = series.iter().map(|(_, points)| points.len() as u64).sum();
         if self.samples.fetch_add(samples, Ordering::Relaxed) + samples > self.limits.max_samples {
@@ -60,7 +59,7 @@ impl Budget {
         Ok(())
     }
 
-    /// Counts a batch's results, which are kept until all batches are done.
+    /// Charges the size of a batch's result, which stays in memory until all batches have finished.
     pub(crate) fn keep(&self, partial: &Partial) -> Result<(), Error> {
         let bytes: u64 = match &partial.body {
             PartialBody::Columns(columns) => {
@@ -78,7 +77,7 @@ impl Budget {
     }
 }
 
-/// What the labels of a series take at least, in bytes.
+/// A lower bound for the size of a series' labels.
 const SERIES_BYTES: u64 = 32;
 
 fn too_many_samples(limit: u64) -> String {
@@ -88,18 +87,19 @@ fn too_many_samples(limit: u64) -> String {
     )
 }
 
-/// A reader as the engine wants it.
+/// Implements the PromQL evaluator's storage trait over a storage reader.
 struct Samples<'a> {
     reader: &'a Reader,
     budget: &'a Budget,
-    /// No series behind this one is wanted.
+    /// Series that sort after these labels are skipped.
     last: Option<&'a Labels>,
-    /// What the engine has no word for: another replica may have what is damaged here.
+    /// The first corruption error. The evaluator's error type has no kind for corruption, but the caller
+    /// needs it to retry on another replica.
     damage: Mutex<Option<Error>>,
 }
 
 impl Samples<'_> {
-    /// Why an evaluation failed, in the kinds of the wire.
+    /// Converts an evaluation error to an RPC error. A recorded corruption error takes precedence.
     fn failure(&self, error: &EvalError) -> Error {
         self.damage.lock().take().unwrap_or_else(|| failed(error))
     }
@@ -140,12 +140,12 @@ pub(crate) struct PreparedFragment {
     options: EvalOptions,
     grid: Grid,
     aggregate: Option<PartialSpec>,
-    /// How many series are wanted; 0 for all.
+    /// The maximum number of result series. 0 is unlimited.
     first: u64,
 }
 
 impl PreparedFragment {
-    /// Reads a fragment.
+    /// Parses the fragment's expression and builds its evaluation options.
     pub(crate) fn new(
         fragment: &PromqlFragment,
         limits: QueryLimits,
@@ -169,8 +169,8 @@ impl PreparedFragment {
         Ok(Self { expr, options, grid: fragment.grid, aggregate, first: fragment.first })
     }
 
-    /// Evaluates the expression and aggregates it if requested. If only the first series are needed, series that sort
-    /// after `cutoff` are skipped.
+    /// Evaluates the expression and aggregates it if requested. If only the first series are needed, series
+    /// that sort after `cutoff` are skipped.
     pub(crate) fn run(
         &self,
         reader: &Reader,
@@ -185,8 +185,9 @@ impl PreparedFragment {
         })
     }
 
-    /// The selector of which only the first series are read, and when. It must stand by itself: what is computed of series
-    /// may come with notes, or fail, for any of them.
+    /// Returns the selector and its time range if the series limit can be applied before samples are read.
+    /// That requires a bare selector, because any other expression may produce an annotation or an error for
+    /// any series.
     fn first_of(&self) -> Option<(&VectorSelector, (i64, i64))> {
         let ExprKind::VectorSelector(selector) = &self.expr.without_parens().kind else { return None };
         let is_plain = selector.mode == RangeMode::Default && self.aggregate.is_none();
@@ -194,7 +195,7 @@ impl PreparedFragment {
         is_wanted.then(|| Some((selector, eval::instant_range(selector, self.grid, &self.options)?)))?
     }
 
-    /// Like [`PreparedFragment::run`], but skips the series after `last`.
+    /// Like [`PreparedFragment::run`], but skips the series after `last_series`.
     fn run_up_to(&self, reader: &Reader, budget: &Budget, last: Option<&Labels>) -> Result<Partial, Error> {
         let storage = Samples { reader, budget, last, damage: Mutex::new(None) };
         let (body, notes, stats) = match &self.aggregate {
@@ -223,7 +224,8 @@ impl PreparedFragment {
     }
 }
 
-/// Raw samples of the first alternative of matchers; with a limit, those of the first series that have a value.
+/// Returns the raw samples of the series that match the query's single matcher set. With a limit, returns
+/// only the first series that have a value.
 pub(crate) fn raw(
     reader: &Reader,
     query: &LabelQuery,
@@ -236,7 +238,7 @@ pub(crate) fn raw(
     };
     let over = |text: String| Error::new(ErrorKind::Limit, text);
     let select = |last: Option<&Labels>| {
-        // The query's start is inclusive, the reader's is not.
+        // The query's start is inclusive, but the reader's start is exclusive.
         let range = (query.start_ms.saturating_sub(1), query.end_ms);
         let series = reader.select_up_to(matchers, range, budget.samples_left(), last);
         let mut series = series.map_err(|error| match error.kind() {
@@ -264,7 +266,8 @@ pub(crate) fn raw(
     Ok(Partial { stats, ..Partial::of(PartialBody::Raw(series)) })
 }
 
-/// The engine's form of an aggregation over an expression of so many nodes.
+/// Converts an aggregation to the evaluator's representation. `node_count` is the number of nodes in the
+/// aggregated expression.
 fn partial_spec(spec: &AggregateSpec, nodes: u32) -> PartialSpec {
     let param = match spec.param.as_slice() {
         [] => AggregateParam::None,
@@ -274,12 +277,13 @@ fn partial_spec(spec: &AggregateSpec, nodes: u32) -> PartialSpec {
     PartialSpec::numbered(spec.op, spec.grouping.clone(), param, nodes)
 }
 
-/// An evaluation's failure in the kinds of the wire.
+/// Converts an evaluation error to an RPC error.
 fn failed(error: &EvalError) -> Error {
     use tricord_wire::ErrorKind as K;
     let kind = match error.kind() {
         eval::ErrorKind::BadData => K::Invalid,
-        // A property of the data or a limit: the same everywhere, and not to be tried elsewhere.
+        // The data or a limit caused the error. Every replica would fail the same way, so the caller must not
+        // retry.
         eval::ErrorKind::Execution => K::Limit,
         eval::ErrorKind::Canceled => K::Cancelled,
         eval::ErrorKind::Internal => K::Internal,

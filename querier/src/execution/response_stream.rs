@@ -1,7 +1,7 @@
 //! Encodes a partial and splits it into messages.
 //!
-//! A result with many spans is sent as several partials that are encoded on demand, so that a large trace is not held in
-//! memory twice.
+//! A result with many spans is sent as several partials that are encoded on demand, so that a large trace is
+//! not held in memory twice.
 
 use std::vec::IntoIter;
 
@@ -42,7 +42,7 @@ fn encode(partial: &Partial, encoding: ResponseEncoding) -> Result<Bytes, Error>
     bytes.map(Bytes::from).map_err(Error::internal)
 }
 
-/// Takes the spans for the next partial, about [`PART_BYTES`].
+/// Takes about [`TARGET_PARTIAL_BYTES`] of spans for the next partial.
 fn part(spans: &mut IntoIter<SpanRecord>) -> Vec<SpanRecord> {
     let mut bytes = 0;
     let fits = |span: &&SpanRecord| {

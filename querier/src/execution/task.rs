@@ -1,7 +1,8 @@
 //! Executes one fragment over many shards, in batches that several threads can process.
 //!
-//! Batches are merged as the proxy merges partials from several nodes, so the result does not depend on how shards are
-//! assigned to batches. Small batches also bound memory: the data of a batch is freed after its partial is merged.
+//! Batches are merged as the proxy merges partials from several nodes, so the result does not depend on how
+//! shards are assigned to batches. Small batches also bound memory: the data of a batch is freed after its
+//! partial is merged.
 
 mod clock;
 mod merge;
@@ -25,13 +26,16 @@ use merge::PartialMerger;
 
 /// Target number of batches: enough for the threads to finish together, and few enough to keep merging cheap.
 const BATCHES: usize = 16;
-/// Work that takes longer is shared with other threads. For less, waking them costs more than it saves.
+/// Remaining work that would take longer than this is shared with other threads. For less work, waking them
+/// costs more than it saves.
 const PARALLELISM_THRESHOLD: Duration = Duration::from_micros(400);
 /// Target maximum duration of a batch, so that its samples are still in the CPU cache when they are used.
 const LONG_BATCH: Duration = Duration::from_micros(1_500);
-/// Maximum growth factor of the batch size after fast batches. The matching series may be concentrated on a few shards.
+/// Maximum growth factor of the batch size after fast batches. The matching series may be concentrated on a
+/// few shards.
 const GROWTH: usize = 4;
-/// Batches grow only for time ranges up to this length. Over longer ranges, even a few series are worth several threads.
+/// Batches grow only for time ranges up to this length. Over longer ranges, even a few series justify several
+/// threads.
 const SHORT_MS: i64 = 6 * 3_600_000;
 
 /// The kind of additional workers that a task needs.
@@ -127,7 +131,8 @@ impl Task {
         })
     }
 
-    /// Evaluates all shards as one batch on this thread. Returns `None` if that needs files, runs past `until`, or fails.
+    /// Evaluates all shards as one batch on this thread. Returns `None` if that needs files, runs past
+    /// `deadline`, or fails.
     pub(crate) fn at_once(self, until: Instant) -> Option<Partial> {
         self.store.is_replayed().then_some(())?;
         let reader = self.reader(&self.shards).ok()?.without_waiting(until);
@@ -162,8 +167,8 @@ impl Task {
         (!batch.is_empty()).then_some((batch, left.len()))
     }
 
-    /// Runs batches until none remain. Any number of threads can call this concurrently. Calls `call_helpers`, possibly more
-    /// than once, if more workers would help.
+    /// Runs batches until none remain or the worker yields. Any number of threads can call this concurrently.
+    /// Calls `request_workers`, possibly more than once, if more workers would help.
     ///
     /// # Errors
     /// Same as [`dispatch::evaluate`]. After an error, other workers claim no more batches.
@@ -213,7 +218,8 @@ impl Task {
             self.note_batch(took, has_needed_files);
             if took * left as u32 > PARALLELISM_THRESHOLD * shards.len().max(1) as u32 {
                 let (passed, computed) = clock.read();
-                // A worker that read no files was waiting for a CPU, so more threads would only add contention.
+                // A worker that read no files was waiting for a CPU, so more threads would only add
+                // contention.
                 call_helpers(if has_read && computed < passed / 2 {
                     WorkerKind::Io
                 } else {
@@ -310,7 +316,8 @@ fn can_be_cut(body: &FragmentBody) -> bool {
     )
 }
 
-/// Returns whether batches can grow after fast batches, which is safe if work concentrated on a few shards is still short.
+/// Returns whether batches can grow after fast batches, which is safe if work concentrated on a few shards is
+/// still short.
 fn may_grow(body: &FragmentBody) -> bool {
     match body {
         FragmentBody::Promql(promql) => promql.grid.end_ms.saturating_sub(promql.grid.start_ms) <= SHORT_MS,

@@ -1,4 +1,5 @@
-//! Evaluates trace fragments: lookup by ID, search, TraceQL, and lists of operations, attribute names and values.
+//! Evaluates trace fragments: lookup by ID, search, TraceQL, and lists of operations, attribute names and
+//! values.
 
 mod compare;
 mod filter;
@@ -28,7 +29,8 @@ use filter::Filter;
 use search::{ScanResult, end_or_open};
 use tricord_storage::Reader;
 
-/// The spans of one trace; of a large one as many as have room, and how many there are.
+/// Returns the spans of one trace. If the trace exceeds the byte limit, the partial has the spans that fit,
+/// and its stats have the total span count.
 pub(super) fn by_id(
     reader: &Reader,
     query: &TraceById,
@@ -36,7 +38,7 @@ pub(super) fn by_id(
     _cancelled: &AtomicBool,
 ) -> Result<Partial, Error> {
     let (id, end_ns) = (TraceId(query.trace_id), end_or_open(query.end_ns));
-    // Resources and scopes take some room too.
+    // Reserve part of the limit for resources and scopes.
     let max_bytes = limits.max_bytes - limits.max_bytes / 16;
     let (spans, others) = reader.trace_within(&id, query.start_ns, end_ns, max_bytes)?;
     let is_left_out = spans.is_empty() && others == 0 && reader.is_left_out(&id, query.start_ns, end_ns)?;
@@ -46,7 +48,7 @@ pub(super) fn by_id(
     Ok(partial)
 }
 
-/// Traces by conditions, newest first.
+/// Returns the traces that match the search conditions, newest first.
 pub(super) fn search(
     reader: &Reader,
     query: &SearchQuery,
@@ -56,7 +58,7 @@ pub(super) fn search(
     Ok(partial(reader, search::search(reader, query, limits, cancelled)?, PartialBody::Traces))
 }
 
-/// Traces by TraceQL, newest first.
+/// Returns the traces that match a TraceQL query, newest first.
 pub(super) fn traceql(
     reader: &Reader,
     query: &TraceqlSearch,
@@ -66,7 +68,7 @@ pub(super) fn traceql(
     Ok(partial(reader, traceql::search(reader, query, limits, cancelled)?, PartialBody::Traces))
 }
 
-/// Series made of spans.
+/// Evaluates a TraceQL metrics query and returns its partial series.
 pub(super) fn traceql_series(
     reader: &Reader,
     query: &TraceqlSeries,
@@ -80,7 +82,8 @@ pub(super) fn traceql_series(
     Ok(Partial { stats, ..Partial::of(PartialBody::SpanSeries(made.folded)) })
 }
 
-/// Names or values of attributes, of spans that a query finds.
+/// Lists the attribute names, or the values of one attribute, of the spans that pass a TraceQL query's
+/// filter.
 pub(super) fn traceql_values(
     reader: &Reader,
     query: &TraceqlValues,
@@ -89,7 +92,7 @@ pub(super) fn traceql_values(
     Ok(partial(reader, lists::traceql_values(reader, query, cancelled)?, PartialBody::Names))
 }
 
-/// Services and operations of the newest spans.
+/// Lists the services and operations of the newest spans.
 pub(super) fn operations(
     reader: &Reader,
     service: &str,
@@ -102,7 +105,7 @@ pub(super) fn operations(
     Ok(partial(reader, found, PartialBody::Operations))
 }
 
-/// Attribute names of the newest spans.
+/// Lists the attribute names of the newest spans.
 pub(super) fn tags(
     reader: &Reader,
     start_ns: u64,
@@ -113,7 +116,7 @@ pub(super) fn tags(
     Ok(partial(reader, lists::tags(reader, (start_ns, end_ns), None, cancelled)?, PartialBody::Names))
 }
 
-/// Values of a field of the newest spans.
+/// Lists the values of a field in the newest spans.
 pub(super) fn tag_values(
     reader: &Reader,
     field: &Field,
@@ -130,10 +133,10 @@ pub(super) fn tag_values(
     ))
 }
 
-/// Holds what was put together from several batches to the bounds that each of them has.
+/// Applies the fragment's limits to a partial that was merged from several batches. Lists are truncated.
 ///
 /// # Errors
-/// `Limit` where series are made of more spans, or take more memory, than they may.
+/// Returns `Limit` if a metrics query read too many spans or its series use too much memory.
 pub(crate) fn bound(fragment: &Fragment, partial: &mut Partial) -> Result<(), Error> {
     let limit = match &fragment.body {
         FragmentBody::TraceqlSeries(query) => {
@@ -154,7 +157,7 @@ pub(crate) fn bound(fragment: &Fragment, partial: &mut Partial) -> Result<(), Er
     Ok(())
 }
 
-/// Whether a list was too long.
+/// Truncates `list` to `limit` items and returns whether any were dropped.
 fn cut<T>(list: &mut Vec<T>, limit: usize) -> bool {
     let is_cut = list.len() > limit;
     list.truncate(limit);

@@ -1,7 +1,7 @@
 //! Thread pools that run tasks.
 //!
-//! One worker starts a task and adds others only if enough work remains. The last worker to finish builds the response,
-//! which saves waking another thread.
+//! One worker starts a task and adds others only if enough work remains. The last worker to finish builds the
+//! response, which saves waking another thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,7 +27,8 @@ pub(crate) struct Threads {
     pub(crate) computing: Pool,
     /// Additional threads for I/O-bound fragments.
     pub(crate) reading: Pool,
-    /// Maximum threads for a CPU-bound fragment. An I/O-bound fragment gets [`IO_THREAD_FACTOR`] times as many.
+    /// Maximum threads for a CPU-bound fragment. An I/O-bound fragment gets [`IO_THREAD_FACTOR`] times as
+    /// many.
     pub(crate) each: usize,
 }
 
@@ -61,8 +62,8 @@ const IO_THREAD_FACTOR: usize = 8;
 /// Maximum I/O threads regardless of the CPU count, because writes also need the process' blocking threads.
 const MAX_READING: usize = 128;
 
-/// Runs a task on as many threads as its work justifies and returns the result of `finish`. `cancelled` counts the tasks
-/// that end by cancellation.
+/// Runs a task on as many threads as its work justifies and returns the result of `finish`. `cancelled`
+/// counts the tasks that end by cancellation.
 ///
 /// # Errors
 /// Returns the errors of [`Task::work`] and `finish`.
@@ -146,7 +147,8 @@ impl Workers {
         let result = match self.failed.lock().take() {
             None => finish(&self.task),
             Some(error) => {
-                // Count the cancellation here because the request that records the outcome may have been dropped.
+                // Count the cancellation here because the request that records the outcome may have been
+                // dropped.
                 self.cancelled.inc_by(u64::from(error.kind == ErrorKind::Cancelled));
                 Err(error)
             }

@@ -1,4 +1,4 @@
-//! Copies of shards for backups, from any replica that is in sync.
+//! Serves shard snapshots for backups. Any in-sync replica can serve one.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,18 +14,19 @@ use tricord_wire::{Error, ErrorKind, ResponseStream};
 use super::chunks::CHUNKS_AHEAD;
 use super::{Replicas, not_here};
 
-/// How long entries may take until they are committed, and how often that is looked at. A follower learns it with the next
+/// Timeout for the entries of a backup to be committed. A follower learns the commit position from the next
 /// lease heartbeat.
 const COMMIT_LIMIT: Duration = Duration::from_secs(10);
 const COMMIT_POLL: Duration = Duration::from_millis(10);
 
 impl Replicas {
-    /// A shard's committed state, with everything that was acknowledged before this call; or only the WAL entries
-    /// that `request.tail` names.
+    /// Streams a shard's committed state, which includes every write acknowledged before this call. If
+    /// `request.tail` is set, streams only that range of WAL entries.
     ///
     /// # Errors
-    /// `StaleEpoch` and `NotServing` where another replica or another map is to be asked, `Unavailable` where entries are
-    /// not committed in time, `Corrupt` where this copy is damaged; chunks may be errors too.
+    /// Returns `StaleEpoch` or `NotServing` if the caller should refresh its shard map or try another
+    /// replica, `Unavailable` if entries are not committed in time, and `Corrupt` if this replica is corrupt.
+    /// The stream can also yield errors.
     pub(crate) async fn backup(
         self: &Arc<Self>,
         request: pb::BackupRequest,
@@ -33,14 +34,15 @@ impl Replicas {
         self.check_meant(&request.cluster_id, request.to_node)?;
         let shard = ShardId(request.shard);
         let turn = self.backups.clone().acquire_owned().await.map_err(Error::internal)?;
-        // While its lease runs, this replica has all that was acknowledged; what of that is committed it may not know yet.
+        // A replica with a valid lease has all acknowledged entries, but may not know yet that they are
+        // committed.
         self.readable(shard, Epoch(request.epoch), false)?;
         let handle = self.shard(shard).ok_or_else(|| not_here(shard))?;
         let tail = request.tail.map(|tail| (Seq(tail.after_seq), Seq(tail.through_seq)));
         let wanted = tail.map_or_else(|| handle.peek(Shard::durable_seq), |(_, through)| through);
         self.wait_committed(shard, wanted).await?;
         let store = self.store.clone();
-        // It may wait for a snapshot that goes in, as long as the network takes.
+        // This can block until an incoming snapshot is installed, which depends on the network.
         let taking = tokio::task::spawn_blocking(move || {
             let trimmed = || Error::new(ErrorKind::NotFound, format!("the WAL of shard {shard} was trimmed"));
             let (end, chunks) = match tail {

@@ -1,4 +1,5 @@
-//! Snapshots on the wire: chunks with checksums, read on one side and put in place on the other at the slower one's pace.
+//! Streams snapshots as checksummed chunks. Bounded channels provide backpressure between the sender and the
+//! receiver.
 
 use std::time::{Duration, Instant};
 
@@ -13,15 +14,16 @@ use tricord_wire::{Error, ErrorKind, ResponseStream};
 use super::Replicas;
 use tricord_storage::{self as storage, SnapshotChunks};
 
-/// Chunks read ahead.
+/// Number of chunks buffered between the network and the store.
 pub(super) const CHUNKS_AHEAD: usize = 4;
-/// How long the next chunk may take.
+/// Timeout for receiving the next chunk.
 const CHUNK_LIMIT: Duration = Duration::from_secs(60);
-/// How long a receiver may leave a chunk lying: what a snapshot reads is kept from being removed until then.
+/// Timeout for the receiver to accept a chunk. Until it expires, the snapshot prevents its data from being
+/// deleted.
 const STALL_LIMIT: Duration = Duration::from_secs(600);
 
 impl Replicas {
-    /// Waits until a chunk may be sent.
+    /// Blocks until the rate limit permits sending `bytes`.
     fn pace(&self, bytes: usize) {
         let wait = self.throttle.take(Instant::now(), bytes);
         if !wait.is_zero() {
@@ -30,8 +32,8 @@ impl Replicas {
         self.metrics.snapshot_wait_ms.inc_by(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX));
     }
 
-    /// Sends a snapshot, no faster than `snapshot_bytes_per_s`. On a blocking thread of the runtime; a channel that is full
-    /// blocks it. A failure is sent as well.
+    /// Sends a snapshot at no more than `snapshot_bytes_per_s`. A read error is forwarded to the receiver.
+    /// Must run on one of the runtime's blocking threads, because it blocks while the channel is full.
     pub(super) fn send_chunks(
         &self,
         header: pb::SnapshotHeader,
@@ -64,15 +66,15 @@ impl Replicas {
     }
 }
 
-/// What the installing thread is handed: only an explicit end completes a snapshot.
+/// A message to the installing thread. Only an explicit `End` completes a snapshot.
 enum Piece {
     Data(Vec<u8>),
     End,
     Failed(String),
 }
 
-/// Hands a snapshot that comes in, from its first chunk on, to `install` on another thread. The caller has a permit of
-/// `Replicas::fills`.
+/// Runs `install` on a blocking thread and feeds it an incoming snapshot, starting with `first`. The caller
+/// must hold a permit from `ReplicaManager::install_permits`.
 pub(super) async fn take_chunks(
     first: pb::SnapshotChunk,
     chunks: ResponseStream<pb::SnapshotChunk>,
@@ -81,7 +83,7 @@ pub(super) async fn take_chunks(
     + 'static,
 ) -> Result<(), Error> {
     let (sender, mut receiver) = mpsc::channel(CHUNKS_AHEAD);
-    // As long as the network takes: not a thread of those that short work waits for.
+    // The duration depends on the network, so do not occupy a thread of the pool for short tasks.
     let installing = tokio::task::spawn_blocking(move || {
         install(&mut std::iter::from_fn(|| match receiver.blocking_recv() {
             Some(Piece::Data(data)) => Some(Ok(data)),
@@ -98,7 +100,7 @@ pub(super) fn invalid(text: &str) -> Error {
     Error::new(ErrorKind::Invalid, text)
 }
 
-/// The next chunk, checked.
+/// Receives the next chunk and verifies its checksum.
 pub(super) async fn next_chunk(
     chunks: &mut ResponseStream<pb::SnapshotChunk>,
 ) -> Result<pb::SnapshotChunk, Error> {
@@ -111,8 +113,8 @@ pub(super) async fn next_chunk(
     Ok(chunk)
 }
 
-/// Hands chunks to the installing thread; a failure becomes the store's, so that nothing half is kept. Where the thread
-/// has given up already there is nobody to hand to.
+/// Forwards chunks to the installing thread. A stream error is forwarded too, so that the store discards the
+/// incomplete snapshot. Stops if the thread has already exited.
 async fn feed(
     first: pb::SnapshotChunk,
     mut chunks: ResponseStream<pb::SnapshotChunk>,

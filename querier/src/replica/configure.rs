@@ -1,4 +1,5 @@
-//! Following the shard map: hosting new shards, storing epochs, adopting configurations, letting go of shards.
+//! Applies the shard map: creates replicas, stores epochs, updates configurations and drops shards that have
+//! moved away.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +14,11 @@ use super::Replicas;
 use super::handle::{LogEpochs, ReplicaHandle};
 use tricord_storage as storage;
 
-/// Shards whose configuration is adopted at once; each may wait for a sync of the disk.
+/// Maximum number of shard configurations applied concurrently. Each may wait for an fsync.
 const CONCURRENCY: usize = 32;
-/// How long the map waits for the answer to a proposal that is under way.
+/// Maximum time that a shard map update waits for the response to an in-flight proposal.
 const ANSWER_FIRST: Duration = Duration::from_millis(100);
-/// How often shards that have moved away are looked for.
+/// Interval between checks for shards that have moved to other nodes.
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
 
 pub(crate) fn view_of(config: &ShardConfig) -> View {
@@ -30,12 +31,14 @@ pub(crate) fn view_of(config: &ShardConfig) -> View {
 }
 
 impl Replicas {
-    /// Makes a machine for a shard that the store has, and that may have answered in an earlier process.
+    /// Creates the replica for a shard that is in the store. An earlier process may have served it in its
+    /// stored epoch.
     pub(super) fn host(self: &Arc<Self>, shard: ShardId) -> Arc<ReplicaHandle> {
         self.host_after(shard, self.store.stored_epoch(shard))
     }
 
-    /// As [`Replicas::host`], for a shard that has answered under no later epoch than this one.
+    /// Like [`ReplicaManager::host_shard`], for a shard that has not responded in any epoch after
+    /// `boot_epoch`.
     fn host_after(self: &Arc<Self>, shard: ShardId, answered: Epoch) -> Arc<ReplicaHandle> {
         let mut shards = self.shards.write();
         if let Some(handle) = shards.get(&shard) {
@@ -46,7 +49,7 @@ impl Replicas {
         handle
     }
 
-    /// A machine for what the store has of a shard.
+    /// Creates a state machine from the stored state of a shard.
     pub(super) fn new_machine(&self, shard: ShardId, answered: Epoch) -> Shard {
         let end = self.store.position(shard);
         let boot = Boot {
@@ -63,7 +66,7 @@ impl Replicas {
         machine
     }
 
-    /// Adopts every map until shutdown.
+    /// Applies every new shard map until shutdown.
     pub(super) async fn follow_map(self: Arc<Self>) {
         let mut maps = self.cluster.changed();
         let mut sweep = tokio::time::interval(SWEEP_EVERY);
@@ -87,7 +90,7 @@ impl Replicas {
         }
         self.follow_format_level(map.format_level);
         if generation(map.version) > 0 {
-            // No shard is made by a map of the group that the present one replaces, should that return.
+            // If the replaced metadata group returns, its maps must not create shards.
             let (replicas, first) = (self.clone(), generation(map.version) * VERSIONS_EACH);
             if let Err(error) = blocking(move || replicas.floor.raise(first)).await {
                 tracing::error!(%error, "cannot note that the metadata group was formed anew");
@@ -109,8 +112,11 @@ impl Replicas {
         while work.next().await.is_some() {}
     }
 
-    /// What metadata took of this node and what it made of it at once come as an answer and as a map. In that order no
-    /// epoch is missed, and a former primary can tell its successor that nobody else led in between.
+    /// Waits briefly for the shard's in-flight proposal.
+    ///
+    /// The metadata service may accept a proposal and immediately change the configuration again. The first
+    /// change arrives in the response and the second in the map. Applying them in that order skips no epoch,
+    /// so a former primary can confirm to its successor that there was no other primary in between.
     async fn let_proposal_end(&self, shard: ShardId) {
         if let Some(handle) = self.shard(shard) {
             let _ = tokio::time::timeout(ANSWER_FIRST, handle.proposal.lock()).await;
@@ -133,7 +139,7 @@ impl Replicas {
         config.holds(self.node) && !is_old
     }
 
-    /// Adopts one shard's configuration.
+    /// Applies one shard's configuration, and creates the shard if necessary.
     pub(super) async fn adopt_shard(self: &Arc<Self>, config: &ShardConfig, min_insync: usize) {
         let handle = match self.shard(config.shard) {
             Some(handle) => handle,
@@ -145,7 +151,7 @@ impl Replicas {
                 }
             },
         };
-        // It adopts the newest one when it is done.
+        // The restore applies the newest configuration when it finishes.
         if handle.is_aside() {
             return;
         }
@@ -165,8 +171,8 @@ impl Replicas {
         }
     }
 
-    /// Makes a shard with its epoch stored: an empty replica that answered under an older one could stand in for what
-    /// it had held before it moved away.
+    /// Creates a shard and stores its epoch. Without the epoch, the empty replica could respond in an older
+    /// epoch and be mistaken for a replica that this node held earlier.
     async fn create(
         self: &Arc<Self>,
         shard: ShardId,
@@ -182,7 +188,8 @@ impl Replicas {
         .await
     }
 
-    /// Stores an epoch durably, then adopts the configuration that came with it. The caller has the shard's turn.
+    /// Durably stores an epoch, then applies its configuration if `view` is set. The caller must hold the
+    /// shard's `message_lock`.
     pub(super) async fn store_epoch(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
@@ -206,7 +213,7 @@ impl Replicas {
         .await
     }
 
-    /// Drops shards that live elsewhere, with all copies there.
+    /// Drops the shards that are no longer assigned to this node and are fully replicated on other nodes.
     async fn sweep(self: &Arc<Self>, map: &ShardMap) {
         let mut dropped_shards = 0_usize;
         for handle in self.all() {
@@ -215,7 +222,7 @@ impl Replicas {
             if config.holds(self.node) || !complete {
                 continue;
             }
-            // Nothing is stored while the turn is held: what the machine knows then is all there is.
+            // No entries are stored while `message_lock` is held, so the state machine's view is complete.
             let _turn = handle.turn.lock().await;
             if !handle.peek(|machine| machine.may_leave(config.epoch)) {
                 continue;

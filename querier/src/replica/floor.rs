@@ -1,9 +1,9 @@
-//! The version of the shard map under which this node last let go of what it held of a shard.
+//! The minimum shard map version that may create shards on this node.
 //!
-//! With a shard its stored epoch goes, and so does the knowledge of what was answered under it. A member of metadata that
-//! lags may tell a process that has just started of an older configuration, in which the node had a place in that shard
-//! still: an empty replica would then answer in the place of the one that was let go. So the version is written down
-//! before anything goes, and shards are made by maps that are at least as new.
+//! Dropping a shard also drops its stored epoch, and with it the record of what the replica has acknowledged.
+//! After a restart, a lagging metadata member could serve an older map in which this node still holds the
+//! shard. An empty replica would then be mistaken for the dropped one. To prevent this, the node records the
+//! map version before it drops a shard, and never creates shards from an older map.
 
 use std::fs;
 use std::io;
@@ -15,15 +15,15 @@ use tricord_storage::Error;
 
 const FILE: &str = "map-floor";
 
-/// The version, and the file that keeps it.
+/// The minimum map version, persisted in a file.
 pub(super) struct Floor {
     dir: PathBuf,
     version: Mutex<u64>,
 }
 
 impl Floor {
-    /// Reads what is in a node's directory. A file that cannot be read is as good as none: it guards against metadata
-    /// that lags, for a moment after a start.
+    /// Loads the version from the node's directory. An unreadable file is treated as missing, because the
+    /// version only protects against a lagging metadata member shortly after startup.
     pub(super) fn open(dir: &Path) -> Self {
         let path = dir.join(FILE);
         let version = match fs::read_to_string(&path) {
@@ -38,17 +38,17 @@ impl Floor {
         Self { dir: dir.to_owned(), version: Mutex::new(version) }
     }
 
-    /// Whether shards may be made by a map of this version.
+    /// Returns whether a map with this version may create shards.
     pub(super) fn allows(&self, version: u64) -> bool {
         version >= *self.version.lock()
     }
 
-    /// The oldest version that is allowed.
+    /// Returns the minimum version.
     pub(super) fn version(&self) -> u64 {
         *self.version.lock()
     }
 
-    /// Allows only maps of this version or newer ones from now on, durably. Blocks for the disk where that is news.
+    /// Durably raises the minimum to `version`. Blocks on disk I/O if the minimum changes.
     pub(super) fn raise(&self, version: u64) -> Result<(), Error> {
         let mut known = self.version.lock();
         if version > *known {

@@ -1,4 +1,5 @@
-//! What other data nodes store: while a cluster is upgraded, some are of a build that cannot read all that this one writes.
+//! Storage format checks for rolling upgrades, during which older data nodes cannot read everything that this
+//! version writes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,28 +14,28 @@ use tricord_wire::{DataNode, Error, ErrorKind};
 use super::send::Peer;
 use super::{ReplicaHandle, Replicas};
 
-/// How long a node may take to say what it stores.
+/// Timeout for requesting a node's storage format.
 const LIMIT: Duration = Duration::from_secs(3);
-/// When those should come back who wait for a node to be upgraded.
+/// Retry delay suggested to clients whose writes must wait for a node to be upgraded.
 const COME_BACK: Duration = Duration::from_secs(5);
-/// The cluster's format level from which all data nodes read dense columns.
+/// The cluster format level at which all data nodes can read dense columns.
 const DENSE_LEVEL: u32 = 3;
 
-/// Asks a node what it stores.
+/// Requests a node's storage format version.
 pub(super) async fn ask_format(node: &dyn DataNode) -> Result<u32, Error> {
     let late = |_| Error::new(ErrorKind::Timeout, "the data node does not say which format it stores");
     Ok(timeout(LIMIT, node.status(pb::NodeStatusRequest::default())).await.map_err(late)??.format)
 }
 
 impl Replicas {
-    /// Lets the store write what the whole cluster can read.
+    /// Enables the storage features that all nodes at this format level can read.
     pub(super) fn follow_format_level(&self, level: u32) {
         if level >= DENSE_LEVEL {
             self.store.allow_dense_columns();
         }
     }
 
-    /// Refuses a backup that may have dense columns while not all data nodes read them.
+    /// Rejects a backup that may contain dense columns until all data nodes can read them.
     pub(super) fn check_all_read(&self, format: u32) -> Result<(), Error> {
         if format < storage::DENSE_SINCE || self.cluster.map().format_level >= DENSE_LEVEL {
             return Ok(());
@@ -45,8 +46,8 @@ impl Replicas {
         Err(Error::new(ErrorKind::Unavailable, text))
     }
 
-    /// Refuses a snapshot for a node that stores an older format than it has: that copy would count as in sync, and could
-    /// not be read.
+    /// Rejects sending a snapshot to a node whose storage format is older than the shard's. The replica would
+    /// count as in sync but be unreadable.
     pub(super) fn check_reads(&self, shard: ShardId, (node, format): (NodeId, u32)) -> Result<(), Error> {
         if format >= self.store.format_of(shard)? {
             return Ok(());
@@ -56,7 +57,8 @@ impl Replicas {
         Err(Error::new(ErrorKind::Unavailable, text))
     }
 
-    /// Asks a process once what it stores, beside the lease heartbeats, which must not wait for that.
+    /// Requests a peer's storage format once per peer session. The request runs in its own task, so that it
+    /// does not delay lease heartbeats.
     pub(super) fn learn_format(&self, peer: &Arc<Peer>, node: Arc<dyn DataNode>, session: u64) {
         if peer.asked.swap(session, Ordering::AcqRel) == session {
             return;
@@ -68,19 +70,19 @@ impl Replicas {
             match answer {
                 Ok(format) if is_current() => *peer.format.lock() = Some(format),
                 Ok(_) => {}
-                // The next lease heartbeat asks again.
+                // Retry after the next lease heartbeat.
                 _ => drop(peer.asked.compare_exchange(session, 0, Ordering::AcqRel, Ordering::Relaxed)),
             }
         });
     }
 
-    /// Refuses log records while a replica is of a build without them: it could not apply the entry, and would lose its copy
-    /// of the shard.
+    /// Rejects log records while any replica runs a version that does not support them. That replica would
+    /// fail to apply the entry and lose the shard.
     pub(crate) fn takes_logs(self: &Arc<Self>, handle: &ReplicaHandle) -> Result<(), Error> {
         self.takes(handle, storage::LOGS_SINCE, "log records")
     }
 
-    /// The same for entries that sample traces.
+    /// Like [`ReplicaManager::check_logs_supported`], for trace sampling entries.
     pub(crate) fn takes_samples(self: &Arc<Self>, handle: &ReplicaHandle) -> Result<(), Error> {
         self.takes(handle, storage::SAMPLES_SINCE, "samples of traces")
     }
@@ -96,14 +98,15 @@ impl Replicas {
                         "data node {node} has a copy of shard {shard}, and is of an older build that stores no \
                          {what}: upgrade it"
                     );
-                    // The sender waits, and not the request: that would take memory from others all the while.
+                    // Make the client retry later. Holding the request here would tie up memory that other
+                    // writes need.
                     return Err(Error::overloaded(text, COME_BACK));
                 }
                 None if view.in_sync.contains(node) => {
                     let text = format!("data node {node} has not said yet whether it stores {what}");
                     return Err(Error::new(ErrorKind::Unavailable, text));
                 }
-                // It may be away for long, and nobody waits for it.
+                // A joining replica may be down for a long time, and writes do not wait for it.
                 None => {}
             }
         }

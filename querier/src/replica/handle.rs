@@ -1,4 +1,4 @@
-//! One shard on this node: the protocol's machine with what it needs around it.
+//! One shard replica on this node: its replication state machine, locks and buffer of recent entries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,46 +13,48 @@ use tricord_storage::{Entry, Store};
 
 use super::readable::Readable;
 
-/// Entries kept in memory for sending, per shard, in bytes. Older ones are read back from the log; those that are not
-/// durable yet stay whatever they weigh, and are bounded by the memory that writes in flight may take.
+/// Size limit for the entries that a shard buffers for sending. Older entries are read from the WAL. Entries
+/// that are not durable yet are never evicted; the memory budget for in-flight writes limits their size.
 const TAIL_BYTES: usize = 4 << 20;
 
-/// How far writers are answered.
+/// The position up to which writes are acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Acknowledged {
-    /// Raised when this node stops being the primary: whoever waits then must not believe later numbers.
+    /// Incremented when this node stops being the primary. A waiting writer must ignore sequence numbers from
+    /// a later tenure.
     pub(crate) tenure: u64,
     pub(crate) seq: Seq,
 }
 
-/// A shard on this node. Locks are taken in the order `proposal`, `turn`, `order`, `state`.
+/// A shard replica on this node. Lock order: `proposal_lock`, `message_lock`, `append_lock`, `state`.
 pub(crate) struct ReplicaHandle {
     pub(crate) id: ShardId,
-    /// Held from a proposal to metadata until its answer is adopted.
+    /// Held from sending a proposal to the metadata service until the response is applied.
     pub(crate) proposal: tokio::sync::Mutex<()>,
-    /// Messages that change the log or the configuration, one at a time.
+    /// Serializes the messages that change the WAL or the configuration.
     pub(crate) turn: tokio::sync::Mutex<()>,
-    /// Held by a writer from its judgement to its append, and by whoever changes the epoch or cuts the log: what was
-    /// validated is appended under the role that validated it.
+    /// Held by a writer from validation to append, and while the epoch changes or the WAL is truncated. This
+    /// ensures that an entry is appended under the role that validated it.
     pub(crate) order: Mutex<()>,
     state: Mutex<State>,
     pub(super) readable: Readable,
     pub(crate) acknowledged: watch::Sender<Acknowledged>,
-    /// Told at each entry that becomes durable.
+    /// Notified whenever entries become durable.
     pub(crate) progressed: Notify,
-    /// Bytes that have arrived of the snapshot that is being put in place, for people.
+    /// Bytes received of the snapshot that is being installed. Used only for status reporting.
     pub(crate) arrived_bytes: AtomicU64,
 }
 
+/// The mutable state of a replica.
 pub(crate) struct State {
     pub(crate) machine: Shard,
     pub(crate) tail: Tail,
-    /// Whether what the replica holds is being replaced, so that it takes no role.
+    /// Whether a restore is replacing the replica's data. A suspended replica accepts no role.
     pub(crate) aside: bool,
 }
 
 impl State {
-    /// Gives the machine a configuration, unless it stands aside.
+    /// Passes a configuration to the state machine, unless the replica is suspended.
     pub(crate) fn configure(&mut self, now_ms: u64, view: View, min_insync: usize) {
         if !self.aside {
             self.machine.configure(now_ms, view, min_insync);
@@ -75,8 +77,9 @@ impl ReplicaHandle {
         }
     }
 
-    /// Runs `work` on the machine. What it asks for within this node is done before anybody else sees the machine, so
-    /// that an acknowledgement is never taken for one of a later tenure; the rest is returned.
+    /// Runs `work` on the replica's state. Local actions run before the lock is released, so that an
+    /// acknowledgement is never attributed to a later tenure. Returns the result of `work` and the remaining
+    /// actions.
     pub(crate) fn with<R>(
         &self,
         store: &Store,
@@ -106,18 +109,18 @@ impl ReplicaHandle {
         (result, outside)
     }
 
-    /// Whether what the replica holds is being replaced.
+    /// Returns whether a restore is replacing the replica's data.
     pub(crate) fn is_aside(&self) -> bool {
         self.state.lock().aside
     }
 
-    /// Looks at the machine without changing it.
+    /// Calls `inspect` with read-only access to the state machine.
     pub(crate) fn peek<R>(&self, look: impl FnOnce(&Shard) -> R) -> R {
         look(&self.state.lock().machine)
     }
 }
 
-/// The newest entries of a primary.
+/// The newest entries of a primary, buffered for sending to followers.
 #[derive(Default)]
 pub(crate) struct Tail {
     entries: VecDeque<Entry>,
@@ -134,7 +137,8 @@ impl Tail {
         *self = Self::default();
     }
 
-    /// Drops what every peer was sent, and what is too much and on disk.
+    /// Drops the entries that were sent to every peer, and durable entries while the buffer exceeds
+    /// [`MAX_TAIL_BYTES`].
     fn trim(&mut self, unsent_after: Seq, durable: Seq) {
         while let Some(first) = self.entries.front() {
             let sent = first.seq <= unsent_after;
@@ -147,7 +151,8 @@ impl Tail {
         }
     }
 
-    /// Entries after `after`, up to `max_bytes` but at least one; `None` where the first of them is not here any more.
+    /// Returns the entries after `after`, up to `max_bytes`. The first entry is returned regardless of its
+    /// size. Returns `None` if that entry was already dropped.
     pub(crate) fn after(&self, after: Seq, max_bytes: usize) -> Option<Vec<Entry>> {
         let first = self.entries.front()?.seq;
         let skip = usize::try_from(after.next().0.checked_sub(first.0)?).ok()?;
@@ -161,7 +166,7 @@ impl Tail {
     }
 }
 
-/// Epochs of entries, from the log on disk.
+/// Looks up the epochs of entries in the WAL on disk.
 pub(crate) struct LogEpochs(pub(crate) Arc<Store>, pub(crate) ShardId);
 
 impl OlderEpochs for LogEpochs {

@@ -1,5 +1,5 @@
-//! Lease heartbeats between nodes, and the passage of time for all machines. Heartbeats also tell a new primary that older
-//! leases are over.
+//! Exchanges lease heartbeats with other nodes and ticks the state machines. Heartbeats also notify a new
+//! primary that older leases have expired.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,15 +15,16 @@ use tricord_wire::proto::datanode as pb;
 use super::Replicas;
 use super::send::Peer;
 
-/// How often the machines are told the time.
+/// Interval between clock ticks of the state machines.
 const TICK: Duration = Duration::from_millis(20);
-/// While a primary waits for its first lease, lease heartbeats come so many times as often.
+/// Factor by which the heartbeat rate increases while a primary waits for its first lease.
 const HURRY: u64 = 5;
-/// Heartbeats on their way to one peer at once; beyond that it is not answering anyway.
+/// Maximum number of concurrent heartbeats to one peer. A peer that reaches this limit is unresponsive
+/// anyway.
 const MAX_HEARTBEATS: usize = 4;
 
 impl Replicas {
-    /// Ticks and sends lease heartbeats until shutdown.
+    /// Ticks the state machines and sends lease heartbeats until shutdown.
     pub(super) async fn drive(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -55,12 +56,12 @@ impl Replicas {
         }
     }
 
-    /// Whether the log has failed since this was asked last.
+    /// Returns `true` once, on the first call after the WAL has failed.
     fn log_has_just_failed(&self) -> bool {
         self.store.log_failure().is_some() && !self.log_failed.swap(true, Ordering::AcqRel)
     }
 
-    /// Tells a node that leases from before an epoch are over.
+    /// Notifies a peer that the leases from before `epoch` have expired.
     pub(super) async fn send_release(self: Arc<Self>, peer: Arc<Peer>, shard: ShardId, epoch: Epoch) {
         tracing::debug!(
             shard = shard.0,
@@ -148,7 +149,7 @@ impl Replicas {
         self.learn_format(peer, node, answer.session);
     }
 
-    /// Answers another node's lease heartbeat.
+    /// Handles a lease heartbeat from another node.
     pub(crate) fn answer_heartbeat(
         self: &Arc<Self>,
         request: &pb::BeaconRequest,
@@ -198,7 +199,8 @@ impl Replicas {
             (verdict, answer)
         });
         if verdict == HeartbeatVerdict::StoreEpoch {
-            // The next lease heartbeat finds it stored; this one does not wait for the disk, since it speaks for other shards too.
+            // Store the epoch in the background, in time for the next heartbeat. This response covers other
+            // shards too, so it must not wait for the disk.
             let replicas = self.clone();
             tokio::spawn(async move {
                 let _turn = handle.turn.lock().await;

@@ -1,4 +1,4 @@
-//! Asking metadata for another configuration.
+//! Proposes shard configuration changes to the metadata service.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use tricord_routing::ShardConfig;
 
 use super::{ReplicaHandle, Replicas};
 
-/// How long an answer may take; the machine tries again by itself.
+/// Timeout for one proposal. The state machine retries automatically.
 const LIMIT: Duration = Duration::from_secs(2);
 
 impl Replicas {
-    /// Proposes what the machine wants, and gives it the outcome.
+    /// Sends the state machine's proposal and reports the outcome back to it.
     pub(super) async fn propose(self: Arc<Self>, handle: Arc<ReplicaHandle>, proposed: View) {
         let _proposal = handle.proposal.lock().await;
         let expected = proposed.epoch;
@@ -38,7 +38,8 @@ impl Replicas {
                 match (answer.accepted, newer) {
                     (true, _) => ProposalOutcome::Accepted,
                     (false, false) => ProposalOutcome::Refused,
-                    // The newer configuration did not end the tenure's proposal only if it could not be stored.
+                    // Applying the newer configuration normally cancels the proposal. If it is still pending,
+                    // the configuration could not be stored.
                     (false, true) => ProposalOutcome::Unknown,
                 }
             }
@@ -54,8 +55,8 @@ impl Replicas {
     }
 }
 
-/// Not news: metadata says how many configurations change, and a refusal comes back at every attempt while too few
-/// replicas live.
+/// Logs at debug level, because the metadata service already reports configuration changes, and a rejection
+/// repeats on every attempt while too few replicas are alive.
 fn report(proposed: &ShardConfig, answer: &Proposal) {
     let ids = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(",");
     let (shard, epoch) = (proposed.shard.0, proposed.epoch.0);

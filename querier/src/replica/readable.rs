@@ -1,5 +1,5 @@
-//! Until when a replica may answer queries for certain, apart from its machine and that one's lock: a query over all shards asks
-//! each twice.
+//! Lock-free cache of whether a replica may serve queries. A query checks each of its shards twice, which
+//! would otherwise lock every state machine twice.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
@@ -7,10 +7,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use tricord_model::Epoch;
 use tricord_replication::Shard;
 
-/// How far it looks ahead: some ticks, each of which renews it, and little of a lease.
+/// Validity period of a cached lease. It covers several ticks, each of which renews it, but only a small part
+/// of a real lease.
 const AHEAD_MS: u64 = 100;
 
-/// What the machine said when it was last changed. Where this says no, the machine has to be asked.
+/// The state machine's read lease as of its last change. If the cached lease is not valid, the caller must
+/// check the state machine.
 #[derive(Debug, Default)]
 pub(super) struct Readable {
     epoch: AtomicU64,
@@ -18,13 +20,13 @@ pub(super) struct Readable {
 }
 
 impl Readable {
-    /// Says no from now on: the machine is about to change.
+    /// Invalidates the cached lease before the state machine changes.
     pub(super) fn withdraw(&self) {
         self.until_ms.store(0, SeqCst);
     }
 
-    /// Notes what the machine says after a change, under its lock. While it stays as it is, the times at which it may answer are
-    /// all those from one moment to another.
+    /// Caches the state machine's lease after a change. The caller must hold the state lock. An unchanged
+    /// state machine permits reads during one contiguous interval, so checking both ends is enough.
     pub(super) fn renew(&self, machine: &Shard, now_ms: u64) {
         if machine.may_read(now_ms) && machine.may_read(now_ms + AHEAD_MS) {
             self.epoch.store(machine.stored_epoch().0, SeqCst);
@@ -32,9 +34,10 @@ impl Readable {
         }
     }
 
-    /// Whether it may answer under an epoch, at a time that has come.
+    /// Returns whether the replica may serve a query in `epoch` at `now_ms`, which must not be in the future.
     pub(super) fn is(&self, epoch: Epoch, now_ms: u64) -> bool {
-        // Epochs only rise: a time between two looks at the same one is of that epoch.
+        // Epochs only increase, so an expiry time read between two matching epoch reads belongs to that
+        // epoch.
         let is_under = || self.epoch.load(SeqCst) == epoch.0;
         is_under() && now_ms <= self.until_ms.load(SeqCst) && is_under()
     }

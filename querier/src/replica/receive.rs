@@ -1,4 +1,4 @@
-//! Taking log entries from primaries.
+//! The follower side of replication: receives WAL entries from primaries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +15,12 @@ use tricord_wire::{Error, ErrorKind};
 use super::{ReplicaHandle, Replicas};
 use tricord_storage::{self as storage, Entry};
 
-/// How long appends may take that must be done before the log is cut.
+/// Timeout for pending appends to become durable, for example before the WAL is truncated.
 const PENDING_LIMIT: Duration = Duration::from_secs(10);
 
 impl Replicas {
-    /// Stores a message's entries. The work goes on when the caller is gone: what the log has taken must be noted.
+    /// Stores the entries of a replication request. The work runs in its own task and continues if the caller
+    /// disconnects, because the state machine must record every entry that the WAL accepted.
     pub(crate) async fn replicate(
         self: &Arc<Self>,
         request: pb::ReplicateRequest,
@@ -69,7 +70,8 @@ impl Replicas {
     ) -> Result<Ack, storage::Error> {
         let turn = handle.turn.lock().await;
         if !self.is_handle(handle) {
-            // It was let go while this message waited: what its machine believes to have is not there any more.
+            // The shard was dropped while this message waited for the lock, so the handle's state is
+            // obsolete.
             let (epoch, durable, committed) = (Epoch(0), Position::default(), Seq(0));
             return Ok(Ack { epoch, result: AckResult::NotReplica, durable, committed });
         }
@@ -82,7 +84,8 @@ impl Replicas {
                 Verdict::Append(skip) => {
                     self.make_room(handle).await?;
                     let new = message.entries.get(skip..).unwrap_or_default();
-                    // What stays of one in memory must not keep the others of the message.
+                    // Copy each payload, so that a retained entry does not keep the entire message buffer
+                    // alive.
                     let alone = |entry: pb::LogEntry| Bytes::copy_from_slice(&entry.payload);
                     let payloads = entries.into_iter().skip(skip).map(alone);
                     let entry_of = |(place, payload): (&Position, _)| Entry {
@@ -104,7 +107,7 @@ impl Replicas {
         }
     }
 
-    /// Waits until entries are durable, and answers.
+    /// Waits until the entries up to `end` are durable, and returns the acknowledgement.
     async fn finish(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
@@ -117,7 +120,7 @@ impl Replicas {
             self.machine(handle, |machine, now_ms| machine.durable_at(now_ms, end));
             handle.progressed.notify_waiters();
         } else {
-            // Entries of an earlier message that was given up may still be on their way to the disk.
+            // Entries from an earlier, abandoned message may not be durable yet.
             self.wait_durable(handle, end.seq).await?;
         }
         Ok(handle.peek(|machine| machine.acknowledge(epoch, end)))
@@ -139,7 +142,7 @@ impl Replicas {
         timeout(PENDING_LIMIT, wait).await.map_err(late)
     }
 
-    /// Cuts the log after an entry. The caller has the shard's turn.
+    /// Removes the WAL entries after `after`. The caller must hold the shard's `message_lock`.
     async fn cut(self: &Arc<Self>, handle: &Arc<ReplicaHandle>, after: Seq) -> Result<(), storage::Error> {
         let last = handle.peek(|machine| machine.last().seq);
         self.wait_durable(handle, last).await?;
@@ -161,7 +164,7 @@ impl Replicas {
     }
 }
 
-/// A message without its payloads, checked.
+/// Validates the sequence numbers and epochs of a message, and returns it without its payloads.
 fn entries_of(part: &pb::ShardEntries) -> Result<Entries, Error> {
     let entries: Vec<Position> = part
         .entries

@@ -1,8 +1,9 @@
-//! Copies that are damaged here: they ask to be left out, resync as joiners, and are copied again from another
-//! replica. What a copy does next its machine says (`tricord_replication::Renewal`).
+//! Resyncs corrupt replicas. A corrupt replica leaves the in-sync set, rejoins as an empty replica, and
+//! copies the shard from another replica. The state machine determines each step
+//! (`tricord_replication::Renewal`).
 //!
-//! What is there stays in its place until a snapshot comes, and serves nobody meanwhile: if no other replica can give
-//! one, nothing more is lost.
+//! The old data is not served, but it stays on disk until its replacement arrives. If no other replica can
+//! supply the shard, no additional data is lost.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -16,23 +17,24 @@ use tricord_runtime::blocking;
 use super::{ReplicaHandle, Replicas};
 use tricord_storage as storage;
 
-/// How often damaged copies are looked for.
+/// Interval between checks for corrupt replicas.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// A copy that is damaged again sooner stays, fenced: its neighbours in a damaged file are in the way, or the disk is bad.
+/// A replica that becomes corrupt again within this time stays fenced instead of being resynced. Either it
+/// shares a corrupt file with other shards, or the disk is faulty.
 const AGAIN_AFTER: Duration = Duration::from_secs(3600);
 
-/// The damaged copies of a node.
+/// Resync progress of this node's corrupt replicas.
 #[derive(Default)]
 struct Damaged {
-    /// Those that have asked to be left out.
+    /// The shards that have requested to leave the in-sync set.
     leaving: HashSet<ShardId>,
-    /// When copies began to leave.
+    /// When each shard last started to leave the in-sync set.
     renewed: HashMap<ShardId, Instant>,
 }
 
 impl Replicas {
-    /// Renews damaged copies until shutdown.
+    /// Detects and resyncs corrupt replicas until shutdown.
     pub(super) async fn renew_damaged(self: Arc<Self>) {
         let mut damaged = Damaged::default();
         let mut ticks = tokio::time::interval(EVERY);
@@ -41,7 +43,7 @@ impl Replicas {
                 () = self.shutdown.cancelled() => return,
                 _ = ticks.tick() => {}
             }
-            // A node that stops leaves all its shards.
+            // A node that is shutting down leaves all its shards anyway.
             if self.stopping.load(Ordering::Acquire) {
                 return;
             }
@@ -80,8 +82,9 @@ impl Replicas {
         }
     }
 
-    /// Says that a joiner holds nothing, so that it gets everything, or asks for an epoch in which it may say so. The
-    /// caller has the shard's turn.
+    /// Resets a joining replica to the empty position, so that the primary sends it the entire shard. If that
+    /// is unsafe in the current epoch, requests a new epoch instead. The caller must hold the shard's
+    /// `message_lock`.
     fn begin_anew(self: &Arc<Self>, handle: &Arc<ReplicaHandle>) {
         let (renewal, asks) = self.machine(handle, |machine, now_ms| {
             let (renewal, asked) = (machine.renewal(), machine.asks_after());
@@ -101,8 +104,8 @@ impl Replicas {
         }
     }
 
-    /// Starts the resync of a replica that is damaged or predates a restore, and rejects the primary's message until
-    /// the resync is allowed. The caller holds the shard's `turn` lock.
+    /// Starts the resync of a replica that is corrupt or predates a restore, and rejects the primary's
+    /// message until the resync is allowed. The caller must hold the shard's `message_lock`.
     pub(super) fn withhold(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
@@ -123,8 +126,8 @@ impl Replicas {
         Ok(())
     }
 
-    /// Makes room for a log that comes from its first entry on: what is there is of a copy that is resynced, or damaged
-    /// though it holds nothing.
+    /// Recreates the shard before the primary resends the WAL from its first entry. This applies if the store
+    /// still has data from before a resync, or if the shard is empty but marked as corrupt.
     pub(super) async fn make_room(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,

@@ -1,11 +1,13 @@
-//! Restoring a shard from a backup, at its primary.
+//! Restores a shard from a backup on its primary.
 //!
-//! In the cluster's restoring state, the node rejects all writes and queries, and a shard may be replaced if it holds
-//! only own telemetry and rule results. Outside that state, only a shard without entries may be replaced.
+//! In the cluster's restoring state, the node rejects all writes and queries, and a shard may be replaced if
+//! it holds only self-monitoring data and rule results. Outside that state, only a shard without entries may
+//! be replaced.
 //!
-//! The primary first has metadata leave it alone in sync, so that nobody without the data can ever be primary. Then it
-//! gives up its role, puts the snapshot in place, and goes on like a replica whose process has just started. The others
-//! join, discard any entries from before the restore, and are copied from it as joiners are.
+//! The primary first makes itself the only in-sync replica, so that a replica without the data can never
+//! become primary. It then steps down, installs the snapshot, and continues as if its process had just
+//! started. The other replicas rejoin, discard any entries from before the restore, and copy the shard from
+//! it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +24,7 @@ use super::handle::State;
 use super::{ReplicaHandle, Replicas, not_here};
 use tricord_storage as storage;
 
-/// How long metadata may take to answer.
+/// Timeout for the metadata service to apply a restore proposal.
 const PROPOSE_LIMIT: Duration = Duration::from_secs(5);
 
 impl Replicas {
@@ -36,7 +38,8 @@ impl Replicas {
 
     /// Adds the fields that `tricord cluster restore` checks. Blocks during the WAL replay.
     pub(crate) fn add_restore_status(&self, status: &mut pb::NodeStatusResponse) {
-        // A writer that passed the check before the state was entered holds `order` until it has appended.
+        // A writer that passed the check before the restoring state began holds `append_lock` until it has
+        // appended.
         let is_idle = |handle: &Arc<ReplicaHandle>| {
             let is_primary = handle.peek(|machine| machine.view().primary == Some(self.node));
             let _order = is_primary.then(|| handle.order.lock());
@@ -50,19 +53,21 @@ impl Replicas {
         }
     }
 
-    /// Returns the epoch in which the shard was restored, for a message to another replica. Returns 0 if it never
-    /// was, or if the restore was interrupted before this replica was replaced.
+    /// Returns the epoch in which the shard was restored, for a message to another replica. Returns 0 if it
+    /// never was, or if the restore was interrupted before this replica was replaced.
     pub(super) fn restored_epoch(&self, handle: &ReplicaHandle) -> Epoch {
         let epoch = self.cluster.map().restore.epochs.get(&handle.id).copied();
         epoch.filter(|epoch| !handle.predates_restore(*epoch)).unwrap_or_default()
     }
 
-    /// Fills a shard. The work ends in an orderly way when the caller is gone.
+    /// Restores a shard from a stream of backup chunks. The work runs in its own task, so that it ends
+    /// cleanly if the caller disconnects.
     ///
     /// # Errors
-    /// `StaleEpoch` and `NotServing` where another map or another node is to be asked; `Invalid` where the shard has client
-    /// data or the backup does not fit this node, before anything is changed; `Corrupt` where the stream is damaged or
-    /// interrupted, and the shard is empty again then.
+    /// - `StaleEpoch` or `NotServing` if the caller should refresh its shard map or try another node.
+    /// - `Invalid` if the shard has client data or the backup is incompatible with this node. Nothing was
+    ///   changed.
+    /// - `Corrupt` if the stream is corrupt or interrupted. The shard is left empty.
     pub(crate) async fn restore(
         self: &Arc<Self>,
         chunks: ResponseStream<pb::SnapshotChunk>,
@@ -83,7 +88,8 @@ impl Replicas {
         let handle = self.shard(shard).ok_or_else(|| not_here(shard))?;
         let _fill = self.fills.acquire().await.map_err(Error::internal)?;
         let restored = pb::SnapshotResponse { shard: shard.0, durable_seq: last.0 };
-        // The restoring state admits one backup only, so an interrupted restore has already filled this shard.
+        // The restoring state permits only one backup, so an earlier, interrupted run has already restored
+        // this shard.
         if self.cluster.is_restoring()
             && handle.peek(Shard::last) == (Position { seq: last, epoch: Epoch(0) })
         {
@@ -101,7 +107,7 @@ impl Replicas {
             let (replicas, target) = (self.clone(), handle.clone());
             take_chunks(first, chunks, move |chunks| replicas.fill(&target, last, chunks)).await
         };
-        // What metadata said meanwhile was left for now.
+        // Apply any configuration that was skipped while the replica was suspended.
         let map = self.cluster.map();
         let latest = map.shard(shard).filter(|latest| latest.epoch > config.epoch).unwrap_or(&config);
         self.adopt_shard(latest, map.min_insync as usize).await;
@@ -152,7 +158,8 @@ impl Replicas {
         }
     }
 
-    /// Has the other replicas leave the in-sync set of a replaceable shard, and answers what holds then.
+    /// Makes this node the only in-sync replica of a replaceable shard, and returns the resulting
+    /// configuration.
     async fn stand_alone(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
@@ -169,8 +176,9 @@ impl Replicas {
             return Err(Error::new(ErrorKind::StaleEpoch, text));
         }
         self.check_replaceable(handle)?;
-        // Nobody else is there to be added. Otherwise an earlier proposal may add an empty joiner yet: a new epoch
-        // voids it. In the restoring state the proposal also records the epoch of the restore.
+        // Skip the proposal if there is no other replica. Otherwise a pending proposal could still add an
+        // empty joining replica, and a new epoch invalidates it. In the restoring state, the proposal also
+        // records the epoch of the restore.
         if !self.cluster.is_restoring() && view.in_sync == [self.node] && view.joining.is_empty() {
             let View { epoch, primary, in_sync, joining } = view;
             return Ok(ShardConfig { shard, epoch, primary, in_sync, joining });
@@ -184,7 +192,8 @@ impl Replicas {
         Ok(answer.config)
     }
 
-    /// Gives up the role of the primary, unless entries came in after all. The caller has the shard's turn.
+    /// Steps down as primary and suspends the replica. Fails if entries were written or the configuration
+    /// changed in the meantime. The caller must hold the shard's `message_lock`.
     async fn step_aside(self: &Arc<Self>, handle: &Arc<ReplicaHandle>, epoch: Epoch) -> Result<(), Error> {
         let (replicas, handle) = (self.clone(), handle.clone());
         blocking(move || {
@@ -210,7 +219,8 @@ impl Replicas {
         .await
     }
 
-    /// Puts a snapshot in place, and lets the replica start over with it; without it where that fails.
+    /// Installs the backup and restarts the replica's state machine. If the installation fails, the replica
+    /// restarts empty.
     fn fill(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
@@ -232,14 +242,14 @@ impl Replicas {
 }
 
 impl State {
-    /// Takes the replica's role away, and lets no configuration give it one.
+    /// Removes the replica's role and ignores configurations until it is resumed.
     fn step_aside(&mut self, now_ms: u64) {
         let none = View { epoch: self.machine.view().epoch, ..View::default() };
         self.configure(now_ms, none, 1);
         self.aside = true;
     }
 
-    /// Goes on with another machine, which has no configuration yet.
+    /// Resumes the replica with a new, unconfigured state machine.
     fn begin_anew(&mut self, machine: Shard) {
         self.machine = machine;
         self.aside = false;

@@ -1,6 +1,8 @@
-//! Sending log entries: per peer one loop for the shards it is in sync with, and one for those it catches up on, so
-//! that catching up never delays an acknowledgement. A message carries what all shards have for the peer; a shard has
-//! one message on its way at a time, a peer several.
+//! The primary side of replication: sends WAL entries to followers.
+//!
+//! Each peer has two send loops, one for the shards in which it is in sync and one for the shards in which it
+//! is catching up. Catching up therefore never delays an acknowledgement. One message batches the entries of
+//! all shards for a peer. A peer can have several messages in flight, but each shard has at most one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -17,40 +19,42 @@ use tricord_wire::proto::datanode as pb;
 use super::{ReplicaHandle, Replicas};
 use tricord_storage::Entry;
 
-/// Payload bytes of one message, and of one shard's part of it.
+/// Payload size at which no more shards are added to a message.
 const MAX_MESSAGE_BYTES: usize = 8 << 20;
+/// Payload limit for one shard within a message.
 const MAX_SHARD_BYTES: usize = 2 << 20;
-/// Messages on their way to one peer.
+/// Maximum number of messages in flight to one peer, for each of the two send loops.
 const MAX_URGENT: usize = 8;
 const MAX_CATCH_UP: usize = 2;
-/// How long a replica that catches up may take for a message.
+/// Timeout for a message to a replica that is catching up.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(20);
-/// A loop looks for work at least so often, should a wake-up be missed.
+/// An idle send loop polls at this interval, in case it missed a wakeup.
 const IDLE: Duration = Duration::from_millis(500);
 
-/// Another node.
+/// Replication state for another data node.
 pub(super) struct Peer {
     pub(super) node: NodeId,
     pub(super) pulses: Mutex<Pulses>,
     pub(super) heartbeats: AtomicUsize,
-    /// The version of keys and values that it writes, once it has said so, and which process was asked last.
+    /// The peer's storage format version, after the peer has reported it.
     pub(super) format: Mutex<Option<u32>>,
+    /// The peer session whose format was last requested.
     pub(super) asked: AtomicU64,
-    /// For the next lease heartbeat.
+    /// Lease releases to send with the next heartbeat.
     pub(super) releases: Mutex<Vec<pb::ReleasedShard>>,
     urgent: Notify,
     catch_up: Notify,
 }
 
 impl Peer {
-    /// Says that there may be something to send.
+    /// Wakes both send loops to check for new entries.
     pub(super) fn wake(&self) {
         self.urgent.notify_one();
         self.catch_up.notify_one();
     }
 }
 
-/// One shard's part of a message.
+/// The entries of one shard within a replication message.
 struct Part {
     handle: Arc<ReplicaHandle>,
     plan: Plan,
@@ -58,7 +62,7 @@ struct Part {
 }
 
 impl Replicas {
-    /// The peer, whose loops are started at first use.
+    /// Returns the state of a peer. The first call for a node starts its send loops.
     pub(super) fn peer(self: &Arc<Self>, node: NodeId) -> Arc<Peer> {
         let mut peers = self.peers.lock();
         let peer = peers.entry(node).or_insert_with(|| {
@@ -100,7 +104,7 @@ impl Replicas {
         }
     }
 
-    /// What all shards have for the peer.
+    /// Collects the pending entries of all shards for a peer, up to the message size limit.
     async fn gather(self: &Arc<Self>, peer: &Arc<Peer>, urgent: bool) -> Vec<Part> {
         let (mut parts, mut bytes) = (Vec::new(), 0);
         for handle in self.all() {
@@ -130,7 +134,8 @@ impl Replicas {
         parts
     }
 
-    /// Entries that are no longer in memory, from the log.
+    /// Reads entries that are no longer buffered from the WAL. On failure, notifies the state machine and
+    /// returns `None`.
     async fn read_back(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,

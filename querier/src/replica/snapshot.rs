@@ -1,4 +1,4 @@
-//! Copies of whole shards, for joiners whose log is too far back.
+//! Sends and installs shard snapshots for joining replicas that lag too far to catch up from the WAL.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,11 +18,11 @@ use super::formats::ask_format;
 use super::{ReplicaHandle, Replicas, not_here};
 use tricord_storage as storage;
 
-/// How long a whole snapshot may take.
+/// Timeout for transferring an entire snapshot.
 const LIMIT: Duration = Duration::from_secs(3_600);
 
 impl Replicas {
-    /// Sends a shard's committed state to a joiner.
+    /// Sends a shard's committed state to a joining replica.
     pub(super) async fn send_snapshot(self: Arc<Self>, handle: Arc<ReplicaHandle>, to: NodeId) {
         let shard = handle.id.0;
         let result = match self.snapshots.acquire().await {
@@ -51,12 +51,12 @@ impl Replicas {
         let to = (to, ask_format(&*node).await?);
         let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
         let (replicas, shard) = (self.clone(), handle.id);
-        // Reading follows the receiver's pace: a full channel blocks this thread. A receiver that goes away ends it.
+        // The reading thread blocks while the channel is full, and exits if the receiver disconnects.
         let reading = tokio::task::spawn_blocking(move || replicas.read_snapshot(shard, epoch, to, &sender));
         let sent = timeout(LIMIT, node.install_snapshot(ReceiverStream::new(receiver).boxed())).await;
         let sent = sent.map_err(|_| Error::new(ErrorKind::Timeout, "the snapshot took too long"))?;
         match sent {
-            // The receiver may have had it all before the last chunk was read.
+            // A receiver that already has the data may respond before the last chunk is read.
             Ok(taken) => Ok(Seq(taken.durable_seq)),
             Err(refused) => {
                 reading.await.map_err(Error::internal)??;
@@ -74,7 +74,7 @@ impl Replicas {
     ) -> Result<(), Error> {
         self.check_reads(shard, (to, format))?;
         let (end, chunks) = self.store.snapshot(shard)?;
-        // Again: a window may have been written out meanwhile.
+        // Check again, because a concurrent flush may have raised the shard's format.
         self.check_reads(shard, (to, format))?;
         let header = pb::SnapshotHeader {
             cluster_id: self.cluster_id.clone(),
@@ -89,7 +89,8 @@ impl Replicas {
         self.send_chunks(header, chunks, &self.metrics.snapshot_bytes, sender)
     }
 
-    /// Installs a snapshot that a primary sends. The work ends in an orderly way when the caller is gone.
+    /// Installs a snapshot from a primary. The work runs in its own task, so that it ends cleanly if the
+    /// caller disconnects.
     pub(crate) async fn install_snapshot(
         self: &Arc<Self>,
         chunks: ResponseStream<pb::SnapshotChunk>,
@@ -147,7 +148,8 @@ impl Replicas {
         let installed = self.store.install(handle.id, position, &mut counted);
         handle.arrived_bytes.store(0, Ordering::Relaxed);
         if installed.is_err() {
-            // What was there is gone: the replica starts over, under the epoch that it has answered under.
+            // The old data is gone. Recreate the shard as empty, and keep the epoch in which it has already
+            // responded.
             self.store.create_shard(handle.id)?;
             self.store.store_epoch(handle.id, handle.peek(|machine| machine.stored_epoch()))?;
         }

@@ -1,4 +1,4 @@
-//! How many series tenants have in use here, for heartbeats.
+//! Counts the active series of each tenant on this node, for heartbeats.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,17 +9,17 @@ use tricord_replication::RoleName;
 
 use super::Replicas;
 
-/// How often they are counted: where there are many tenants that takes longer than the rest of a report.
+/// Interval between counts. With many tenants, counting takes longer than the rest of a status report.
 const COUNT_EVERY: Duration = Duration::from_secs(5);
-/// The most tenants that a heartbeat tells of.
+/// Maximum number of tenants in a heartbeat.
 const MAX_TENANTS: usize = 1_000;
 
-/// What was counted last, and when.
+/// The latest counts and the time at which they were taken.
 #[derive(Debug, Default)]
 pub(crate) struct TenantSeries(Mutex<Option<(Instant, Vec<TenantUse>)>>);
 
 impl TenantSeries {
-    /// The tenants with most series, over the shards that this node leads.
+    /// Returns the tenants with the most series in the shards for which this node is primary.
     pub(crate) fn report(&self, replicas: &Replicas) -> Vec<TenantUse> {
         let mut last = self.0.lock();
         match &*last {

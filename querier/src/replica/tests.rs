@@ -1,4 +1,5 @@
-//! Three data nodes in one process, with stores of their own and a shard map that the test holds.
+//! Replication tests with up to three data nodes in one process. Each node has its own store, and the test
+//! controls the shard map.
 
 mod backup;
 mod damage;
@@ -31,7 +32,7 @@ use crate::{Config, Deps, Querier};
 const SHARDS: u32 = 4;
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A node that is gone.
+/// A node that fails every request.
 struct Dead;
 
 #[async_trait::async_trait]
@@ -81,7 +82,7 @@ fn address(node: u64) -> NodeAddress {
     NodeAddress { role: "querier".to_owned(), rpc: format!("node-{node}:1"), ..NodeAddress::default() }
 }
 
-/// A map whose shards are all on `in_sync`, the first of them the primary.
+/// Builds a map in which all shards have the same replicas. The first node of `in_sync` is the primary.
 fn map(epoch: u64, in_sync: &[u64], joining: &[u64], replicas: u32, min_insync: u32) -> ShardMap {
     let ids = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
     let node_of = |id: u64| NodeInfo {
@@ -120,7 +121,7 @@ async fn start(cluster: &Cluster, dir: &Path, node: u64) -> Querier {
 async fn start_with(cluster: &Cluster, dir: &Path, node: u64, config: Config) -> Querier {
     let config = Config {
         data_dir: dir.join(format!("node-{node}")),
-        // The serials are at fixed times, whatever day it is.
+        // Disable retention, because the test samples have fixed timestamps.
         retention: HumanDuration::ZERO,
         lease: HumanDuration::from_millis(600),
         grace: HumanDuration::from_millis(800),
@@ -149,7 +150,7 @@ async fn start_with(cluster: &Cluster, dir: &Path, node: u64, config: Config) ->
     }
 }
 
-/// Stops a node without a word to anybody.
+/// Simulates the crash of a node.
 async fn kill(cluster: &Cluster, querier: Querier, node: u64) {
     cluster.set_local(NodeId(node), Arc::new(Dead));
     querier.kill().await;
@@ -161,7 +162,7 @@ fn series(shard: u32) -> Labels {
 
 const START_MS: i64 = 1_700_000_000_000;
 
-/// Writes one serial to a shard's primary; whether it was acknowledged.
+/// Writes a sample with a serial number to a shard's primary. Returns `Ok` if the write was acknowledged.
 async fn write(cluster: &Cluster, shard: u32, serial: u64) -> Result<(), Error> {
     let sample = Sample { t_ms: START_MS + serial as i64, start_ms: 0, value: Value::Float(serial as f64) };
     let one = SeriesBatch { labels: series(shard), samples: vec![sample], ..SeriesBatch::default() };
@@ -203,7 +204,7 @@ async fn send_batch(
     }
 }
 
-/// Tries again until the write is acknowledged.
+/// Retries until the write is acknowledged.
 async fn must_write(cluster: &Cluster, shard: u32, serial: u64) {
     let started = Instant::now();
     while let Err(error) = write(cluster, shard, serial).await {
@@ -221,12 +222,12 @@ async fn wait_until(holds: impl Fn() -> bool) {
     }
 }
 
-/// The serials that a node answers with, by shard.
+/// Reads the serial numbers of each shard from a node.
 async fn try_read(cluster: &Cluster, node: u64) -> Result<BTreeMap<u32, Vec<u64>>, Error> {
     read_as(cluster, node, false).await
 }
 
-/// As [`try_read`], also from a replica that cannot know whether others go on without it.
+/// Like [`try_read`]. With `allow_stale`, an in-sync replica may respond without a read lease.
 async fn read_as(
     cluster: &Cluster,
     node: u64,
@@ -386,7 +387,7 @@ async fn the_last_of_three_answers_those_who_take_what_may_be_behind() {
     }
     assert_eq!(read_as(&cluster, 1, true).await.unwrap(), expected(0..1));
     assert_eq!(try_read(&cluster, 1).await.unwrap_err().kind, ErrorKind::NotServing);
-    // One that is not in sync has nothing to say.
+    // A replica that is not in sync rejects even stale reads.
     assert!(cluster.set_map(map(100, &[2, 3], &[1], 3, 2)));
     let started = Instant::now();
     while read_as(&cluster, 1, true).await.is_ok() {

@@ -1,5 +1,6 @@
-//! What this node knows of its cluster, for work without metadata: a backup straight from data nodes, and a metadata group
-//! that is formed anew. Data nodes are the witnesses that the old group is gone, and that only one new one is made.
+//! Cluster state that a data node reports for operations without the metadata service: backing up directly
+//! from data nodes, and recovering a lost metadata group. During a recovery, the data nodes confirm that the
+//! old group is gone and ensure that only one new group is formed.
 
 use std::fs;
 use std::io;
@@ -19,20 +20,21 @@ use tricord_wire::{Error, ErrorKind};
 
 use super::Replicas;
 
-/// How long somebody who forms a group anew has for it before another one may.
+/// Time after which another client may take over a recovery claim.
 const CLAIM_HOLDS: Duration = Duration::from_secs(60);
 
-/// The newest map that this node has followed, for its next process: a checksum (CRC32C), then the message.
+/// File that keeps the newest shard map across restarts. It contains a CRC32C checksum followed by the
+/// protobuf message.
 const MAP_FILE: &str = "shard-map";
-/// How often it is written at most.
+/// Minimum interval between writes of the map file.
 const KEEP_EVERY: Duration = Duration::from_secs(1);
 
-/// Who forms the metadata group anew, and since when.
+/// The client that is recovering the metadata group, and when it last acquired the claim.
 #[derive(Default)]
 pub(crate) struct Claim(Mutex<Option<(String, Instant)>>);
 
 impl Claim {
-    /// Gives it to whoever asks, unless another one has it; an empty text asks for nothing.
+    /// Grants the claim to `claimant`, unless another client holds it. An empty `claimant` claims nothing.
     pub(crate) fn take(&self, by: &str) -> Result<(), Error> {
         if by.is_empty() {
             return Ok(());
@@ -47,7 +49,8 @@ impl Claim {
     }
 }
 
-/// The map that an earlier process has kept in a node's directory; empty where there is none, or none that can be trusted.
+/// Reads the encoded shard map from a node's directory. Returns an empty vector if the file is missing or
+/// corrupt.
 pub(crate) fn read_map(dir: &Path) -> Vec<u8> {
     let kept = fs::read(dir.join(MAP_FILE)).unwrap_or_default();
     match kept.split_first_chunk::<4>() {
@@ -62,8 +65,8 @@ fn write_map(dir: &Path, map: &[u8]) -> io::Result<()> {
 }
 
 impl Replicas {
-    /// Keeps the newest map for the next process until shutdown, and the last one then: nodes that stop change what it
-    /// says.
+    /// Persists each new shard map until shutdown, and once more at shutdown, because the handovers of
+    /// stopping nodes change the map.
     pub(super) async fn keep_map(self: Arc<Self>, dir: PathBuf) {
         let mut maps = self.cluster.changed();
         loop {
@@ -81,7 +84,8 @@ impl Replicas {
         self.keep_newest(&dir).await;
     }
 
-    /// Writes the map down, with configurations that this node has adopted before the map told of them.
+    /// Writes the current map to disk, including configurations that this node has applied but the map does
+    /// not show yet.
     async fn keep_newest(&self, dir: &Path) {
         let mut map = ShardMap::clone(&self.cluster.map());
         if map.version == 0 || map.cluster_id != self.cluster_id {
@@ -101,10 +105,11 @@ impl Replicas {
         }
     }
 
-    /// Adds to a node's status what it knows of the cluster.
+    /// Acquires the recovery claim and adds this node's view of the cluster to `status`, if the request
+    /// includes them.
     ///
     /// # Errors
-    /// `Conflict` when somebody else forms the metadata group anew.
+    /// Returns `Conflict` if another client is recovering the metadata group.
     pub(crate) fn bear_witness(
         &self,
         request: &pb::NodeStatusRequest,

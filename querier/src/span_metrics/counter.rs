@@ -1,5 +1,5 @@
-//! Counts the spans of one shard, period by period. What a period has is a function of its spans and of those of the two
-//! before, so that whoever leads the shard next comes to the same.
+//! Counts the spans of one shard by period. A period's counts depend only on its own spans and those of the
+//! previous two periods, so a new primary computes the same result.
 
 use std::sync::Arc;
 
@@ -15,12 +15,12 @@ use super::roots::{Root, Roots, Waiting};
 use super::settings::SpanMetricsConfig;
 use super::span::{Span, of_resource};
 
-/// Spans of a shard and tenant that are known again when they are repeated.
+/// Maximum number of spans per shard and tenant that are tracked for deduplication.
 const MAX_SEEN: usize = 1 << 21;
-/// The service of spans that name none, as OpenTelemetry calls it.
+/// OpenTelemetry's service name for spans that have none.
 const UNKNOWN: &str = "unknown_service";
 
-/// How to count.
+/// The settings for counting, with bucket bounds in nanoseconds.
 #[derive(Debug)]
 pub(super) struct Rules {
     spans: Bounds,
@@ -29,19 +29,19 @@ pub(super) struct Rules {
     by_root: bool,
 }
 
-/// Counts of spans with one set of labels.
+/// The durations and total size of the spans with one label set.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Calls {
     pub(super) durations: Durations,
     pub(super) bytes: u64,
 }
 
-/// What was counted in a period of a tenant's spans.
+/// One tenant's counts for one period.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Counted {
-    /// By service, name, kind and status, and by the further dimensions behind them.
+    /// Keyed by service, name, kind and status, followed by the configured dimensions.
     pub(super) calls: HashMap<Key, Calls>,
-    /// By client, server and type of connection.
+    /// Keyed by client, server and connection type.
     pub(super) edges: HashMap<Key, Edge>,
 }
 
@@ -57,13 +57,14 @@ struct OfTenant {
     calls: HashMap<Key, Calls>,
     edges: Edges,
     roots: Roots,
-    /// What tells the spans of this period, and of the one before, from others; each with whether its period is an odd one.
+    /// Hashes of the spans in this period and the previous one. The value is whether the span was last seen
+    /// in an odd period.
     seen: HashMap<u64, bool>,
     is_odd: bool,
     key: KeyBuffer,
 }
 
-/// What spans share that come from one process.
+/// The service and resource that the spans of one process share.
 struct Source<'a> {
     service: Arc<str>,
     resource: &'a [u8],
@@ -91,7 +92,7 @@ impl Rules {
     }
 }
 
-/// A span as an example of how long some take.
+/// Returns a span's duration and weight as an exemplar candidate.
 fn example(view: &SpanView<'_>, span: &Span<'_>) -> Example {
     Example {
         ns: view.end_ns.saturating_sub(view.start_ns),
@@ -127,7 +128,7 @@ impl Counter {
         Ok(())
     }
 
-    /// Ends a period; answers what each tenant's spans come to.
+    /// Ends the current period and returns each tenant's counts.
     pub(super) fn end(&mut self) -> Vec<(Tenant, Counted)> {
         let rules = Arc::clone(&self.rules);
         let mut all = Vec::new();
@@ -169,7 +170,7 @@ impl OfTenant {
         self.edges.add(view, &span, example, &source.service, &rules.edges);
     }
 
-    /// Counts that a message was taken, which a span of this shard has sent.
+    /// Counts a receipt: a span in another trace consumed a message that a span in this shard produced.
     fn add_receipt(&mut self, receipt: &Receipt<'_>, rules: &Rules) {
         let taken = number(&receipt.trace_id, receipt.span_id, receipt.start_ns);
         if self.is_new(number(&receipt.sender_trace, receipt.sender, taken)) {
@@ -178,7 +179,8 @@ impl OfTenant {
         }
     }
 
-    /// Whether a span is none that came shortly before: senders repeat what was not answered, also beside other spans.
+    /// Records a span and returns `false` if it was seen recently. Clients retry unacknowledged writes,
+    /// possibly batched with other spans.
     fn is_new(&mut self, id: u64) -> bool {
         if self.seen.len() >= MAX_SEEN {
             return !self.seen.contains_key(&id);
@@ -205,7 +207,7 @@ impl OfTenant {
     }
 }
 
-/// What tells a span from others.
+/// Hashes the identity of a span for deduplication.
 fn number(trace: &TraceId, span: [u8; 8], more: u64) -> u64 {
     let trace = trace.0.last_chunk().map_or(0, |id| u64::from_le_bytes(*id));
     trace.rotate_left(32) ^ u64::from_le_bytes(span) ^ more.wrapping_mul(0x9e37_79b9_7f4a_7c15)

@@ -1,4 +1,4 @@
-//! How many took how long: counts that add up exactly, as classic buckets and as a native histogram.
+//! Duration histograms with exact integer counts, in classic and native form.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,26 +18,26 @@ pub(super) struct Bounds {
     pub(super) histograms: Histograms,
 }
 
-/// A span that took long, as an example.
+/// A span's duration and weight, with the trace ID and time for an exemplar. Ordered by duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Example {
     pub(super) ns: u64,
     pub(super) trace: TraceId,
     pub(super) at_ms: i64,
-    /// How many spans it stands for, as samplers have left the others out.
+    /// The number of spans that this span represents after head sampling.
     pub(super) weight: u64,
 }
 
-/// What was counted.
+/// The distribution of span durations for one label set.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Durations {
     pub(super) count: u64,
     sum_ns: u128,
-    /// How many are in each classic bucket alone; those above all bounds are in none. Empty before the first.
+    /// Non-cumulative count of each classic bucket, without `+Inf`. Empty until the first span is added.
     buckets: Vec<u64>,
     native: BTreeMap<i32, u64>,
     zeros: u64,
-    /// The longest.
+    /// The longest span.
     pub(super) example: Option<Example>,
 }
 
@@ -63,12 +63,12 @@ impl Durations {
         }
     }
 
-    /// In seconds.
+    /// Returns the sum of the durations in seconds.
     pub(super) fn sum(&self) -> f64 {
         self.sum_ns as f64 / NS_PER_S
     }
 
-    /// How many are at or below a bound.
+    /// Returns the number of durations at or below the upper bound of a classic bucket.
     pub(super) fn up_to(&self, bound: usize) -> u64 {
         self.buckets.iter().take(bound + 1).fold(0, |sum, bucket| sum.saturating_add(*bucket))
     }
@@ -98,7 +98,8 @@ impl Durations {
     }
 }
 
-/// The native bucket of a duration above 0: the one that ends at `2^(at / 8)` seconds, or next above it.
+/// Returns the native bucket of a nonzero duration: the smallest index `i` for which the duration is at most
+/// `2^(i / 8)` seconds.
 fn native_bucket(ns: u64) -> i32 {
     ((ns as f64 / NS_PER_S).log2() * f64::from(1 << SCHEMA)).ceil() as i32
 }

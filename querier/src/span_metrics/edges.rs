@@ -1,8 +1,10 @@
-//! The service graph: who calls whom. Both halves of a call are spans of one trace, and so in one shard's log; where a message
-//! is taken in another trace than it was sent in, the log has a receipt.
+//! Builds the service graph by pairing the spans at both ends of each call.
 //!
-//! A half waits for the other one until the next period is over. A call to somebody who sends no spans counts then, and one
-//! to a database at once.
+//! Both spans of a call belong to one trace, so they are in the same shard's WAL. If a message is consumed in
+//! another trace than the one that produced it, the producer's WAL has a receipt for the consumer.
+//!
+//! A span waits for its counterpart until the next period ends. A call to an uninstrumented service is
+//! counted at that point. A database call is counted immediately.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -15,9 +17,10 @@ use super::durations::{Bounds, Durations, Example};
 use super::labels::{Key, KeyBuffer};
 use super::span::{Peer, Span, kind};
 
-/// Halves that wait at most, of a shard, tenant and period. Further ones find only those.
+/// Maximum number of waiting callers, and of waiting callees, per shard, tenant and period. Additional spans
+/// can pair with the waiting spans but do not wait themselves.
 const MAX_WAITING: usize = 100_000;
-/// Who calls a service from outside.
+/// The client name for calls from outside the system.
 const USER: &str = "user";
 const DATABASE: &str = "database";
 const MESSAGING: &str = "messaging_system";
@@ -25,18 +28,18 @@ const VIRTUAL: &str = "virtual_node";
 
 const DATABASE_NAMES: [Peer; 4] = [Peer::Namespace, Peer::Name, Peer::SystemName, Peer::System];
 
-/// Calls from one service to another.
+/// Statistics of the calls from one service to another.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Edge {
     pub(super) count: u64,
     pub(super) failed: u64,
-    /// As the one who calls sees it.
+    /// Durations as measured by the client.
     pub(super) client: Durations,
-    /// As the one who is called sees it.
+    /// Durations as measured by the server.
     pub(super) server: Durations,
 }
 
-/// The span of one who calls, or is called.
+/// The span at one end of a call.
 #[derive(Clone, Debug)]
 struct Half {
     service: Arc<str>,
@@ -46,33 +49,35 @@ struct Half {
 }
 
 impl Half {
-    /// Whether it has fetched from a queue what the other one works on, rather than sent it.
+    /// Returns whether this span fetched the message that `callee` processes from a queue, instead of
+    /// producing it.
     fn fetches(&self, called: &Self) -> bool {
         called.is_message && !self.is_message && self.service == called.service
     }
 }
 
-/// One who calls.
+/// A client or producer span that waits for its callees.
 #[derive(Clone, Debug)]
 struct Caller {
     half: Half,
-    /// Whom it calls, where it says so.
+    /// The `peer.service` attribute, if the span has one.
     peer: Option<Arc<str>>,
     is_answered: bool,
 }
 
-/// Those whom one span has called, each with its own id.
+/// The spans that one caller has called, each with its span ID.
 type Called = SmallVec<[([u8; 8], Half); 1]>;
 
-/// Halves of a period.
+/// The spans of one period that wait for their counterparts.
 #[derive(Debug, Default)]
 struct Waiting {
     callers: HashMap<u128, Caller>,
-    /// By the span that called them.
+    /// Keyed by the caller's [`span_key`].
     called: HashMap<u128, Called>,
 }
 
-/// The edges of a period, by client, server and type of connection.
+/// The edges of the current period, keyed by client, server and connection type, and the spans that wait to
+/// be paired.
 #[derive(Debug, Default)]
 pub(super) struct Edges {
     edges: HashMap<Key, Edge>,
@@ -81,14 +86,14 @@ pub(super) struct Edges {
     key: KeyBuffer,
 }
 
-/// What tells a span from all others.
+/// Combines a trace ID and a span ID into one key.
 fn number(trace: &TraceId, span: [u8; 8]) -> u128 {
     u128::from_le_bytes(trace.0)
         ^ u128::from(u64::from_le_bytes(span)).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835)
 }
 
 impl Edges {
-    /// Takes a span that may be half of a call.
+    /// Adds a span. Only client, server, producer and consumer spans affect the graph.
     pub(super) fn add(
         &mut self,
         view: &SpanView<'_>,
@@ -112,7 +117,7 @@ impl Edges {
         }
     }
 
-    /// Takes what tells that somebody has taken a message in another trace.
+    /// Adds a receipt for a message that was consumed in another trace.
     pub(super) fn add_receipt(&mut self, receipt: &Receipt<'_>, service: Arc<str>, bounds: &Bounds) {
         let span = Example {
             ns: receipt.end_ns.saturating_sub(receipt.start_ns),
@@ -140,7 +145,7 @@ impl Edges {
         let parent = parent.map(|parent| number(&view.trace_id, parent));
         for of in [&mut self.now, &mut self.before] {
             called.extend(of.called.remove(&id).into_iter().flatten().map(|(_, half)| half));
-            // Halves that share an id have one parent.
+            // A caller and a callee that share a span ID also have the same parent.
             if let Some(siblings) = parent.and_then(|parent| of.called.get_mut(&parent)) {
                 siblings.retain(|(id, half)| {
                     let is_other_half = *id == view.span_id;
@@ -153,7 +158,8 @@ impl Edges {
         for other in &called {
             self.pair(&half, other, bounds);
         }
-        // Only by the service's name: addresses of servers that send spans late are no other services.
+        // Use only `peer.service`. With addresses, a server whose spans arrive late would appear as a
+        // separate service.
         if self.now.callers.len() < MAX_WAITING {
             let peer = span.peer(Peer::Service).filter(|_| !half.is_message).map(|peer| Arc::from(&*peer));
             self.now.callers.insert(id, Caller { half, peer, is_answered: !called.is_empty() });
@@ -179,12 +185,13 @@ impl Edges {
         }
     }
 
-    /// Who takes messages may begin anew, and only refer to those who sent them. Each message counts.
+    /// Adds a consumer span. It may refer to its producers through links instead of its parent. Each message
+    /// is counted.
     fn takes(&mut self, view: &SpanView<'_>, span: &Span<'_>, half: &Half, bounds: &Bounds) {
         let linked = span.links().filter(|(trace, _)| *trace == view.trace_id.0).map(|(_, id)| id);
         let mut senders: SmallVec<[[u8; 8]; 4]> = span.parent.into_iter().chain(linked).collect();
         senders.sort_unstable();
-        // Its parent may be linked too.
+        // The parent may also be among the links.
         senders.dedup();
         let senders = senders.into_iter().map(|sender| number(&view.trace_id, sender));
         let unknown: SmallVec<[u128; 4]> = senders.filter(|id| !self.answers(*id, half, bounds)).collect();
@@ -193,7 +200,7 @@ impl Edges {
         }
     }
 
-    /// Counts a call whose caller is known.
+    /// Counts the call if its caller was already seen. Returns whether the caller was found.
     fn answers(&mut self, caller: u128, called: &Half, bounds: &Bounds) -> bool {
         let (now, before) = (&mut self.now.callers, &mut self.before.callers);
         let Some(caller) = now.get_mut(&caller).or_else(|| before.get_mut(&caller)) else { return false };
@@ -205,7 +212,7 @@ impl Edges {
         true
     }
 
-    /// Has one who was called wait for the caller.
+    /// Stores a callee until its caller arrives.
     fn wait(&mut self, caller: u128, id: [u8; 8], called: Half) {
         if self.now.called.len() < MAX_WAITING {
             self.now.called.entry(caller).or_default().push((id, called));
@@ -246,7 +253,7 @@ impl Edges {
         }
     }
 
-    /// Ends a period; answers its edges.
+    /// Ends the current period and returns its edges.
     pub(super) fn end(&mut self, bounds: &Bounds) -> HashMap<Key, Edge> {
         let mut past = std::mem::replace(&mut self.before, std::mem::take(&mut self.now));
         for (_, caller) in past.callers.drain().filter(|(_, caller)| !caller.is_answered) {
@@ -256,7 +263,7 @@ impl Edges {
             }
         }
         past.called.clear();
-        // Its room is about what the next period needs.
+        // Reuse the allocations, which are about the size that the next period needs.
         self.now = past;
         std::mem::take(&mut self.edges)
     }
@@ -266,8 +273,9 @@ impl Edges {
     }
 }
 
-/// How many calls one stands for of which both halves were seen. Samplers let them through by one number of their trace, or of
-/// two traces by two numbers that know nothing of each other.
+/// Returns the number of calls that an observed call represents. Spans of one trace are sampled by the same
+/// randomness value, so the larger weight applies. Spans of two traces are sampled independently, so their
+/// weights are multiplied.
 fn weight(caller: Option<&Half>, called: Option<&Half>) -> u64 {
     let [caller, called] = [caller.or(called), called.or(caller)].map(|half| half.map(|half| half.span));
     match (caller, called) {
@@ -283,7 +291,7 @@ fn first<'a>(span: &Span<'a>, names: &[Peer]) -> Option<Cow<'a, str>> {
     names.iter().find_map(|name| span.peer(*name))
 }
 
-/// The database's server, as a client's span names it.
+/// Returns the database server that a client span names.
 fn server_of<'a>(span: &Span<'a>) -> Option<Cow<'a, str>> {
     first(span, &[Peer::Service, Peer::Server]).or_else(|| {
         let address = span.peer(Peer::Address)?;

@@ -1,15 +1,17 @@
-//! What is counted apart: sets of labels, as short keys while counting, and as the names that Grafana's views ask for.
+//! Label sets of span metrics: compact keys for counting, and the label names and values that Grafana
+//! expects.
 
 use tricord_model::METRIC_NAME;
 
-/// No text in UTF-8 has this byte.
+/// Separates the values in a key. This byte never occurs in UTF-8.
 const BORDER: u8 = 0xff;
-/// Longer names are cut: they are queries, or have whole documents in them.
+/// Longer values are truncated. They are usually queries or entire documents.
 const MAX_BYTES: usize = 512;
-/// Stands for all that has no series of its own, as other makers of such metrics call it.
+/// Marks the series that aggregate label sets beyond the limit. Other span metrics generators use the same
+/// name.
 pub(super) const OVERFLOW: &str = "otel_metric_overflow";
 
-/// The service and the name of a trace's root span.
+/// The labels for the service and name of a trace's root span.
 pub(super) const ROOT: [&str; 2] = ["trace_root_service", "trace_root_name"];
 
 const KINDS: [&str; 6] = [
@@ -22,22 +24,22 @@ const KINDS: [&str; 6] = [
 ];
 const STATUSES: [&str; 3] = ["STATUS_CODE_UNSET", "STATUS_CODE_OK", "STATUS_CODE_ERROR"];
 
-/// A set of label values: texts in an order that the one who counts knows.
+/// The values of a label set in a fixed order, joined by [`SEPARATOR`].
 pub(super) type Key = Box<[u8]>;
 
-/// Puts a key together without making room anew for each.
+/// A reusable buffer that builds keys without allocating for each one.
 #[derive(Debug, Default)]
 pub(super) struct KeyBuffer(Vec<u8>);
 
 impl KeyBuffer {
-    /// Begins a key.
+    /// Starts a new key with its first value.
     pub(super) fn begin(&mut self, first: &[u8]) -> &mut Self {
         self.0.clear();
         self.0.extend_from_slice(cut(first));
         self
     }
 
-    /// Goes on with a key.
+    /// Starts from an existing key, to append more values.
     pub(super) fn resume(&mut self, key: &[u8]) -> &mut Self {
         self.0.clear();
         self.0.extend_from_slice(key);
@@ -55,7 +57,7 @@ impl KeyBuffer {
     }
 }
 
-/// The beginning of a text, without half a character.
+/// Truncates a value to [`MAX_VALUE_BYTES`] at a character boundary.
 fn cut(text: &[u8]) -> &[u8] {
     if text.len() <= MAX_BYTES {
         return text;
@@ -65,22 +67,23 @@ fn cut(text: &[u8]) -> &[u8] {
     &text[..end]
 }
 
-/// The values of a key, in the order in which they were pushed.
+/// Returns the values of a key in the order in which they were pushed.
 pub(super) fn values(key: &[u8]) -> impl Iterator<Item = &str> {
     key.split(|byte| *byte == BORDER).map(|value| std::str::from_utf8(value).unwrap_or_default())
 }
 
-/// The text of a span's kind.
+/// Returns the label value for a span kind.
 pub(super) fn kind(number: u8) -> &'static str {
     KINDS.get(usize::from(number)).copied().unwrap_or(KINDS[0])
 }
 
-/// The text of a span's status.
+/// Returns the label value for a status code.
 pub(super) fn status(number: u8) -> &'static str {
     STATUSES.get(usize::from(number)).copied().unwrap_or(STATUSES[0])
 }
 
-/// An attribute's name as a label: what PromQL could not name without quotes becomes `_`.
+/// Converts an attribute name to a label name that PromQL accepts without quotes. Other characters become
+/// `_`.
 pub(super) fn label(attribute: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '_' };
     let digit = attribute.starts_with(|first: char| first.is_ascii_digit());
@@ -88,7 +91,7 @@ pub(super) fn label(attribute: &str) -> String {
     before.chars().chain(attribute.chars().map(plain)).collect()
 }
 
-/// Whether an attribute cannot be a label beside those that are there.
+/// Returns whether an attribute's label name is empty or collides with a built-in label.
 pub(super) fn is_taken(attribute: &str) -> bool {
     let taken = ["service", "span_name", "span_kind", "status_code", "le", METRIC_NAME, OVERFLOW, ""];
     taken.iter().chain(&ROOT).any(|taken| *taken == label(attribute))

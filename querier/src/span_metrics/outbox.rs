@@ -1,5 +1,7 @@
-//! What was counted and has not arrived yet: put together for the shards of its series, over all shards that were counted
-//! here, so that a series gets one sample.
+//! Holds counts until they are delivered, and batches them by the shards of their series.
+//!
+//! The periods of all source shards on this node are sent together, so that each series gets one sample.
+//! Within a batch, each period is a separate part with its own hash.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,15 +17,15 @@ use super::labels::{Key, values};
 use super::series::{Names, OfParts, Set, Writer, describe};
 use super::settings::SpanMetricsConfig;
 
-/// For how many periods a series that has nothing new goes on, so that its rate is 0 and not unknown.
+/// Number of periods for which an idle series still gets samples, so that its rate is 0 instead of absent.
 const GOES_ON: u64 = 20;
-/// After how many periods without a span a set of labels makes room for others.
+/// Number of periods without a span after which a label set no longer counts toward the limit.
 const FORGOTTEN: u64 = 240;
 
-/// What a shard's period has of a tenant.
+/// One tenant's undelivered counts for one period of a source shard.
 #[derive(Debug)]
 pub(super) struct Unsent {
-    /// Tells it from all others.
+    /// Unique ID of the period, which receivers use to discard duplicates.
     pub(super) hash: u64,
     pub(super) source: ShardId,
     /// The entry that ends the period.
@@ -32,22 +34,22 @@ pub(super) struct Unsent {
     pub(super) counted: Counted,
 }
 
-/// The shards that a part has something for, by its place.
+/// The destination shards of each part, by the part's index.
 type ShardsOf = BTreeMap<usize, BTreeSet<ShardId>>;
 
-/// What is to be sent of a tenant.
+/// The batches to send for one tenant.
 #[derive(Debug)]
 pub(super) struct Message {
     pub(super) tenant: Tenant,
     /// A batch for each shard.
     pub(super) batches: Vec<(ShardId, Bytes)>,
-    /// Places in the outbox of what is in it, each with its shards.
+    /// The destination shards of each included period, by its index in the outbox.
     shards_of: ShardsOf,
-    /// How much of it is counted by service alone.
+    /// Number of included spans and calls that exceeded the label set limit.
     over_limit: u64,
 }
 
-/// What has not arrived yet.
+/// The undelivered counts of all tenants.
 #[derive(Debug)]
 pub(super) struct Outbox {
     names: Names,
@@ -55,18 +57,18 @@ pub(super) struct Outbox {
     pub(super) unsent: Vec<Unsent>,
     known: BTreeMap<Tenant, Known>,
     period: u64,
-    /// Spans and calls that were counted by service alone.
+    /// Number of delivered spans and calls that exceeded the label set limit.
     pub(super) over_limit: u64,
 }
 
-/// The sets of labels that a tenant has, each with the last period in which something came.
+/// A tenant's active label sets, each with the last period in which it had a span.
 #[derive(Debug, Default)]
 struct Known {
     calls: HashMap<Key, u64>,
     edges: HashMap<Key, u64>,
 }
 
-/// Batches by shard.
+/// Builds one batch for each destination shard.
 struct Batches<'a> {
     sharder: Sharder,
     parts: &'a Parts,
@@ -79,7 +81,7 @@ impl<'a> Batches<'a> {
         Self { sharder, parts, by_shard: BTreeMap::new(), shards_of: BTreeMap::new() }
     }
 
-    /// The batch of a set's shard, for what parts have of the set.
+    /// Returns the batch for the shard of a label set, and records that `parts` write to this shard.
     fn of<T>(&mut self, set: &Set<'_>, parts: &OfParts<'_, T>) -> &mut BatchWriter {
         let pairs: Vec<(&str, &str)> = set.iter().map(|(name, value)| (*name, &**value)).collect();
         let shard = self.sharder.series(&pairs);
@@ -93,9 +95,9 @@ impl<'a> Batches<'a> {
         })
     }
 
-    /// The finished batches, and the shards of each part by its place in the outbox.
+    /// Returns the finished batches, and the destination shards of each part by its index in the outbox.
     fn finish(mut self, places: &[usize]) -> (Vec<(ShardId, Bytes)>, ShardsOf) {
-        // Metadata belongs to no shard.
+        // Metric metadata is not routed by shard, so any batch can carry it.
         if let Some(first) = self.by_shard.values_mut().next() {
             describe(first);
         }
@@ -105,18 +107,19 @@ impl<'a> Batches<'a> {
     }
 }
 
-/// What parts have by set of labels, each with the place of its part.
+/// For each label set, the counts of the parts that contain it, with their part indexes.
 type Sets<'a, T> = BTreeMap<Cow<'a, [u8]>, Vec<(usize, &'a T)>>;
 
-/// The period, and how many sets of labels a tenant may have.
+/// The current period and the maximum number of label sets per tenant.
 #[derive(Clone, Copy)]
 struct Limits {
     period: u64,
     max_sets: usize,
 }
 
-/// Puts together what parts have of each set; answers too how many of `count` are left to their service, as they have further
-/// sets. With `nothing`, which is a part too, sets without news go on.
+/// Groups the counts of `parts` by label set. Label sets beyond the limit are grouped by service only, and
+/// the sum of their `count` is returned as the second value. If `idle_part` is set, it supplies zero counts
+/// for recently active label sets that have no new spans.
 fn collect<'a, T>(
     parts: impl Iterator<Item = (usize, &'a HashMap<Key, T>)>,
     known: &'a mut HashMap<Key, u64>,
@@ -161,7 +164,7 @@ impl Outbox {
         }
     }
 
-    /// Begins a period: what has had nothing for long is forgotten.
+    /// Starts a new period and evicts the label sets that have been idle for [`EVICT_AFTER_PERIODS`].
     pub(super) fn begin_period(&mut self) {
         self.period += 1;
         let period = self.period;
@@ -172,7 +175,8 @@ impl Outbox {
         });
     }
 
-    /// What is to be sent, by tenant. With `nothing`, which tells one call from all others, series without news go on too.
+    /// Builds one message per tenant. If `idle_hash` is set, idle series get zero samples in a part with that
+    /// hash, which must be unique for each call.
     pub(super) fn messages(&mut self, shards: u32, over_ms: u64, nothing: Option<u64>) -> Vec<Message> {
         let mut tenants: BTreeSet<Tenant> = self.unsent.iter().map(|one| one.tenant.clone()).collect();
         if nothing.is_some() {
@@ -217,7 +221,8 @@ impl Outbox {
         Message { tenant, batches, shards_of, over_limit: many_calls + many_edges }
     }
 
-    /// Takes out what has arrived, where these shards have not taken what they were sent; answers the ends of its periods.
+    /// Removes the periods that all their destination shards have accepted. Each message comes with the
+    /// shards that failed. Returns the source shard and end entry of each removed period.
     pub(super) fn arrived(&mut self, messages: &[(Message, BTreeSet<ShardId>)]) -> Vec<(ShardId, Seq)> {
         let mut left = BTreeSet::new();
         for (message, failed) in messages {

@@ -1,5 +1,5 @@
-//! Which entry point of the system a span was made for: the root of its trace, which comes last. So spans wait for it until
-//! the next period is over, where that is asked for.
+//! Attributes spans to the root span of their trace, for `by_trace_root`. The root usually arrives last, so
+//! spans wait for it until the next period ends.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tricord_model::TraceId;
 use super::durations::Example;
 use super::labels::Key;
 
-/// Spans of a period that wait at most; further ones are counted without their root.
+/// Maximum number of waiting spans per period. Additional spans are counted without their root.
 const MAX_WAITING: usize = 1 << 20;
 
 /// The service and the name of a trace's root span.
@@ -19,7 +19,7 @@ pub(super) struct Root {
     pub(super) name: Key,
 }
 
-/// A span that is counted as soon as its root is known.
+/// A span that waits for its root before it is counted.
 #[derive(Debug)]
 pub(super) struct Waiting {
     pub(super) key: Key,
@@ -27,23 +27,23 @@ pub(super) struct Waiting {
     pub(super) bytes: u64,
 }
 
-/// Spans that wait, and roots that have come.
+/// The waiting spans and the root spans seen so far.
 #[derive(Debug, Default)]
 pub(super) struct Roots {
     now: Vec<Waiting>,
     before: Vec<Waiting>,
-    /// Those of this period, and of the two before.
+    /// The roots of the current period and the previous two.
     known: [HashMap<TraceId, Root>; 3],
 }
 
 impl Roots {
-    /// Takes note of a root.
+    /// Records the root span of a trace.
     pub(super) fn insert(&mut self, trace: TraceId, root: Root) {
         let [now, ..] = &mut self.known;
         now.insert(trace, root);
     }
 
-    /// Has a span wait; gives it back where too many do.
+    /// Queues a span to wait for its root. Returns the span if the queue is full.
     pub(super) fn wait(&mut self, span: Waiting) -> Option<Waiting> {
         if self.now.len() >= MAX_WAITING {
             return Some(span);
@@ -52,7 +52,7 @@ impl Roots {
         None
     }
 
-    /// Ends a period; answers the spans of the one before, with their roots.
+    /// Ends the current period. Returns the spans of the previous period, each with its root if it is known.
     pub(super) fn end(&mut self) -> Vec<(Waiting, Option<Root>)> {
         let due = std::mem::replace(&mut self.before, std::mem::take(&mut self.now));
         let find = |span: &Waiting| self.known.iter().find_map(|known| known.get(&span.span.trace)).cloned();

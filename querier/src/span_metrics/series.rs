@@ -1,4 +1,4 @@
-//! What was counted, as the series that Grafana's views of span metrics and of the service graph ask for.
+//! Converts counts into the series that Grafana's span metrics and service graph views query.
 
 use std::borrow::Cow;
 
@@ -20,7 +20,7 @@ const FAILED: &str = "traces_service_graph_request_failed_total";
 const AS_CLIENT: &str = "traces_service_graph_request_client_seconds";
 const AS_SERVER: &str = "traces_service_graph_request_server_seconds";
 
-/// What is told of each family, with its unit.
+/// Name, type, unit and help text of each metric family.
 const FAMILIES: [(&str, MetricKind, &str, &str); 7] = [
     (CALLS, MetricKind::Counter, "", "Spans by service, name, kind and status"),
     (SIZE, MetricKind::Counter, "bytes", "Size of spans"),
@@ -31,7 +31,7 @@ const FAMILIES: [(&str, MetricKind, &str, &str); 7] = [
     (AS_SERVER, MetricKind::Histogram, "seconds", "Duration of requests, as the server sees it"),
 ];
 
-/// Names of labels and buckets, made once.
+/// Precomputed dimension label names and `le` values.
 #[derive(Debug)]
 pub(super) struct Names {
     dimensions: Vec<String>,
@@ -40,13 +40,13 @@ pub(super) struct Names {
     config: SpanMetricsConfig,
 }
 
-/// Labels of a set, without a metric's name.
+/// Label pairs without the metric name.
 pub(super) type Set<'a> = Vec<(&'a str, Cow<'a, str>)>;
 
-/// What the parts of a batch have for one set of labels, each with the place of its part.
+/// The counts of one label set in each part of a batch, with the part's index.
 pub(super) type OfParts<'a, T> = [(usize, &'a T)];
 
-/// Writes a set's series into a batch.
+/// Writes the series of a label set into a batch.
 pub(super) struct Writer<'a> {
     pub(super) names: &'a Names,
     pub(super) to: &'a mut BatchWriter,
@@ -66,7 +66,7 @@ impl Names {
         }
     }
 
-    /// The labels of spans that are counted apart.
+    /// Converts a call key into labels. A key with only a service is an overflow key.
     pub(super) fn of_calls<'a>(&'a self, key: &'a [u8]) -> Set<'a> {
         let mut values = values(key);
         let (service, name) = (values.next().unwrap_or_default(), values.next());
@@ -83,7 +83,7 @@ impl Names {
         finish(set)
     }
 
-    /// The labels of an edge.
+    /// Converts an edge key into labels. A key with only a client is an overflow key.
     pub(super) fn of_edge<'a>(&self, key: &'a [u8]) -> Set<'a> {
         let mut values = values(key);
         let client = values.next().unwrap_or_default();
@@ -101,8 +101,8 @@ fn overflow<'a>(name: &'a str, value: &'a str) -> Set<'a> {
     finish(vec![(OVERFLOW, "true".into()), (name, value.into())])
 }
 
-/// Sorts labels by name and drops empty values. If dimensions map to the same name, joins their different values with `;` in
-/// the configured order.
+/// Sorts labels by name and drops empty values. If dimensions map to the same name, joins their different
+/// values with `;` in the configured order.
 fn finish(mut set: Set<'_>) -> Set<'_> {
     set.retain(|(_, value)| !value.is_empty());
     set.sort_by_key(|(name, _)| *name);
@@ -116,7 +116,7 @@ fn finish(mut set: Set<'_>) -> Set<'_> {
     set
 }
 
-/// Says what the families are.
+/// Adds the metadata of all metric families to a batch.
 pub(super) fn describe(to: &mut BatchWriter) {
     for (family, kind, unit, help) in FAMILIES {
         to.metadata(family, &MetricMetadata { kind, unit: unit.to_owned(), help: help.to_owned() });
@@ -124,7 +124,7 @@ pub(super) fn describe(to: &mut BatchWriter) {
 }
 
 impl Writer<'_> {
-    /// The series of spans with one set of labels.
+    /// Writes the call count, size and latency series of one label set.
     pub(super) fn calls(&mut self, set: &Set<'_>, parts: &OfParts<'_, Calls>) {
         self.counter(CALLS, set, parts, |calls| calls.durations.count);
         self.counter(SIZE, set, parts, |calls| calls.bytes);
@@ -132,7 +132,7 @@ impl Writer<'_> {
         self.durations(LATENCY, set, &durations, &self.names.buckets);
     }
 
-    /// The series of an edge.
+    /// Writes the series of one service graph edge.
     pub(super) fn edge(&mut self, set: &Set<'_>, parts: &OfParts<'_, Edge>) {
         self.counter(REQUESTS, set, parts, |edge| edge.count);
         self.counter(FAILED, set, parts, |edge| edge.failed);
@@ -140,7 +140,7 @@ impl Writer<'_> {
             [(AS_CLIENT, (|edge| &edge.client) as fn(&Edge) -> &Durations), (AS_SERVER, |edge| &edge.server)]
         {
             let durations: Vec<_> = parts.iter().map(|(part, edge)| (*part, side(edge))).collect();
-            // Who calls from outside has no span.
+            // A caller outside the system has no span, so it has no durations.
             if durations.iter().any(|(_, durations)| durations.count > 0) {
                 self.durations(name, set, &durations, &self.names.graph_buckets);
             }
@@ -165,7 +165,7 @@ impl Writer<'_> {
         let (bucket, mut exemplar) = (format!("{family}_bucket"), exemplar);
         for (at, bound) in bounds.iter().enumerate() {
             let values = parts.iter().map(|(part, durations)| (*part, float(durations.up_to(at) as f64)));
-            // It is shown with the bucket that it fell into.
+            // Attach the exemplar to the first bucket that contains it.
             let is_inside =
                 |exemplar: &mut Exemplar| bound.parse().is_ok_and(|bound: f64| exemplar.value <= bound);
             let inside = exemplar.take_if(is_inside);
@@ -197,7 +197,8 @@ impl Writer<'_> {
         labels.sort_unstable();
         let sample = |(part, value)| Sample { t_ms: part as i64, start_ms: 0, value };
         let mut samples: Vec<Sample> = values.map(sample).collect();
-        // Most parts add nothing to most buckets. One sample stays, so that the series is there.
+        // Most parts add nothing to most buckets, so drop zeros. Keep the first sample, so that the series
+        // exists.
         let mut is_first = true;
         samples.retain(|sample| std::mem::take(&mut is_first) || sample.value != Value::Float(0.0));
         self.to.series(labels.into_iter(), &SeriesData { samples: &samples, exemplars, delta: true });

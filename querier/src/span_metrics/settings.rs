@@ -1,4 +1,4 @@
-//! The settings of metrics that are made of spans.
+//! Settings for the metrics that are derived from spans.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,42 +6,45 @@ use tricord_model::HumanDuration;
 
 use crate::error::Error;
 
-/// More buckets would make more series than anybody looks at.
+/// Maximum number of classic buckets. Each bucket adds a series per label set.
 const MAX_BUCKETS: usize = 100;
 
-/// How metrics are made of spans.
+/// Settings for span metrics and the service graph.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SpanMetricsConfig {
-    /// Whether calls, errors and durations of spans, and the service graph, are kept as metrics. The same on all data nodes.
+    /// Whether to generate span metrics (calls, errors and durations) and service graph metrics. Use the same
+    /// value on all data nodes.
     pub enabled: bool,
-    /// How often they are written.
+    /// Interval at which span metrics are written.
     pub interval: HumanDuration,
-    /// How durations are counted: `classic` (in the buckets below), `native`, or `both`.
+    /// Histogram type for span and request durations: `classic` (with the configured buckets), `native` or
+    /// `both`.
     pub histograms: Histograms,
-    /// Upper bounds of the classic buckets for the durations of spans.
+    /// Upper bounds of the classic histogram buckets for span durations.
     pub buckets: Vec<HumanDuration>,
-    /// Upper bounds of the classic buckets for the durations of requests in the service graph.
+    /// Upper bounds of the classic histogram buckets for request durations in the service graph.
     pub graph_buckets: Vec<HumanDuration>,
-    /// Attributes of spans or resources that become labels too, as `http.route`. Each value has series of its own.
+    /// Span or resource attributes to add as labels to span metrics, such as `http.route`. Each distinct
+    /// value creates new series.
     pub dimensions: Vec<String>,
-    /// Whether the service and the name of a trace's root span are labels too, so that calls are told apart by the entry
-    /// point that they are made for. The root comes last, so counts come one interval later.
+    /// Whether to label span metrics with the service and name of the trace's root span, which separates
+    /// calls by entry point. The root span arrives last, so this delays the counts by one interval.
     pub by_trace_root: bool,
-    /// Sets of labels that a tenant's spans may have, as each data node counts them. What has further ones is counted by
-    /// service alone.
+    /// Maximum number of span metrics label sets per tenant on each data node. Spans with additional label
+    /// sets are counted by service only.
     pub max_label_sets: usize,
 }
 
-/// How durations are counted.
+/// The histogram type for durations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Histograms {
-    /// In buckets with fixed bounds, each a series.
+    /// Classic histograms, with one series per fixed bucket.
     Classic,
-    /// In native histograms: one series, and a relative error of 5 % at most.
+    /// Native histograms, with one series and a relative error of at most 5%.
     Native,
-    /// In both.
+    /// Both classic and native histograms.
     Both,
 }
 
@@ -55,7 +58,7 @@ impl Histograms {
     }
 }
 
-/// Bounds that double.
+/// Returns `count` bucket bounds that start at `from_ms` and double each time.
 fn doubling(from_ms: u64, count: u32) -> Vec<HumanDuration> {
     (0..count).map(|step| HumanDuration::from_millis(from_ms << step)).collect()
 }
@@ -76,10 +79,10 @@ impl Default for SpanMetricsConfig {
 }
 
 impl SpanMetricsConfig {
-    /// Whether they make sense.
+    /// Validates the settings.
     ///
     /// # Errors
-    /// [`Error::Config`] with the setting that makes none.
+    /// Returns [`Error::Config`] with the name of the invalid setting.
     pub fn check(&self) -> Result<(), Error> {
         let wrong = |why: String| Err(Error::Config(format!("span_metrics.{why}")));
         if self.interval.is_zero() {

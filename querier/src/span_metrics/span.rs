@@ -1,11 +1,11 @@
-//! What counting looks at in a span: a few fields, read where they lie.
+//! Zero-copy reader for the span fields that span metrics need.
 
 use std::borrow::Cow;
 
 use tricord_model::protobuf::{Fields, Wire, attribute_text, messages, value_text};
 use tricord_model::{TraceId, span_weight};
 
-/// The numbers of `opentelemetry.proto.trace.v1.Span.SpanKind`.
+/// The values of `opentelemetry.proto.trace.v1.Span.SpanKind`.
 pub(super) mod kind {
     pub(in super::super) const INTERNAL: u8 = 1;
     pub(in super::super) const SERVER: u8 = 2;
@@ -14,15 +14,15 @@ pub(super) mod kind {
     pub(in super::super) const CONSUMER: u8 = 5;
 }
 
-/// That of `STATUS_CODE_ERROR`.
+/// The value of `STATUS_CODE_ERROR`.
 const ERROR: u8 = 2;
-/// The fields of a resource and of a span that have their attributes.
+/// Protobuf field numbers of a resource's attributes, and of a span's attributes and links.
 const OF_RESOURCE: u32 = 1;
 const OF_SPAN: u32 = 9;
 const LINKS: u32 = 13;
 
-/// Attributes that tell who is at the other end of a call. They are found on the way, as most spans of calls are asked for
-/// them.
+/// Attributes that identify the other end of a call. They are extracted during parsing because most call
+/// spans need them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Peer {
     Service,
@@ -53,7 +53,7 @@ impl Peer {
     }
 }
 
-/// A span as counting sees it.
+/// The fields of an encoded span that span metrics use.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Span<'a> {
     pub(super) name: &'a [u8],
@@ -62,11 +62,11 @@ pub(super) struct Span<'a> {
     pub(super) parent: Option<[u8; 8]>,
     state: &'a [u8],
     message: &'a [u8],
-    /// The pairs of key and value that say so.
+    /// The encoded `KeyValue` of each [`PeerAttribute`].
     peers: [Option<&'a [u8]>; PEERS],
     has_links: bool,
-    /// Whether it may have its id in common with the other half of its call, as with Zipkin's tracers. Their spans say where
-    /// they were made.
+    /// Whether the span may share its ID with the other end of its call, as Zipkin's spans do. Such spans are
+    /// recognized by their `network.local.address` attribute.
     pub(super) may_share_id: bool,
 }
 
@@ -78,7 +78,7 @@ impl<'a> Span<'a> {
                 3 => span.state = field.bytes(),
                 4 => span.parent = id(field.bytes()),
                 5 => span.name = field.bytes(),
-                // What happens within a service has nobody at its other end.
+                // Internal spans have no peer.
                 OF_SPAN if span.kind != kind::INTERNAL => {
                     let pair = field.bytes();
                     let Some((1, Wire::Bytes(key))) = Fields(pair).next() else { continue };
@@ -104,7 +104,7 @@ impl<'a> Span<'a> {
         self.status == ERROR
     }
 
-    /// How many spans it stands for, in a trace with this id.
+    /// Returns the number of spans that this span represents after head sampling.
     pub(super) fn weight(&self, trace: &TraceId) -> u64 {
         if self.state.is_empty() {
             return 1;
@@ -112,17 +112,17 @@ impl<'a> Span<'a> {
         span_weight(trace, std::str::from_utf8(self.state).unwrap_or_default())
     }
 
-    /// An attribute as text; `None` where it is not there or empty.
+    /// Returns an attribute as a string, or `None` if it is missing or empty.
     pub(super) fn attribute(&self, key: &str) -> Option<Cow<'a, str>> {
         attribute_text(self.message, OF_SPAN, key)
     }
 
-    /// Who is at the other end, by one of the attributes that say so.
+    /// Returns the value of a peer attribute.
     pub(super) fn peer(&self, by: Peer) -> Option<Cow<'a, str>> {
         value_text(self.peers.get(by as usize).copied().flatten()?)
     }
 
-    /// The spans that it is linked to, each with its trace.
+    /// Returns the trace ID and span ID of each link.
     pub(super) fn links(&self) -> impl Iterator<Item = (&'a [u8], [u8; 8])> + use<'a> {
         let message = if self.has_links { self.message } else { &[] };
         messages(message, LINKS).filter_map(|link| {
@@ -136,7 +136,7 @@ fn id(bytes: &[u8]) -> Option<[u8; 8]> {
     <[u8; 8]>::try_from(bytes).ok().filter(|id| *id != [0; 8])
 }
 
-/// An attribute of a resource as text.
+/// Returns a resource attribute as a string.
 pub(super) fn of_resource<'a>(resource: &'a [u8], key: &str) -> Option<Cow<'a, str>> {
     attribute_text(resource, OF_RESOURCE, key)
 }

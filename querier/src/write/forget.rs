@@ -1,5 +1,7 @@
-//! Forgetting idle series where no write carries that along: nobody writes to their shard, or memory is short and writes
-//! are refused. Without this a flood of new series would keep everybody out for ever.
+//! Evicts idle series when there are no writes to carry the evictions.
+//!
+//! This happens if a shard receives no writes, or if writes are rejected because memory is exhausted. Without
+//! this task, a burst of new series could block all writes indefinitely.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +12,13 @@ use tricord_runtime::{Shutdown, now_ms};
 use super::{Request, Started, WakeLog, Writer};
 use crate::replica::ReplicaHandle;
 
-/// How often idle series are looked for; the store finds some every few seconds.
+/// Interval between checks for idle series. The store identifies new ones every few seconds.
 const EVERY: Duration = Duration::from_secs(2);
-/// Entries of one shard at a time: each forgets a thousand series.
+/// Maximum number of eviction entries per shard in one pass. Each entry evicts about a thousand series.
 const MOST_TOGETHER: usize = 64;
 
 impl Writer {
-    /// Has this node's primaries forget idle series, until shutdown.
+    /// Evicts idle series from the shards for which this node is primary, until shutdown.
     pub(crate) async fn keep_forgetting(&self, shutdown: Shutdown) {
         loop {
             tokio::select! {
@@ -26,7 +28,8 @@ impl Writer {
             if !self.replicas.store.is_replayed() {
                 continue;
             }
-            // At the bound of writes there is no hurry: those carry it along.
+            // Skip this pass at the concurrency limit, because the writes in flight carry evictions
+            // themselves.
             let Ok(job) = self.admit(Tenant::own(), 0) else { continue };
             self.pool.run(move || job.forget_idle()).await;
         }
@@ -45,7 +48,7 @@ impl Request {
         let epoch = handle.peek(|machine| machine.view().epoch);
         for _ in 0..MOST_TOGETHER {
             let validate = || self.replicas.store.validate_idle(handle.id, now_ms());
-            // Where another replica leads, that one does it.
+            // Stop if nothing is left to evict, or if another replica is the primary.
             if !matches!(self.append(handle, epoch, validate), Ok(Started::Appended(_))) {
                 return;
             }

@@ -1,4 +1,4 @@
-//! Sampling traces that are old enough, in the logs of the shards that this node leads.
+//! Appends trace sampling decisions to the WAL of shards for which this node is primary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +12,15 @@ use tricord_wire::Error;
 use super::{Request, Started, WakeLog, Writer};
 use crate::replica::ReplicaHandle;
 
-/// How long writes to a shard wait until those before them are applied.
+/// Timeout for earlier entries to be applied. Writes to the shard are blocked during this wait.
 const APPLIED: Duration = Duration::from_secs(1);
 
 impl Writer {
-    /// Leaves traces of some time out of a shard, and waits until that is acknowledged. `time` comes with what
-    /// [`storage::Store::written_through`] said before they were judged.
+    /// Appends the sampling decision for a time range and waits until it is acknowledged. `time` includes the
+    /// result of [`storage::Store::written_through`] from before the traces were evaluated.
     ///
     /// # Errors
-    /// Those of a write.
+    /// Returns the same errors as a write.
     pub(crate) async fn sample(
         &self,
         handle: Arc<ReplicaHandle>,
@@ -39,7 +39,7 @@ impl Request {
         let store = &self.replicas.store;
         let _wake = WakeLog(store);
         let validate = || {
-            // Nothing comes between: the order is held.
+            // No other entry can be appended in between, because `append_lock` is held.
             match store.wait_applied(handle.id, handle.peek(|machine| machine.last().seq), APPLIED) {
                 true => store.validate_sampling(handle.id, &self.tenant, time, sampled),
                 false => Err(storage::Error::Cancelled),

@@ -1,4 +1,4 @@
-//! Ending periods of counting spans, in the logs of the shards that this node leads.
+//! Appends the entries that end span metrics periods, in shards for which this node is primary.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use super::{Request, Started, WakeLog, Writer};
 use crate::replica::ReplicaHandle;
 
 impl Writer {
-    /// Ends a period of each of these shards, of which everything has arrived up to an earlier end, and waits until that is
-    /// acknowledged. Where it is not, the period goes on.
+    /// Ends the current period of each shard and waits for the acknowledgements. Each shard comes with the
+    /// end of its last delivered period. If an append fails, that shard's period continues.
     pub(crate) async fn end_span_periods(&self, shards: Vec<(Arc<ReplicaHandle>, Seq)>) {
         if shards.is_empty() {
             return;

@@ -1,7 +1,8 @@
-//! The bytes of stored blocks: how columns, postings and spans are written and read back.
+//! Codecs for stored blocks: float, integer and timestamp columns, postings, and block compression.
 //!
-//! Every block begins with a version, and every column with the number of its codec, so that new codecs can be added
-//! beside the old ones. Reading never trusts a count or a length. Checksums are RocksDB's, which verifies each read.
+//! Every block starts with a version and every float column with a codec ID, so new codecs can coexist with
+//! old ones. Decoders validate every count and length. Blocks need no checksum of their own, because RocksDB
+//! verifies each read.
 
 pub(crate) mod bits;
 pub mod floats;
@@ -14,17 +15,18 @@ use tricord_model::logs::frame::inflate;
 
 use crate::Error;
 
-/// The zstd level of blocks: higher ones cost more than they save on columns that are coded already.
+/// The default zstd level for blocks. Their columns are already encoded, so higher levels cost more CPU time
+/// than they save in space.
 const LEVEL: i32 = 1;
-/// No block inflates to more than this, whatever it claims.
+/// The maximum decompressed size of a block. A larger length field indicates corruption.
 const MAX_INFLATED_BYTES: usize = 64 << 20;
 
-/// Compresses a block's body behind its version.
+/// Returns a block that consists of `version`, the length of `body`, and `body` compressed with zstd.
 pub fn pack(version: u8, body: &[u8]) -> Result<Vec<u8>, Error> {
     pack_at(LEVEL, version, body)
 }
 
-/// As [`pack`], at another level of zstd.
+/// Like [`compress_block`], but with the given zstd level.
 pub fn pack_at(level: i32, version: u8, body: &[u8]) -> Result<Vec<u8>, Error> {
     let packed =
         zstd::bulk::compress(body, level).map_err(|error| Error::Io(format!("cannot compress: {error}")))?;
@@ -35,7 +37,8 @@ pub fn pack_at(level: i32, version: u8, body: &[u8]) -> Result<Vec<u8>, Error> {
     Ok(block)
 }
 
-/// Reads what [`pack`] wrote.
+/// Checks the version of a block written by [`compress_block`] and returns its body. `block_kind` names the
+/// block in error messages.
 pub fn unpack(version: u8, block: &[u8], what: &str) -> Result<Vec<u8>, Error> {
     let damaged = |why: &str| Error::corrupt(format!("a {what} block {why}"));
     let (found, rest) = block.split_first().ok_or_else(|| damaged("is empty"))?;

@@ -1,8 +1,9 @@
-//! Column codecs for strings and integers, independent of any signal. Log blocks and span blocks are built from them.
+//! Column codecs for strings and integers, independent of any signal. Log blocks and span blocks are built
+//! from them.
 //!
-//! `encode` picks an encoding for each string column and `decode` reads single values back. [`metadata`] stores sparse
-//! name-value pairs as one column per name. Integers are stored as byte planes. Everything ends up in zstd frames,
-//! which are decompressed on first access.
+//! `encode` picks an encoding for each string column and `decode` reads single values back. [`metadata`]
+//! stores sparse name-value pairs as one column per name. Integers are stored as byte planes. Everything ends
+//! up in zstd frames, which are decompressed on first access.
 
 pub(crate) mod ascii;
 pub(crate) mod byte_planes;

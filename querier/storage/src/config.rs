@@ -1,4 +1,4 @@
-//! How a store is set up, and the small types that its calls give and take.
+//! Store configuration, and the argument, result and statistics types of the store's API.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -8,48 +8,51 @@ use tricord_model::{Epoch, Retention, Seq, ShardId};
 
 use crate::signal::{Records, Signal};
 
-/// When log entries reach the disk.
+/// Determines when the WAL is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FsyncMode {
-    /// Before they are called durable; writes that arrive meanwhile share the next sync.
+    /// Syncs before an entry is reported as durable. Writes that arrive during a sync share the next one
+    /// (group commit).
     Always,
-    /// Every so many milliseconds: a crash of the machine may lose what was written since.
+    /// Syncs at this interval, in milliseconds. A machine crash may lose the writes since the last sync.
     Interval(u64),
 }
 
-/// How a store works.
+/// The configuration of a store.
 #[derive(Clone, Debug)]
 pub struct StoreConfig {
-    /// Where everything lies; made where missing.
+    /// The data directory, which is created if it does not exist.
     pub dir: PathBuf,
-    /// How long samples and spans of each tenant are kept.
+    /// The retention settings for each tenant's data.
     pub retention: Retention,
-    /// When log entries reach the disk.
+    /// Determines when the WAL is synced to disk.
     pub fsync: FsyncMode,
-    /// The bound for data not yet written out, in bytes; writes past it are refused.
+    /// The memory limit for unflushed data, in bytes. Writes are rejected above it.
     pub memory_limit_bytes: u64,
-    /// The length of a window, in milliseconds. Fixed once data is written.
+    /// The window length in milliseconds. It cannot change after the data directory is created.
     pub window_ms: i64,
-    /// Over how many windows those that are over are merged, each an aligned number of them; empty to merge nothing.
+    /// The size of a compacted window at each level, as a number of windows. Compacted windows are aligned to
+    /// their size. An empty list disables compaction.
     pub merge_windows: Vec<u16>,
-    /// How far ahead of the clock a sample may lie, in milliseconds.
+    /// How far in the future a sample's timestamp may be, in milliseconds.
     pub future_ms: i64,
-    /// The size from which a new log segment is begun, in bytes.
+    /// The size in bytes at which a new WAL segment is started.
     pub segment_bytes: u64,
-    /// The most log segments that are kept for replicas that lag, once everything in them is written out here.
+    /// The maximum number of fully flushed WAL segments to retain for lagging replicas.
     pub keep_segments: usize,
-    /// RocksDB's block cache, in bytes.
+    /// The size of RocksDB's block cache, in bytes.
     pub block_cache_bytes: usize,
-    /// What reading keeps beside it, in bytes.
+    /// The size of the read cache, in bytes. It is separate from the block cache.
     pub read_cache_bytes: usize,
-    /// What hashes begin with that tell stored things apart: a random number, so that nobody outside can make two alike.
+    /// The seed for hashes that identify stored items. It should be random, so that clients cannot construct
+    /// collisions.
     pub hash_seed: u64,
-    /// Whether entries with spans are kept until somebody has counted them, for metrics.
+    /// Whether entries with spans are retained until they have been counted for span metrics.
     pub count_spans: bool,
 }
 
 impl StoreConfig {
-    /// The defaults for a directory.
+    /// Returns the default configuration for a data directory.
     #[must_use]
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {
@@ -58,7 +61,7 @@ impl StoreConfig {
             fsync: FsyncMode::Always,
             memory_limit_bytes: 2 << 30,
             window_ms: 30 * 60_000,
-            // Six hours, as most panels show no more, and a day, which keeps a month at 30 reads.
+            // Six hours covers the range of most dashboard panels, and one day limits a month to 30 windows.
             merge_windows: vec![12, 48],
             future_ms: 10 * 60_000,
             segment_bytes: 64 << 20,
@@ -71,40 +74,40 @@ impl StoreConfig {
     }
 }
 
-/// One log entry of a shard.
+/// One entry of a shard's WAL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The shard.
+    /// The shard that the entry belongs to.
     pub shard: ShardId,
-    /// Its place in the shard's log.
+    /// The entry's sequence number within the shard.
     pub seq: Seq,
-    /// The epoch of the primary that ordered it.
+    /// The epoch of the primary that assigned the sequence number.
     pub epoch: Epoch,
-    /// What the primary validated.
+    /// The encoded operation, as validated by the primary.
     pub payload: Bytes,
 }
 
-/// A place in a shard's log; zeros before the first entry.
+/// A position in a shard's WAL. Both fields are zero before the first entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// The entry.
+    /// The entry's sequence number.
     pub seq: Seq,
-    /// The epoch it was written under.
+    /// The epoch in which the entry was written.
     pub epoch: Epoch,
 }
 
-/// What a primary made of a batch.
+/// The result of validating a batch on the primary.
 #[derive(Clone, Debug, Default)]
 pub struct Validated {
-    /// The entry to append. A validated batch must be appended, unless it is empty.
+    /// The payload of the WAL entry. The caller must append it unless `is_empty` is set.
     pub payload: Bytes,
-    /// Whether nothing was accepted, so that nothing needs to be appended.
+    /// Whether nothing was accepted, in which case there is nothing to append.
     pub is_empty: bool,
-    /// What was accepted and refused.
+    /// The numbers of accepted and rejected items.
     pub counts: Counts,
 }
 
-/// What of a batch was accepted and refused.
+/// The numbers of accepted and rejected items in a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Float samples accepted.
@@ -117,39 +120,39 @@ pub struct Counts {
     pub spans: u64,
     /// Log records accepted.
     pub logs: u64,
-    /// Delta points and log records that were there already; accepted, and without effect.
+    /// Delta points and log records that were already stored. They are accepted but have no effect.
     pub duplicates: u64,
-    /// Samples refused for good.
+    /// Samples rejected permanently.
     pub rejected_samples: u64,
-    /// Exemplars refused for good.
+    /// Exemplars rejected permanently.
     pub rejected_exemplars: u64,
-    /// Spans refused for good.
+    /// Spans rejected permanently.
     pub rejected_spans: u64,
-    /// Log records refused for good.
+    /// Log records rejected permanently.
     pub rejected_logs: u64,
-    /// The first reasons, for people.
+    /// Human-readable reasons for the first rejections.
     pub reasons: Vec<String>,
-    /// For each refused sample, the place of its series in the batch.
+    /// For each rejected sample, the index of its series in the batch.
     pub refused_series: Vec<u32>,
-    /// The times that log records may have, in milliseconds, where the batch has some.
+    /// The range of accepted log timestamps in milliseconds, if the batch has log records.
     pub accepted_logs: Option<RangeInclusive<i64>>,
-    /// The tenant's series in use in the shard, afterwards.
+    /// The tenant's active series in the shard after this batch.
     pub series: u64,
-    /// Of the refused samples, those whose series would have been too many.
+    /// The number of rejected samples whose series would have exceeded the series limit.
     pub over_series: u64,
 }
 
-/// How many series a tenant may have in use.
+/// A tenant's quota of active series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SeriesRoom {
-    /// In the whole cluster.
+    /// The limit for the entire cluster.
     pub allowed: u64,
-    /// How many more a shard may take than it has.
+    /// The number of new series that the shard may still accept.
     pub left: u64,
 }
 
 impl Counts {
-    /// Adds what became of spans and log records.
+    /// Adds the span and log counts of `events`.
     pub(crate) fn add_events(&mut self, events: Self) {
         self.spans += events.spans;
         self.logs += events.logs;
@@ -161,19 +164,19 @@ impl Counts {
     }
 }
 
-/// How far [`crate::Store::open`] is.
+/// The progress of WAL replay in [`crate::Store::open`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Log bytes read back so far.
+    /// WAL bytes read so far.
     pub done_bytes: u64,
-    /// Log bytes there are.
+    /// The total size of the WAL in bytes.
     pub total_bytes: u64,
 }
 
-/// What a flush has written.
+/// The result of a flush.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FlushReport {
-    /// Windows written (one per node and window, however many shards).
+    /// Windows written. A window counts once per node, regardless of the number of shards.
     pub windows: u64,
     /// Bytes of the files written.
     pub bytes: u64,
@@ -183,7 +186,7 @@ pub struct FlushReport {
     pub spans: u64,
     /// Log records written.
     pub logs: u64,
-    /// Memtables that had to stay in memory, since their last entries are not committed yet.
+    /// Memtables that stayed in memory because their last entries are not yet committed.
     pub uncommitted: u64,
 }
 
@@ -195,40 +198,41 @@ impl FlushReport {
     }
 }
 
-/// What merging has done.
+/// The result of a compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MergeReport {
-    /// Merged windows written.
+    /// Compacted windows written.
     pub windows: u64,
-    /// Bytes of their files.
+    /// Bytes of the files written.
     pub bytes: u64,
 }
 
-/// What cleaning has done.
+/// The result of a tombstone cleanup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanReport {
     /// Generations rewritten.
     pub windows: u64,
-    /// Bytes of their files.
+    /// Bytes of the files written.
     pub bytes: u64,
-    /// Deletes from before that are not carried out on disk yet: the commitment of their entries is not known here.
+    /// Earlier deletes that are not yet applied on disk, because this node does not know whether their
+    /// entries are committed.
     pub left: u64,
 }
 
-/// What a retention class has on disk, over all shards.
+/// On-disk statistics of a retention class, summed over all shards.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClassStats {
-    /// What settings call it.
+    /// The name of the class in the settings.
     pub name: String,
-    /// Generations of windows, those of each shard counted apart.
+    /// The number of generations, counted separately for each shard.
     pub generations: u64,
-    /// Samples in them.
+    /// Samples in those generations.
     pub samples: u64,
-    /// Spans in them.
+    /// Spans in those generations.
     pub spans: u64,
-    /// Log records in them.
+    /// Log records in those generations.
     pub logs: u64,
-    /// Generations dropped since the start as they were past.
+    /// Generations dropped by retention since startup.
     pub dropped: u64,
 }
 
@@ -241,49 +245,49 @@ impl ClassStats {
     }
 }
 
-/// Counts of what a store holds and did, for metrics.
+/// Gauges and counters of a store, which are exported as metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreStats {
-    /// Bytes in memory of data not yet written out.
+    /// Memory used by unflushed data, in bytes.
     pub memory_bytes: u64,
-    /// Bytes of it in scratch files.
+    /// Bytes of unflushed data that were spilled to scratch files.
     pub scratch_bytes: u64,
     /// Series in memory.
     pub series: u64,
-    /// Samples appended to the head since the start.
+    /// Samples appended to the head since startup.
     pub samples: u64,
-    /// Samples dropped since their series had a value for the same time, found when windows were written.
+    /// Samples dropped while writing windows, because their series already had a value at the same timestamp.
     pub duplicate_samples: u64,
-    /// Spans appended to the head since the start.
+    /// Spans appended to the head since startup.
     pub spans: u64,
-    /// Log records appended to the head since the start.
+    /// Log records appended to the head since startup.
     pub logs: u64,
-    /// Entries appended to the log since the start.
+    /// Entries appended to the WAL since startup.
     pub log_entries: u64,
-    /// Syncs of the log since the start.
+    /// WAL syncs since startup.
     pub log_syncs: u64,
-    /// Bytes of log on disk.
+    /// The size of the WAL on disk, in bytes.
     pub log_bytes: u64,
-    /// Bytes of log that only replicas that lag need.
+    /// WAL bytes that are retained only for lagging replicas.
     pub log_kept_bytes: u64,
     /// Bytes of RocksDB files.
     pub disk_bytes: u64,
-    /// Windows written since the start.
+    /// Windows flushed since startup.
     pub flushed_windows: u64,
-    /// Merged windows written since the start.
+    /// Compacted windows written since startup.
     pub merged_windows: u64,
-    /// Bytes of their files.
+    /// Bytes written by compaction since startup.
     pub merged_bytes: u64,
-    /// Merges that are due.
+    /// Compactions that are due.
     pub merges_waiting: u64,
-    /// Windows of shards of which something is damaged or lost.
+    /// Windows with corrupt or missing data, counted separately for each shard.
     pub damaged_windows: u64,
-    /// Shards with such windows, or damaged as a whole.
+    /// Shards that have corrupt windows or are entirely corrupt.
     pub damaged_shards: u64,
-    /// How often damage was met since the start.
+    /// The number of times that corruption was detected since startup.
     pub damage_found: u64,
-    /// Deletes that may hide something on disk.
+    /// Tombstones that may still hide data on disk.
     pub tombstones: u64,
-    /// Samples that deletes have removed from memory, and from disk as windows were merged or cleaned.
+    /// Samples that deletes have removed from memory, or from disk during compaction or cleanup.
     pub deleted_samples: u64,
 }

@@ -1,13 +1,13 @@
-//! What can go wrong in storage, and what it means to a caller.
+//! The storage error type and its mapping to the error kinds that roles exchange.
 
 use tricord_model::codec::CodecError;
 use tricord_model::{Seq, ShardId};
 use tricord_wire::ErrorKind;
 
-/// Why storage refused or failed.
+/// A failed or rejected storage operation.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// Memory is at its bound; the writes already taken must be written out first.
+    /// Unflushed data has reached the memory limit. Writes are rejected until a flush frees memory.
     #[error(
         "{used} bytes of data not yet written out reach the limit of {limit}: retry later or raise the memory limit"
     )]
@@ -17,27 +17,27 @@ pub enum Error {
         /// Bytes allowed.
         limit: u64,
     },
-    /// A query would read more than it may.
+    /// A query exceeds a read limit.
     #[error(
         "the query reads more than {limit} {what}: narrow its selectors or its time range, or raise the proxy's max_{what}"
     )]
     Limit {
-        /// samples, series, …
+        /// The limited resource, such as `samples` or `series`.
         what: &'static str,
-        /// How many are allowed.
+        /// The maximum amount.
         limit: u64,
     },
-    /// A shard has as many deletes as it may, by number or size, that are not carried out on disk.
+    /// A shard has reached the limit on the number or size of deletes that are not yet applied on disk.
     #[error(
         "shard {shard} has {deletes} deletes that are not carried out on disk: POST /api/v1/admin/tsdb/clean_tombstones first"
     )]
     TooManyDeletes {
         /// The shard.
         shard: ShardId,
-        /// How many there are.
+        /// The number of pending deletes.
         deletes: usize,
     },
-    /// A shard has as many pins of traces as it may, by number or size.
+    /// A shard has reached the limit on the number or size of trace pins.
     #[error(
         "shard {shard} has as many pins of traces as it may: each goes once its time was sampled. Pin more at once, by a \
          query that finds all of them"
@@ -49,64 +49,65 @@ pub enum Error {
     /// The shard is not on this node.
     #[error("shard {0} is not stored on this node")]
     UnknownShard(ShardId),
-    /// A batch names a series by its fingerprint alone that is not known here.
+    /// A batch refers to an unknown series by its fingerprint, without labels.
     #[error("shard {0} does not know a series by its fingerprint: send its labels")]
     UnknownSeries(ShardId),
-    /// An entry does not follow the one before it.
+    /// An entry's sequence number does not follow that of the last entry.
     #[error("entry {seq} of shard {shard} does not follow entry {last}")]
     Gap {
         /// The shard.
         shard: ShardId,
-        /// The entry that was given.
+        /// The sequence number of the rejected entry.
         seq: Seq,
-        /// The last one there is.
+        /// The sequence number of the shard's last entry.
         last: Seq,
     },
-    /// Stored bytes are not what was written.
+    /// Stored data is corrupt.
     #[error("stored data is damaged: {0}")]
     Corrupt(String),
-    /// Stored bytes of a known place are not what was written, or are gone.
+    /// A shard's data in a known time range is corrupt or missing.
     #[error("shard {shard} is damaged from {from} to {until}: {why}")]
     Damaged {
         /// The shard.
         shard: ShardId,
-        /// Where the damage begins, for people.
+        /// The start of the affected range, in human-readable form.
         from: String,
-        /// Where it ends.
+        /// The end of the affected range, in human-readable form.
         until: String,
-        /// What is wrong.
+        /// A description of the corruption.
         why: String,
     },
-    /// What is read was removed meanwhile: it is past retention, or the copy of the shard is another one now.
+    /// Data was removed during a read, because it expired or the shard's replica was replaced.
     #[error("what shard {shard} had from {from} to {until} was removed while it was read: try again")]
     Removed {
         /// The shard.
         shard: ShardId,
-        /// Where it begins, for people.
+        /// The start of the removed range, in human-readable form.
         from: String,
-        /// Where it ends.
+        /// The end of the removed range, in human-readable form.
         until: String,
     },
-    /// The directory belongs to a newer build.
+    /// The data directory was written by a newer version of Tricord.
     #[error(
         "the data directory has format {found}, this build knows formats up to {known}: use a newer build"
     )]
     NewerFormat {
         /// The directory's format.
         found: u32,
-        /// The newest one known here.
+        /// The newest format that this version supports.
         known: u32,
     },
-    /// A caller's mistake.
+    /// The caller passed an invalid argument.
     #[error("{0}")]
     Invalid(String),
-    /// The query's caller is gone or its time is over.
+    /// The query timed out or its caller disconnected.
     #[error("the query was cancelled")]
     Cancelled,
-    /// The store is closed, or an earlier write failed: what is on disk is no longer known, so nothing more is taken.
+    /// The store is closed, or an earlier write failed. After a failed write, the state on disk is unknown,
+    /// so all further writes are rejected.
     #[error("storage takes no more writes: {0}")]
     Closed(String),
-    /// The operating system failed.
+    /// An I/O operation failed.
     #[error("{0}")]
     Io(String),
     /// RocksDB failed.
@@ -115,7 +116,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// What kind of failure it is, for the wire.
+    /// Returns the error kind that is reported to other roles.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
@@ -135,7 +136,7 @@ impl Error {
         }
     }
 
-    /// What the disk refused: to do `what` with a file or a directory.
+    /// Wraps an I/O error from an operation on `path`. `operation` is a verb such as `read`.
     #[must_use]
     pub fn io(what: &str, path: &std::path::Path, error: &std::io::Error) -> Self {
         if error.kind() == std::io::ErrorKind::StorageFull {
@@ -147,7 +148,7 @@ impl Error {
         Self::Io(format!("cannot {what} {}: {error}", path.display()))
     }
 
-    /// Whether stored data is damaged.
+    /// Returns whether the error indicates corrupt data.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         self.kind() == ErrorKind::Corrupt

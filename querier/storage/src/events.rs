@@ -1,14 +1,18 @@
-//! Blocks of log records as they lie on disk: rows of one tenant, sorted by stream, time and arrival.
+//! The on-disk format of log blocks. A block holds rows of one tenant, sorted by stream, timestamp and
+//! arrival order.
 //!
-//! A block has five parts, which are stored under keys of their own, so that a query reads as little as it can:
+//! A block has five parts. Each is stored under its own key, so that a query reads only the parts that it
+//! needs:
 //!
-//! - the [`Header`]: streams with their labels, rows, times and counts by level;
-//! - the [`Filter`]: whether a text may be in the block at all;
-//! - [`Minutes`]: counts by minute and level, where these are few;
-//! - [`Heads`] and [`Lengths`]: the time of each row, and how long its line is;
-//! - texts: [`Lines`] and [`Metadata`](crate::columns::metadata::Metadata), which are decoded separately and on demand.
+//! - [`BlockHeader`]: the streams, with their labels, row ranges, time ranges and row counts per level.
+//! - [`BloomFilter`]: an n-gram filter that rules out blocks that do not contain a search string.
+//! - [`MinuteCounts`]: row counts per minute and level, if there are far fewer counts than rows.
+//! - [`RowTimes`] and [`LineLengths`]: the timestamp and line length of each row.
+//! - The `texts` part: the log lines ([`LineReader`]) and structured metadata
+//!   ([`MetadataReader`](crate::columns::metadata::MetadataReader)), which are decoded separately and on
+//!   demand.
 //!
-//! The values are encoded by [`crate::columns`]. Nothing here depends on keys, windows or RocksDB.
+//! The values are encoded by [`crate::columns`]. This module does not depend on keys, windows or RocksDB.
 
 mod filter;
 mod grams;
@@ -41,20 +45,20 @@ pub(crate) use short::{BlockShorts, Shorts};
 pub use writer::BlockWriter;
 pub(crate) use writer::MAX_BYTES;
 
-/// Metadata and label that name a record's level.
+/// The name of the stream label or structured metadata that holds a record's level.
 pub const LEVEL_NAME: &str = tricord_model::logs::DETECTED_LEVEL;
 
-/// A block as it is stored.
+/// The encoded parts of a log block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Block {
-    /// What [`Header::read`] reads.
+    /// The input of [`BlockHeader::read`].
     pub header: Vec<u8>,
-    /// What [`Filter::read`] reads.
+    /// The input of [`BloomFilter::read`].
     pub filter: Vec<u8>,
-    /// What [`Minutes::read`] reads; empty where there are none.
+    /// The input of [`MinuteCounts::read`], or empty if the block has no such counts.
     pub minutes: Vec<u8>,
-    /// What [`Heads::read`] and [`Lengths::read`] read.
+    /// The input of [`RowTimes::read`] and [`LineLengths::read`].
     pub heads: Vec<u8>,
-    /// What [`Lines::read`] and `Metadata::read` read.
+    /// The input of [`LineReader::read`] and `MetadataReader::read`.
     pub texts: Vec<u8>,
 }

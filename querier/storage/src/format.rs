@@ -1,4 +1,4 @@
-//! What format a store's directory has, and how long its windows are: both are fixed when it is made.
+//! The `FORMAT` file, which records the format version and window length of a data directory.
 
 use std::path::Path;
 
@@ -6,25 +6,25 @@ use crate::recovery::guard;
 use crate::recovery::manifest_copy::ManifestCopy;
 use crate::{Error, StoreConfig, durable, wal};
 
-/// The format of the directory that this build writes.
+/// The format version that this release writes.
 pub(crate) const FORMAT: u32 = 6;
-/// There are log records since this format.
+/// The first format that supports log records.
 pub const LOGS_SINCE: u32 = 5;
-/// Entries may sample traces since this format.
+/// The first format that supports trace sampling entries.
 pub const SAMPLES_SINCE: u32 = 5;
-/// Spans lie in columns since this format.
+/// The first format that stores spans in columns.
 pub(crate) const SPAN_COLUMNS_SINCE: u32 = 5;
-/// Merged windows may have dense columns since this format.
+/// The first format that supports dense columns in compacted windows.
 pub const DENSE_SINCE: u32 = 6;
-/// Directories have a manifest copy since this format.
+/// The first format that has a ledger.
 pub(crate) const MANIFEST_COPY_SINCE: u32 = 3;
-/// Where the format stands.
 const FILE: &str = "FORMAT";
 
-/// Format and length of a window, in milliseconds, as a directory says them; `None` where it does not.
+/// Returns a directory's format version and window length in milliseconds, or `None` if it has no `FORMAT`
+/// file.
 ///
 /// # Errors
-/// [`Error::Corrupt`], [`Error::NewerFormat`], or the disk's failure.
+/// [`Error::Corrupt`], [`Error::NewerFormat`] or [`Error::Io`].
 pub(crate) fn read(dir: &Path) -> Result<Option<(u32, i64)>, Error> {
     let path = dir.join(FILE);
     let damaged = || Error::corrupt(format!("{} does not say what format the directory has", path.display()));
@@ -45,10 +45,11 @@ pub(crate) fn read(dir: &Path) -> Result<Option<(u32, i64)>, Error> {
     Ok(Some((found, field("window_ms").ok_or_else(damaged)?)))
 }
 
-/// Checks what a directory says, or makes it say so; answers its format.
+/// Checks the directory's `FORMAT` file against `config`, or creates the file if the directory is new.
+/// Returns the format version.
 ///
 /// # Errors
-/// As [`read`], and [`Error::Invalid`] where windows have another length.
+/// Same as [`read`], and [`Error::Invalid`] if the directory has a different window length.
 pub(crate) fn check(config: &StoreConfig) -> Result<u32, Error> {
     let Some((found, window_ms)) = read(&config.dir)? else { return begin(config) };
     if window_ms != config.window_ms {
@@ -61,15 +62,16 @@ pub(crate) fn check(config: &StoreConfig) -> Result<u32, Error> {
     Ok(found)
 }
 
-/// Makes an older directory one of this build: from now on there may be what an older build does not understand.
+/// Upgrades an older directory to the current format. Older releases cannot open it afterward.
 ///
 /// # Errors
-/// The disk's failure.
+/// [`Error::Io`] if the file cannot be written.
 pub(crate) fn raise(config: &StoreConfig, found: u32) -> Result<(), Error> {
     if found < FORMAT { write(config) } else { Ok(()) }
 }
 
-/// Whether no store was ever made in a directory: there is no database, no log, and no manifest copy that names shards.
+/// Returns whether the directory has never held a store: it has no database, no WAL, and no ledger that lists
+/// shards.
 fn is_new(dir: &Path) -> Result<bool, Error> {
     if guard::directory(dir).join("CURRENT").exists() {
         return Ok(false);
@@ -86,13 +88,14 @@ fn is_new(dir: &Path) -> Result<bool, Error> {
     }
     match ManifestCopy::read(dir) {
         Ok(manifest_copy) => Ok(manifest_copy.is_none_or(|manifest_copy| manifest_copy.shards.is_empty())),
-        // A start that was cut short leaves a whole one.
+        // An interrupted first start leaves an intact ledger, so a corrupt ledger implies an earlier store.
         Err(error) if error.is_damage() => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-/// Makes a directory's format known, where nothing is there yet.
+/// Writes an empty ledger and the `FORMAT` file to a new directory. Fails if the directory already holds a
+/// store.
 fn begin(config: &StoreConfig) -> Result<u32, Error> {
     if !is_new(&config.dir)? {
         let window_ms = config.window_ms;
@@ -103,7 +106,7 @@ fn begin(config: &StoreConfig) -> Result<u32, Error> {
             config.dir.join(FILE).display()
         )));
     }
-    // A directory without a database has nothing to say in it.
+    // A directory without a database has no shards, so its ledger is empty.
     ManifestCopy::default().write(&config.dir)?;
     write(config)?;
     Ok(FORMAT)

@@ -1,9 +1,14 @@
-//! Storage of a data node: the log, the head in memory, and windows in RocksDB.
+//! The storage engine of a data node: the WAL, the in-memory head, and time windows in RocksDB.
 //!
-//! A write goes `validate` (primary only) → `append` (log, durable, then the head) → `commit` → `flush` (a window becomes
-//! sorted files in RocksDB). A [`Reader`] sees head and files as one. Everything is synchronous and thread-safe; time
-//! is an argument. Who the primary is, and when an entry is committed, is decided elsewhere.
-//! docs/internals/format.md describes every key and block.
+//! [`Store`] is the API. A write passes through four steps: the primary validates it, every replica appends
+//! it to the WAL and applies it to the head once it is durable, the entry is committed, and a flush writes
+//! its window to RocksDB as SST files. Compaction later combines finished windows into longer ones, and
+//! retention drops entire windows. A [`Reader`] gives one view of the head and the files.
+//!
+//! The crate is synchronous and thread-safe, and takes the current time as an argument. It does not decide
+//! which replica is the primary or when an entry is committed.
+//!
+//! `docs/internals/storage.md` describes the design, and `docs/internals/format.md` every key and block.
 
 pub mod block;
 pub mod columns;

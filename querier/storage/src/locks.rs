@@ -24,13 +24,13 @@ impl MaintenanceLocks {
         Pin(Arc::clone(&self.pins))
     }
 
-    /// Whether a snapshot is being read.
+    /// Returns whether a snapshot is being read.
     pub(crate) fn is_pinned(&self) -> bool {
         self.pins.load(Ordering::Acquire) > 0
     }
 }
 
-/// See [`MaintenanceLocks::pin`].
+/// Guard that keeps a snapshot's data from being removed. See [`MaintenanceLocks::pin`].
 pub(crate) struct Pin(Arc<AtomicUsize>);
 
 impl Drop for Pin {

@@ -1,4 +1,9 @@
-//! Logs: records of streams, kept in the chunks in which they came until their window is written out in blocks.
+//! Log storage.
+//!
+//! Log records stay in memory in the compressed chunks in which they arrived. A flush sorts the records of a
+//! window by stream and timestamp and writes them as blocks (see [`crate::log_block`]). Compaction copies
+//! blocks unchanged unless they contain deleted or expired records. Queries pass a [`LogsVisitor`] to the
+//! reader, which decodes only the parts that the query needs.
 
 mod check;
 mod compact;
@@ -29,7 +34,7 @@ pub use reader::{Alike, Beside, LogsNeedle, LogsQuery, LogsVisitor, StreamCounts
 pub(crate) use repeats::{Repeats, TenantRepeats};
 pub(crate) use table::Table;
 
-/// Logs as a signal.
+/// The storage operations for the logs signal.
 pub(crate) struct Logs;
 
 impl Stored for Logs {

@@ -18,8 +18,8 @@ const SHORT_IDLE_MS: i64 = 2 * 60_000;
 const QUIET_MS: i64 = 15_000;
 
 impl Store {
-    /// Runs one round of maintenance: applies retention, spills large memtables, flushes windows that have ended or must
-    /// free memory, trims the WAL and finds idle series. Call this every few seconds.
+    /// Runs one round of maintenance: applies retention, spills large memtables, flushes windows that have
+    /// ended or must free memory, trims the WAL and finds idle series. Call this every few seconds.
     ///
     /// # Errors
     /// [`Error`] if the disk is full or fails. The next call retries.
@@ -58,9 +58,9 @@ impl Store {
     }
 }
 
-/// Finds flushed series without recent writes, for the primary to evict. A series is also idle if the shard's data has
-/// advanced by the idle period, so that series do not accumulate during a backfill. Under memory pressure, the period
-/// without writes is shorter.
+/// Finds flushed series without recent writes, for the primary to evict. A series is also idle if the shard's
+/// data has advanced by the idle period, so that series do not accumulate during a backfill. Under memory
+/// pressure, the period without writes is shorter.
 fn find_idle(core: &StoreCore, now_ms: i64) {
     let idle_ms = 2 * core.config.window_ms;
     let is_short = core.memory() >= core.config.memory_limit_bytes / 100 * HIGH_PERCENT;

@@ -1,4 +1,11 @@
-//! Metrics: series and their samples, in memory and on disk, and what is read, deleted and added up of them.
+//! Storage of metric series, samples and exemplars.
+//!
+//! In the head, the `registry` maps label sets to series IDs, and each memtable has one compressed `column`
+//! per series. `flush` writes a window to RocksDB as a label index, timestamp blocks and value blocks, and
+//! `compact` combines several generations into one.
+//!
+//! Queries enter through `samples`, `series` and `label_values`, which combine the head with the generations
+//! on disk and apply the tombstones from `deletes`. `delta` converts OTLP delta samples to cumulative totals.
 
 mod check;
 mod chunks;
@@ -38,7 +45,7 @@ use crate::window::flush::{Job, Names, Writer};
 use registry::Registry;
 pub(crate) use table::Table;
 
-/// Metrics as a signal.
+/// The flush, compaction and check operations of the metrics signal.
 pub(crate) struct Metrics;
 
 impl Stored for Metrics {

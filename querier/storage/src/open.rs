@@ -24,19 +24,20 @@ use crate::window::keys;
 const READ_AHEAD_BYTES: u64 = 256 << 20;
 
 impl Store {
-    /// Opens or creates a store. Replays the WAL, truncates a torn tail and reports any other corruption. Calls `progress`
-    /// during the replay.
+    /// Opens or creates a store. Replays the WAL, truncates a torn tail and reports any other corruption.
+    /// Calls `progress` during the replay.
     ///
     /// # Errors
-    /// [`Error`] if another process has locked the directory, a newer build wrote it, it is corrupt, or the disk fails. For
-    /// corruption, the message names the location and the remedy.
+    /// [`Error`] if another process has locked the directory, a newer build wrote it, it is corrupt, or the
+    /// disk fails. For corruption, the message names the location and the remedy.
     pub fn open(config: StoreConfig, progress: &dyn Fn(Progress)) -> Result<Arc<Self>, Error> {
         Self::open_with(config, Arc::new(RealFiles), progress)
     }
 
-    /// Like [`Store::open`], but returns after indexing the WAL, before the shards are replayed. All methods behave as after
-    /// the replay: those that need a shard's data wait for it. [`Store::replay`] replays the remaining shards. Corruption in
-    /// a closed segment may be found only then, and fences the affected shard.
+    /// Like [`Store::open`], but returns after indexing the WAL, before the shards are replayed. All methods
+    /// behave as after the replay: those that need a shard's data wait for it. [`Store::replay`] replays the
+    /// remaining shards. Corruption in a closed segment may be found only then, and fences the affected
+    /// shard.
     ///
     /// # Errors
     /// Same as [`Store::open`].
@@ -127,7 +128,8 @@ fn uses_classes(rocks: &Rocks, manifest_copy: &ManifestCopy) -> Result<bool, Err
     }
 }
 
-/// Returns the ledger and whether it is complete. A store can open without it, but cannot detect missing data on that start.
+/// Returns the ledger and whether it is complete. A store can open without it, but cannot detect missing data
+/// on that start.
 fn read_manifest_copy(config: &StoreConfig, format: u32) -> Result<(ManifestCopy, bool), Error> {
     let path = config.dir.join(manifest_copy::FILE);
     if format < format::MANIFEST_COPY_SINCE {
@@ -157,8 +159,8 @@ fn clear_staging(core: &StoreCore) -> Result<(), Error> {
     }
 }
 
-/// Makes the kernel prefetch the newest indexes and then the newest data. Every query starts with an index, and most queries
-/// read recent data.
+/// Makes the kernel prefetch the newest indexes and then the newest data. Every query starts with an index,
+/// and most queries read recent data.
 fn read_ahead(core: &StoreCore) {
     let mut left = READ_AHEAD_BYTES.min(core.config.block_cache_bytes as u64);
     for family in [keys::INDEX, keys::DATA] {

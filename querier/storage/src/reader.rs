@@ -1,7 +1,8 @@
-//! Reading head and files as one.
+//! The query view of a store, which combines the head with the generations on disk.
 //!
-//! Of each shard, what is in memory is copied first, together with the list of what is on disk at that moment; then the
-//! disk is read. A window that is written out in between is thus seen exactly once.
+//! For each shard, a query copies the data in the head and the list of generations under one lock, and reads
+//! the generations afterwards. It therefore sees a window exactly once, even if the window is flushed in
+//! between.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,35 +20,36 @@ use crate::store_core::StoreCore;
 use crate::window::disk::{DiskReadContext, GenerationReader, IoPolicy};
 use crate::window::flush::MAX_WINDOWS;
 
-/// Up to so many series of a generation are looked at themselves, with all their labels, by lists of series, names and
-/// values.
+/// If a series, label name or label value query selects at most this many series of a generation, it reads
+/// their labels directly.
 pub(crate) const FEW: u64 = 256;
 
-/// A view over some shards of one tenant.
+/// Reads one tenant's data from a set of shards.
 pub struct Reader {
     pub(crate) core: Arc<StoreCore>,
     pub(crate) handles: Arc<[Arc<ShardHandle>]>,
     pub(crate) tenant: Tenant,
+    /// Data before this time is past retention.
     pub(crate) horizon_ms: i64,
-    /// What hides log records that are past before that.
+    /// Tombstones for the log retention rules, which expire records before `horizon_ms` does.
     pub(crate) past_logs: Vec<Arc<Tombstone>>,
     cancel: Arc<AtomicBool>,
     pub(crate) between: fn(),
     pub(crate) bytes: AtomicU64,
     skipped: Skipped,
     pub(crate) patience: IoPolicy,
-    /// While it is held, no generation is removed that it may have found.
+    /// While this guard is held, obsolete generations that the reader may have listed are not removed.
     _guard: Arc<()>,
 }
 
-/// What filters have spared.
+/// Log records and bytes that block filters allowed a query to skip.
 #[derive(Debug, Default)]
 struct Skipped {
     records: AtomicU64,
     bytes: AtomicU64,
 }
 
-/// A range of time in milliseconds, both ends included.
+/// An inclusive time range in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Range {
     pub(crate) from_ms: i64,
@@ -55,7 +57,8 @@ pub(crate) struct Range {
 }
 
 impl Range {
-    /// How many of ascending times lie in the range; none of them may be behind it.
+    /// Counts the timestamps in the range. `times` must be sorted and must not extend past the end of the
+    /// range.
     pub(crate) fn count(self, times: &[i64]) -> usize {
         times.len() - times.partition_point(|t_ms| *t_ms < self.from_ms)
     }
@@ -86,21 +89,22 @@ impl Reader {
         }
     }
 
-    /// Stops with [`Error::Cancelled`] once the flag is set.
+    /// Makes reads fail with [`Error::Cancelled`] once `cancel` is set.
     #[must_use]
     pub fn with_cancel(mut self, cancel: Arc<AtomicBool>) -> Self {
         self.cancel = cancel;
         self
     }
 
-    /// Calls `between` often while samples are read, and only where no lock is held: it may pause.
+    /// Sets a hook that is called regularly while samples are read. No lock is held during the call, so the
+    /// hook may block.
     #[must_use]
     pub fn with_pauses(mut self, between: fn()) -> Self {
         self.between = between;
         self
     }
 
-    /// Reads metrics from memory and caches alone, and only until a moment. Where it would need a file or more time, it stops
+    /// Restricts metric reads to memory and caches. A read that needs a file or passes the deadline fails
     /// with [`Error::Cancelled`].
     #[must_use]
     pub fn without_waiting(mut self, until: Instant) -> Self {
@@ -108,34 +112,35 @@ impl Reader {
         self
     }
 
-    /// Whether metrics were looked for in files, and not in memory and caches alone.
+    /// Returns whether any metric read needed a file, as opposed to only memory and caches.
     #[must_use]
     pub fn has_needed_files(&self) -> bool {
         self.patience.has_needed_files()
     }
 
-    /// Sets the flag of [`Reader::with_cancel`] once the time of [`Reader::without_waiting`] is over.
+    /// Sets the flag of [`StoreReader::with_cancel`] if the deadline of [`StoreReader::without_waiting`] has
+    /// passed.
     pub fn look_at_clock(&self) {
         if self.patience.until.is_some_and(|until| Instant::now() >= until) {
             self.cancel.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Stored bytes read and inflated so far.
+    /// Returns the number of stored bytes that were read and decompressed so far.
     #[must_use]
     pub fn bytes_read(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Log records that were not read, as their blocks have none of the texts that are looked for, and the bytes of their
-    /// lines and metadata.
+    /// Returns the number of log records that were skipped because their blocks cannot contain the search
+    /// strings, and the size of their lines and metadata in bytes.
     #[must_use]
     pub fn skipped(&self) -> (u64, u64) {
         let Skipped { records, bytes } = &self.skipped;
         (records.load(Ordering::Relaxed), bytes.load(Ordering::Relaxed))
     }
 
-    /// Counts records that need not be read.
+    /// Adds to the counts of skipped log records and bytes.
     pub(crate) fn skip(&self, records: u64, bytes: u64) {
         self.skipped.records.fetch_add(records, Ordering::Relaxed);
         self.skipped.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -148,7 +153,8 @@ impl Reader {
         if self.cancel.load(Ordering::Relaxed) { Err(Error::Cancelled) } else { Ok(()) }
     }
 
-    /// Takes a shard's lock for reading; a damaged shard is an error, never less data.
+    /// Acquires the read lock of a shard. Fails if the shard is fenced, so that a query never silently misses
+    /// data.
     pub(crate) fn read<'c>(&self, handle: &'c ShardHandle) -> Result<RwLockReadGuard<'c, Shard>, Error> {
         let shard = match self.patience.until {
             Some(until) => handle.state.try_read_until(until).ok_or(Error::Cancelled)?,
@@ -158,13 +164,13 @@ impl Reader {
         Ok(shard)
     }
 
-    /// The part of a range that is not past retention; `None` when nothing is left.
+    /// Returns the part of a range that is within retention, or `None` if there is none.
     pub(crate) fn range(&self, from_ms: i64, until_ms: i64) -> Option<Range> {
         let from_ms = from_ms.max(self.horizon_ms);
         (from_ms <= until_ms).then_some(Range { from_ms, until_ms })
     }
 
-    /// The windows that overlap a range, out of a map by start.
+    /// Returns the windows that overlap `range`, from a map that is keyed by window start.
     pub(crate) fn windows<'a, T>(
         &self,
         map: &'a BTreeMap<i64, T>,
@@ -174,8 +180,8 @@ impl Reader {
         map.range(first..=range.until_ms).map(|(window_ms, of)| (*window_ms, of))
     }
 
-    /// The generations of a shard that overlap a range and have something of a kind, oldest window first.
-    /// What is lost in the range is an error, never less data.
+    /// Returns the generations of a shard that overlap `range` and pass `filter`, oldest window first. Fails
+    /// if data in the range is lost, so that a query never silently misses data.
     pub(crate) fn generations(
         &self,
         shard: &Shard,
@@ -187,7 +193,7 @@ impl Reader {
         Ok(generations)
     }
 
-    /// As [`Reader::generations`], into a list that is there already.
+    /// Like [`StoreReader::generations`], but appends to an existing list.
     pub(crate) fn add_generations(
         &self,
         shard: &Shard,
@@ -207,12 +213,12 @@ impl Reader {
         Ok(())
     }
 
-    /// No generation is for more time, in milliseconds.
+    /// Returns the longest time range that a generation can cover, in milliseconds.
     pub(crate) fn longest_ms(&self) -> i64 {
         self.core.config.window_ms.saturating_mul(MAX_WINDOWS as i64)
     }
 
-    /// How much time a generation is for, in milliseconds.
+    /// Returns the length of a generation's time range in milliseconds.
     pub(crate) fn span_ms(&self, listed: &ManifestEntry) -> i64 {
         self.core.config.window_ms.saturating_mul(i64::from(listed.windows))
     }

@@ -1,9 +1,9 @@
 //! Detects, fences and repairs lost or corrupt data.
 //!
-//! The ledger (`manifest_copy`, written by `ledger_writer`) records outside RocksDB what must exist. At startup,
-//! `restore` compares it with RocksDB and the WAL and fences what is missing. At run time, `damage` records the
-//! corruption that reads find. [`Recovery`] removes a shard, together with corrupt files that would block a new copy of
-//! it. `check` verifies a whole directory.
+//! The `ledger`, which `ledger_writer` writes, records outside RocksDB which data must exist. At startup,
+//! `restore` compares it with RocksDB and the WAL and fences the missing data. At run time, `corruption`
+//! records the corruption that reads find. [`Recovery`] removes a shard, together with corrupt files that
+//! would block a new replica of it. `check` verifies an entire directory.
 
 pub(crate) mod check;
 pub(crate) mod damage;
@@ -43,7 +43,7 @@ impl Recovery {
     /// between cannot bring it back. Safe to retry. The caller holds the flush lock.
     pub(crate) fn remove_shard(&self, shard: ShardId) -> Result<(), Error> {
         let _no_rows = self.core.rows.lock();
-        // The rows of a new copy of the shard must be readable.
+        // The rows of a new replica of the shard must be readable.
         self.repair_rows()?;
         self.core.rows.make_void(shard)?;
         self.core.shards.remove(shard);

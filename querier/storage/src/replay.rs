@@ -1,7 +1,8 @@
 //! Replays shards after startup: loads their state rows, then applies their WAL entries.
 //!
-//! The store opens before the replay. A caller that needs a shard's in-memory state replays the shard or waits for the
-//! thread that does, so a partly replayed shard is never visible. Epoch, WAL base and manifest are available from the start.
+//! The store opens before the replay. A caller that needs a shard's in-memory state replays the shard or
+//! waits for the thread that does, so a partly replayed shard is never visible. Epoch, WAL base and manifest
+//! are available from the start.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,7 +53,8 @@ impl Store {
         replayed??.into_iter().collect()
     }
 
-    /// Returns whether all shards are replayed. This is one atomic load, so callers need not cache the result.
+    /// Returns whether all shards are replayed. This is one atomic load, so callers need not cache the
+    /// result.
     #[must_use]
     pub fn is_replayed(&self) -> bool {
         self.core.shards.are_replayed()
@@ -68,7 +70,8 @@ pub(crate) fn read_back<'h>(core: &StoreCore, handle: &'h ShardHandle) -> &'h Re
             tracing::error!(shard = handle.id.0, %error, "the shard cannot be read: it is fenced");
             handle.state.write().damage = Some(error.clone());
         }
-        // Spill now, or the samples of all shards would be in memory together. Maintenance retries and reports a failure.
+        // Spill now, or the samples of all shards would be in memory together. Maintenance retries and
+        // reports a failure.
         let _ = core.spill(handle);
         core.shards.finish_replay();
         read
@@ -111,8 +114,8 @@ fn apply_unread(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
     visit_entries(core, handle.id, after, through, |entry| Ok(core.apply_to(handle, entry).is_ok()))
 }
 
-/// Rebuilds a shard from its state rows and its truncated WAL. A failure fences the shard, because its memory still holds
-/// the truncated entries.
+/// Rebuilds a shard from its state rows and its truncated WAL. A failure fences the shard, because its memory
+/// still holds the truncated entries.
 pub(crate) fn rebuild(core: &StoreCore, handle: &Arc<ShardHandle>) -> Result<(), Error> {
     {
         let mut state = handle.state.write();
@@ -161,7 +164,7 @@ fn visit_entries(
 }
 
 impl Shard {
-    /// Copies from `former` the state that neither the rows nor the WAL record.
+    /// Copies from `previous` the state that is recorded in neither the state rows nor the WAL.
     fn succeed(&mut self, former: &Self) {
         self.manifest = former.manifest.clone();
         self.committed = former.committed;

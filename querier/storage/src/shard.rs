@@ -1,7 +1,10 @@
-//! The head: what a shard holds in memory. The series in use, and what is not written out yet.
+//! The in-memory state of a shard (its head): the active series and the unflushed data.
 //!
-//! Applying an entry is a pure function of the log, so that every replica's head is the same. Validating a batch, on the
-//! primary alone, looks at the same state. Files and threads are the store's.
+//! The state is a pure function of the applied WAL entries, so every replica has the same head. The primary
+//! validates each batch against this state and encodes the accepted data as an entry payload (`validate`,
+//! `payload`). Every replica then applies the entry to its memtables (`apply`, `delete`). State that belongs
+//! to no window, such as series labels and tombstones, is persisted in RocksDB as *state rows* (`pending`,
+//! `state`).
 
 mod apply;
 mod delete;
@@ -36,27 +39,31 @@ pub(crate) use pending::{PendingRow, Rows};
 pub(crate) use state::put_tombstone;
 pub(crate) use validate::{Rules, give_reason};
 
-/// A generation of a window that is written out, as one shard sees it.
+/// A shard's manifest record for one on-disk generation of a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ManifestEntry {
-    /// The number of its retention class.
+    /// The number of the generation's retention class.
     pub(crate) class: u8,
-    /// Its number in the window.
+    /// The generation number within the window.
     pub(crate) number: u32,
-    /// All entries up to this one are in it or in earlier ones, as far as they touch the window.
+    /// The window's data from all WAL entries up to this one is in this generation or an earlier one.
     pub(crate) through: Seq,
-    /// Deletes of entries up to this one are carried out in it; those of later entries hide what it has.
+    /// Deletes up to this WAL entry are already applied to the generation. Later deletes hide its data with
+    /// tombstones.
     pub(crate) deleted: Seq,
-    /// What is in it.
+    /// The number of records in the generation, by signal.
     pub(crate) records: Records,
-    /// How many windows it goes over: 1 as it is written out, mostly more where several were merged.
+    /// The number of windows that the generation covers: 1 after a flush, and usually more after a
+    /// compaction.
     pub(crate) windows: u16,
-    /// Whether it has the layout of merged windows; also a single one does that was rewritten.
+    /// Whether the generation has the compacted layout. This also applies to a single window that was
+    /// rewritten.
     pub(crate) is_merged: bool,
 }
 
 impl ManifestEntry {
-    /// The manifest entry of a window as it is written out: what was deleted before its last entry is not in it.
+    /// Creates the entry for a newly flushed generation. All deletes up to `through` were already applied in
+    /// memory.
     pub(crate) fn written_out(of: Generation, through: Seq) -> Self {
         let Generation { class, number, .. } = of;
         Self {
@@ -70,57 +77,59 @@ impl ManifestEntry {
         }
     }
 
-    /// The generation that it is of, in a window.
+    /// Returns the ID of this generation in the window that starts at `window_ms`.
     pub(crate) fn generation(&self, window_ms: i64) -> Generation {
         Generation { class: self.class, window_ms, number: self.number }
     }
 }
 
-/// One shard.
+/// The in-memory state of one shard.
 #[derive(Default)]
 pub(crate) struct Shard {
     pub(crate) id: ShardId,
     pub(crate) registry: Registry,
-    /// Windows with something in memory, by their start.
+    /// Windows with unflushed data, by start time.
     pub(crate) windows: BTreeMap<i64, Window>,
-    /// Metadata by tenant and family.
+    /// Metric metadata by tenant and metric family.
     pub(crate) metadata: BTreeMap<(Tenant, String), MetricMetadata>,
-    /// Windows with something on disk, by their start; generations ascend.
+    /// On-disk generations by window start time, in ascending order within each window.
     pub(crate) manifest: BTreeMap<i64, Vec<ManifestEntry>>,
-    /// Deletes that may hide something on disk.
+    /// Deletes that may still hide data on disk.
     pub(crate) tombstones: Tombstones,
-    /// The last entry applied.
+    /// The position of the last applied entry.
     pub(crate) applied: Position,
     /// The last entry known to be committed.
     pub(crate) committed: Seq,
     /// The highest epoch seen.
     pub(crate) epoch: Epoch,
-    /// The entry up to which nothing of the log is needed for this shard's state.
+    /// The last WAL entry that is no longer needed to rebuild this shard. Replay starts after it.
     pub(crate) base: Position,
-    /// Changes of the state's rows that are not on disk yet.
+    /// Changes to the state rows that are not yet on disk.
     pub(crate) rows: Rows,
-    /// Series that the primary may have forgotten, and by which measure.
+    /// IDs of the series that the last idle scan found. The primary may evict them if they are still idle by
+    /// `idle_thresholds`.
     pub(crate) evictable: Vec<u32>,
     pub(crate) idle: Idle,
-    /// Requests with log records that have come.
+    /// Hashes of recently accepted request parts, for detecting retries.
     pub(crate) repeats: Repeats,
-    /// Spans of which metrics are still to be made.
+    /// Entries whose spans have not yet been counted for span metrics.
     pub(crate) to_count: ToCount,
-    /// Whether any entry came from a client or a backup. Own telemetry and rule results do not count, so that a
-    /// backup can be restored into a cluster that has only been running.
+    /// Whether any entry came from a client or a backup. Self-monitoring data and rule results do not count,
+    /// so that a backup can be restored into a cluster that is running but has received no writes.
     pub(crate) has_client_data: bool,
-    /// Why the shard cannot be used: an entry could not be applied. Its other replicas have what it lacks.
+    /// The error that fenced the shard, such as an entry that could not be applied. A fenced shard rejects
+    /// reads and writes.
     pub(crate) damage: Option<Error>,
-    /// When idle series were last looked for.
+    /// The time of the last scan for idle series.
     pub(crate) scanned_ms: Option<i64>,
-    /// Bytes of all memtables.
+    /// The total size of all memtables.
     pub(crate) memtable_bytes: usize,
     window_len_ms: i64,
-    /// Room for the samples of a series that is being applied.
+    /// A reusable buffer for the samples of the series that is being applied.
     scratch: Vec<Sample>,
 }
 
-/// What an entry has added, and what it has deleted.
+/// The numbers of records that applying an entry added and deleted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Applied {
     pub(crate) records: Records,
@@ -129,52 +138,51 @@ pub(crate) struct Applied {
 }
 
 impl Shard {
-    /// An empty shard whose log begins after `base`.
+    /// Creates an empty shard whose WAL entries start after `base`.
     pub(crate) fn new(id: ShardId, base: Position, epoch: Epoch, window_len_ms: i64) -> Self {
         Self { id, base, applied: base, committed: base.seq, epoch, window_len_ms, ..Self::default() }
     }
 
-    /// Refuses the use of a shard that is damaged.
+    /// Returns the error that fenced the shard, if it is fenced.
     #[inline]
     pub(crate) fn check(&self) -> Result<(), Error> {
         self.damage.as_ref().map_or(Ok(()), |error| Err(error.clone()))
     }
 
-    /// An estimate of the memory that it takes, in bytes.
+    /// Returns the estimated memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.memtable_bytes + self.registry.bytes() + self.rows.bytes()
     }
 
-    /// The newest window that has anything, in memory or on disk, by its start.
+    /// Returns the start of the newest window with data, in memory or on disk.
     pub(crate) fn newest_window(&self) -> Option<i64> {
         let in_memory = self.windows.last_key_value().map(|(window_ms, _)| *window_ms);
         let on_disk = self.manifest.last_key_value().map(|(window_ms, _)| *window_ms);
         in_memory.max(on_disk)
     }
 
-    /// The oldest window that has anything, by its start.
+    /// Returns the start of the oldest window with data, in memory or on disk.
     pub(crate) fn first_window(&self) -> Option<i64> {
         let in_memory = self.windows.keys().next();
         in_memory.into_iter().chain(self.manifest.keys().next()).min().copied()
     }
 
-    /// The length of a window, in milliseconds.
     pub(crate) fn window_len_ms(&self) -> i64 {
         self.window_len_ms
     }
 
-    /// The start of the window that a time lies in.
+    /// Returns the start of the window that contains `time_ms`.
     pub(crate) fn window_of(&self, time_ms: i64) -> i64 {
         time_ms.div_euclid(self.window_len_ms) * self.window_len_ms
     }
 
-    /// The entry up to which a window is on disk.
+    /// Returns the last entry up to which a window's data is on disk.
     pub(crate) fn flushed_through(&self, window_ms: i64) -> Seq {
         let manifest = self.manifest.get(&window_ms).into_iter().flatten();
         manifest.map(|listed| listed.through).max().unwrap_or_default()
     }
 
-    /// Takes memtables out that are on disk now.
+    /// Adds a flushed generation to the manifest and drops the sealed memtables that it contains.
     pub(crate) fn written(&mut self, window_ms: i64, listed: ManifestEntry) {
         self.manifest.entry(window_ms).or_default().push(listed);
         let Some(window) = self.windows.get_mut(&window_ms) else { return };
@@ -190,7 +198,7 @@ impl Shard {
         }
     }
 
-    /// Restores the total of a series from its row.
+    /// Restores the running total of a delta series from its state row.
     pub(crate) fn restore_delta(&mut self, id: u32, state: DeltaState) {
         let slot = self.registry.slot(id, u32::MAX);
         if let Some(totals) = slot.and_then(|slot| self.registry.totals(slot)) {

@@ -1,6 +1,8 @@
-//! The signals, and what the store asks of each of them: to put records of entries into memory, to write them out, to
-//! merge what is written, and to check it. A signal has a folder beside `metrics/`, `traces/` and `logs/` and its rows
-//! here; retention, snapshots, the log and everything else work for all of them alike.
+//! The signals (metrics, traces and logs) and the operations that each must implement: applying entries,
+//! flushing, compaction and integrity checks.
+//!
+//! Each signal has its own directory and is listed in the tables here. The WAL, retention, snapshots and the
+//! rest of the store treat all signals identically.
 
 use std::fmt;
 use std::iter::Sum;
@@ -19,7 +21,7 @@ use crate::window::compact::{Builder, ShardSources};
 use crate::window::flush::{Job, Names, Writer};
 use crate::{Counts, Error};
 
-/// A signal, by its place in the tables.
+/// A signal. Its discriminant is its index in [`SIGNALS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Signal {
     Metrics,
@@ -27,15 +29,15 @@ pub(crate) enum Signal {
     Logs,
 }
 
-/// All signals, in the order of [`Signal`], which is also that of their counts on disk.
+/// All signals, in the order of [`Signal`]. Their record counts on disk have the same order.
 pub(crate) const SIGNALS: [(Signal, &dyn Stored); 3] =
     [(Signal::Metrics, &Metrics), (Signal::Traces, &Traces), (Signal::Logs, &Logs)];
 
-/// Signals of which each record stands for itself, in the order of their sections in an entry. Samples need the series of
-/// their shard, and come before them.
+/// The signals with self-contained records, in the order of their sections in an entry. Samples are not
+/// self-contained, because they refer to the shard's series, and precede these sections.
 pub(crate) const EVENTS: [(Signal, &dyn Events); 2] = [(Signal::Traces, &Traces), (Signal::Logs, &Logs)];
 
-/// What a memtable has of each signal.
+/// The tables of one memtable, one per signal.
 #[derive(Clone, Default)]
 pub(crate) struct Tables {
     pub(crate) metrics: metrics::Table,
@@ -44,32 +46,33 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    /// An estimate of the memory that they take, in bytes.
+    /// Returns the estimated memory usage in bytes.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.metrics.bytes() + self.traces.bytes + self.logs.bytes
     }
 }
 
-/// What is asked of a signal whose records are written out.
+/// The on-disk operations of a signal.
 pub(crate) trait Stored: Sync {
-    /// What its records are called.
+    /// Returns the plural noun for this signal's records, such as "samples".
     fn records(&self) -> &'static str;
 
-    /// Notes what the numbers in a memtable stand for. The shard is locked meanwhile.
+    /// Copies into `names` the tenant names and labels for the IDs that a memtable uses. The shard is locked
+    /// during this call.
     fn name(&self, tables: &Tables, registry: &Registry, names: &mut Names);
 
-    /// Writes what a shard has in memory of one window and retention class. Answers how many records there are.
+    /// Writes a shard's memtable data for one window and retention class. Returns the number of records.
     ///
     /// # Errors
-    /// [`Error`] where something cannot be encoded.
+    /// [`Error`] if encoding fails.
     fn flush(&self, job: &Job, to: &mut Writer) -> Result<u64, Error>;
 
-    /// Writes what several generations have of a tenant into one. Answers how many records there are, or `None` where
-    /// they are taken over as they lie, so that there are as many as before.
+    /// Compacts a tenant's data from several generations into one. Returns the number of records, or `None`
+    /// if they were copied unchanged and the count is therefore the same.
     ///
     /// # Errors
-    /// [`Error`] where stored data is damaged, the disk fails, or the merge is to stop.
+    /// [`Error`] if stored data is corrupt, the disk fails, or the compaction is canceled.
     fn merge(
         &self,
         of: &ShardSources,
@@ -77,20 +80,21 @@ pub(crate) trait Stored: Sync {
         to: &mut Builder<'_, '_>,
     ) -> Result<Option<u64>, Error>;
 
-    /// Reads everything that a generation has of a tenant, and compares what says the same thing twice. Answers how many
-    /// records there are.
+    /// Reads all of a tenant's data in a generation and cross-checks redundant information. Returns the
+    /// number of records.
     ///
     /// # Errors
-    /// [`Error`] where something is damaged.
+    /// [`Error`] if the data is corrupt.
     fn check(&self, of: &StoredTenant<'_>, looked: &mut Looked) -> Result<u64, Error>;
 }
 
-/// What is asked of a signal whose records come in a section of their own in an entry.
+/// The write path of a signal whose records have their own section in a WAL entry.
 pub(crate) trait Events: Sync {
-    /// Takes its records out of a batch, counts what is accepted and refused, and answers the section; empty for none.
+    /// Takes this signal's records from a batch, counts the accepted and rejected records, and returns the
+    /// entry section, which may be empty.
     ///
     /// # Errors
-    /// [`Error::Invalid`] where the batch is malformed; nothing was noted then.
+    /// [`Error::Invalid`] if the batch is malformed. Nothing is recorded in that case.
     fn validate<'a>(
         &self,
         batch: &mut BatchView<'a>,
@@ -99,37 +103,36 @@ pub(crate) trait Events: Sync {
         counts: &mut Counts,
     ) -> Result<Pieces<'a>, Error>;
 
-    /// Puts the records of a section into memory.
+    /// Adds the records of a section to the memtables.
     ///
     /// # Errors
-    /// [`Error`] where the section is damaged.
+    /// [`Error`] if the section is corrupt.
     fn apply(&self, section: &[u8], to: &mut Arrival<'_>) -> Result<(), Error>;
 }
 
-/// How many records of each signal there are.
+/// The number of records of each signal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Records([u64; SIGNALS.len()]);
 
 impl Records {
-    /// One number for each signal.
     #[cfg(test)]
     pub(crate) fn new(counts: [u64; SIGNALS.len()]) -> Self {
         Self(counts)
     }
 
-    /// Reads the numbers of so many signals as they stand on disk: older builds knew fewer.
+    /// Decodes the counts of the first `signal_count` signals. Older versions wrote fewer signals.
     pub(crate) fn read(input: &mut Reader<'_>, signals: usize) -> Result<Self, CodecError> {
         let mut counts = [0; SIGNALS.len()];
         counts.iter_mut().take(signals).try_for_each(|count| input.u64().map(|read| *count = read))?;
         Ok(Self(counts))
     }
 
-    /// The counts in the order of [`SIGNALS`].
+    /// Iterates over the counts in the order of [`SIGNALS`].
     pub(crate) fn iter(&self) -> impl Iterator<Item = u64> + '_ {
         self.0.iter().copied()
     }
 
-    /// How many there are of all signals together.
+    /// Returns the sum over all signals.
     pub(crate) fn total(&self) -> u64 {
         self.iter().fold(0, u64::saturating_add)
     }
@@ -155,7 +158,7 @@ impl Sum for Records {
     }
 }
 
-/// For people: "7 samples, 0 spans and 2 log records".
+/// Formats the counts as, for example, "7 samples, 0 spans and 2 log records".
 impl fmt::Display for Records {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, (count, (_, signal))) in self.iter().zip(SIGNALS).enumerate() {

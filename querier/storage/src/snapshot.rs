@@ -1,4 +1,4 @@
-//! A shard as a stream of bytes, for a replica that joins or for a backup: out and in.
+//! Shard snapshots: a shard serialized as a byte stream, for a joining replica or a backup.
 
 mod install;
 pub(crate) mod send;

@@ -51,7 +51,8 @@ impl Store {
         &self.core.rocks
     }
 
-    /// Lets compactions write dense columns. Call this after every node that may receive a shard can read them.
+    /// Lets compactions write dense columns. Call this after every node that may receive a shard can read
+    /// them.
     pub fn allow_dense_columns(&self) {
         self.compactor.allow_dense_columns();
     }
@@ -90,7 +91,8 @@ impl Store {
     /// Removes a shard and all its data, if it exists.
     ///
     /// # Errors
-    /// [`Error`] if the disk fails. The shard may already be invisible; call this again to finish the removal.
+    /// [`Error`] if the disk fails. The shard may already be invisible; call this again to finish the
+    /// removal.
     pub fn drop_shard(&self, shard: ShardId) -> Result<(), Error> {
         let _no_flush = self.core.locks.flush();
         if self.core.find(shard).is_none() && !self.core.rows.has_rows(shard)? {
@@ -132,7 +134,8 @@ impl Store {
         };
         // A new row would make a fenced shard appear intact at the next start.
         let row = if is_fenced { Ok(()) } else { self.core.rows.write_meta(&handle) };
-        // Rows can be lost, and a replica that lost its epoch could respond under an older one. Record it in the ledger too.
+        // Rows can be lost, and a replica that lost its epoch could respond under an older one. Record it in
+        // the ledger too.
         let stored = row.and_then(|()| self.ledger.write_change());
         if stored.is_err() {
             // Roll back, so that a retry does not treat the epoch as stored.
@@ -141,8 +144,8 @@ impl Store {
         stored
     }
 
-    /// Appends entries of any shards to the WAL without blocking. The receiver resolves when they are durable and applied.
-    /// The entries of each shard must be consecutive.
+    /// Appends entries of any shards to the WAL without blocking. The receiver resolves when they are durable
+    /// and applied. The entries of each shard must be consecutive.
     #[must_use]
     pub fn append(&self, entries: Vec<Entry>) -> oneshot::Receiver<Result<(), Error>> {
         match self.core.log() {
@@ -155,8 +158,8 @@ impl Store {
         }
     }
 
-    /// Like [`Store::append`], but the write may be deferred until the next [`Store::wake_log`], so that the parts of a
-    /// request share one fsync. `done` runs on a WAL thread and must not wait for the WAL.
+    /// Like [`Store::append`], but the write may be deferred until the next [`Store::wake_log`], so that the
+    /// parts of a request share one fsync. `done` runs on a WAL thread and must not wait for the WAL.
     pub fn append_later(&self, entries: Vec<Entry>, done: Done) {
         match self.core.log() {
             Ok(log) => log.append_later(entries, done),
@@ -179,8 +182,8 @@ impl Store {
         }
     }
 
-    /// Returns the entries after `after` in order, up to about `max_bytes` but at least one if any exists. Returns `None` if
-    /// some have been trimmed, in which case the replica needs a snapshot.
+    /// Returns the entries after `after` in order, up to about `max_bytes` but at least one if any exists.
+    /// Returns `None` if some have been trimmed, in which case the replica needs a snapshot.
     ///
     /// # Errors
     /// [`Error`] if the WAL is corrupt or the disk fails.
@@ -223,7 +226,8 @@ impl Store {
         self.flush_within(Duration::MAX)
     }
 
-    /// Like [`Store::flush`], but stops after about `limit`. The rest stays in the WAL and is replayed at the next start.
+    /// Like [`Store::flush`], but stops after about `timeout`. The rest stays in the WAL and is replayed at
+    /// the next start.
     ///
     /// # Errors
     /// Same as [`Store::flush`].
@@ -235,8 +239,8 @@ impl Store {
         Ok(report)
     }
 
-    /// Retains a shard's WAL entries after `after`, so that a lagging replica can catch up without a snapshot. `None`
-    /// releases them.
+    /// Retains a shard's WAL entries after `after`, so that a lagging replica can catch up without a
+    /// snapshot. `None` releases them.
     pub fn hold(&self, shard: ShardId, after: Option<Seq>) {
         if let Some(handle) = self.core.shards.find(shard) {
             handle.hold(after);
@@ -255,7 +259,7 @@ impl Store {
         self.core.shards.find(shard).map_or(0, |handle| handle.state.read().registry.len() as u64)
     }
 
-    /// Adds each tenant's active series count in a shard to `to`.
+    /// Adds each tenant's active series count in a shard to `totals`.
     pub fn add_series_by_tenant(&self, shard: ShardId, to: &mut BTreeMap<Tenant, u64>) {
         let Some(handle) = self.core.shards.find(shard) else { return };
         for (tenant, series) in handle.state.read().registry.series_by_tenant() {
@@ -325,8 +329,8 @@ impl Store {
         stats.into_values().collect()
     }
 
-    /// Returns a reader over one tenant's data in `shards`, hiding data before `horizon_ms` (`i64::MIN` hides nothing).
-    /// Unknown shards are skipped. The caller must check that the shards are readable.
+    /// Returns a reader over one tenant's data in `shards`, hiding data before `horizon_ms` (`i64::MIN` hides
+    /// nothing). Unknown shards are skipped. The caller must check that the shards are readable.
     #[must_use]
     pub fn reader(self: &Arc<Self>, shards: &[ShardId], tenant: &Tenant, horizon_ms: i64) -> Reader {
         let (is_replayed, handles) = (self.is_replayed(), self.core.shards.find_all(shards));
@@ -352,7 +356,8 @@ impl Store {
     /// Makes all submitted entries durable, applies them and writes the ledger. Later appends fail.
     pub fn close(&self) {
         let Some(log) = self.core.log.get() else { return };
-        // The ledger records the end of the WAL, so that the next start detects truncation while the store was closed.
+        // The ledger records the end of the WAL, so that the next start detects truncation while the store
+        // was closed.
         if log.is_open()
             && let Err(error) = self.ledger.write()
         {

@@ -181,7 +181,7 @@ impl StoreCore {
         self.read_manifest_with_doubts(known, &|_, _, _| false)
     }
 
-    /// Like [`StoreCore::read_manifest`], but sets aside the entries that `is_doubtful` selects.
+    /// Like [`StoreCore::read_manifest`], but sets aside the entries that `is_suspect` selects.
     pub(crate) fn read_manifest_with_doubts(
         &self,
         known: &BTreeSet<Vec<u8>>,

@@ -1,4 +1,4 @@
-//! Tests of the store as a whole, over real RocksDB in temporary directories.
+//! Tests of the entire store against real RocksDB in temporary directories, and their shared fixtures.
 
 mod classes;
 mod crash;
@@ -44,10 +44,10 @@ use crate::*;
 /// The start of a window.
 const T0: i64 = 1_800_000 * 1_000_000;
 const WINDOW: i64 = 1_800_000;
-/// The clock of most tests.
+/// The current time in most tests.
 const NOW: i64 = T0 + 60_000;
 
-/// A store in a directory of its own.
+/// A store in its own temporary directory.
 struct Node {
     dir: TempDir,
     config: StoreConfig,
@@ -93,7 +93,7 @@ impl Node {
         counts
     }
 
-    /// As [`Node::write`], for a tenant.
+    /// Like [`TestNode::write`], but for the given tenant.
     fn write_as(&self, tenant: &Tenant, shard: u32, batch: Batch) -> Counts {
         let counts = self.append_as(tenant, shard, batch, NOW);
         self.store().commit(ShardId(shard), self.store().position(ShardId(shard)).seq);
@@ -122,7 +122,7 @@ impl Node {
         self.delete_as(&Tenant::default(), shard, deletion);
     }
 
-    /// As [`Node::delete`], for a tenant.
+    /// Like [`TestNode::delete`], but for the given tenant.
     fn delete_as(&self, tenant: &Tenant, shard: u32, deletion: &Deletion) {
         self.append_delete_as(tenant, shard, deletion).unwrap();
         self.store().commit(ShardId(shard), self.store().position(ShardId(shard)).seq);
@@ -150,7 +150,7 @@ impl Node {
         self.reader().select(matchers, i64::MIN, i64::MAX - 1, u64::MAX).unwrap()
     }
 
-    /// How many samples of a tenant are found.
+    /// Returns the number of samples that a query finds for a tenant.
     fn samples_of(&self, tenant: &Tenant) -> usize {
         let store = self.store();
         let reader = store.reader(&store.shards(), tenant, i64::MIN);
@@ -158,7 +158,7 @@ impl Node {
         found.iter().map(|(_, points)| points.len()).sum()
     }
 
-    /// All samples by label set.
+    /// Returns all samples of the default tenant by label set.
     fn all(&self) -> BTreeMap<Labels, Vec<Sample>> {
         self.select(&[]).into_iter().map(|(labels, points)| (labels, points.iter().collect())).collect()
     }
@@ -174,7 +174,7 @@ impl Node {
     }
 }
 
-/// Validates a batch as it comes from an ingester.
+/// Encodes a batch as an ingester does and validates it.
 fn validate(
     store: &Store,
     shard: ShardId,

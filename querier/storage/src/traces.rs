@@ -1,4 +1,12 @@
-//! Traces: spans, kept and read by trace.
+//! Trace storage.
+//!
+//! A memtable groups spans by tenant and trace (`table`). A flush writes them as columnar blocks (`block`),
+//! with an index from each trace ID to its first block. It also writes data that lets common queries skip the
+//! blocks: span counts (`rollup`), a copy of the error spans (`error_spans`) and an index of long spans
+//! (`long_spans`).
+//!
+//! Sampling is recorded as a tombstone in the WAL. Readers hide the traces that it drops, and compaction
+//! removes them.
 
 mod block;
 mod check;
@@ -46,7 +54,7 @@ pub use to_count::SpanEntry;
 pub(crate) use to_count::{ToCount, restored_payload};
 pub use to_sample::{NothingDue, SampledTime, TRACE_REACH_NS};
 
-/// Traces as a signal.
+/// The storage operations for the trace signal.
 pub(crate) struct Traces;
 
 impl Stored for Traces {
@@ -64,7 +72,8 @@ impl Stored for Traces {
         flush::flush(job, to)
     }
 
-    /// Spans that were sent twice and lie in different generations are still there twice.
+    /// Copies the spans without deduplication: a span that is in two generations is stored twice in the
+    /// output.
     fn merge(
         &self,
         of: &ShardSources,

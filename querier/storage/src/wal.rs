@@ -1,8 +1,11 @@
-//! The log: one per node, shared by all its shards, in segment files.
+//! The write-ahead log (WAL). All shards of a node share one WAL, which is divided into segment files.
 //!
-//! One thread writes. Entries that arrive while a sync runs share the next one (group commit). Cutting a shard's tail
-//! and starting a shard over are records themselves. A torn tail of the last segment is cut on opening; any other
-//! damage is an error that names the file and the place. What an entry means is left to the head.
+//! A single thread writes. Entries that arrive during an fsync share the next one (group commit). Truncating
+//! or resetting a shard's entries also appends a record. The WAL does not interpret payloads: a second thread
+//! passes durable entries to an [`EntryApplier`].
+//!
+//! On open, a torn tail in the last segment is discarded. Any other corruption is an error that names the
+//! file and offset.
 
 pub mod files;
 mod index;
@@ -30,70 +33,70 @@ use index::Index;
 pub(crate) use record::{Kind, Record};
 use writer::{Shared, Submission, Work};
 
-/// Called once with how an append ended; it must not wait for the log.
+/// Called once with the result of an append. It must not block on the WAL.
 pub type Done = Box<dyn FnOnce(Result<(), Error>) + Send>;
 
-/// What the log hands over once it is durable, in log order.
+/// Receives entries in WAL order after they are durable.
 pub trait Sink: Send + 'static {
-    /// Applies an entry; an error goes to who appended it.
+    /// Applies an entry. An error is returned to the caller that appended the entry.
     fn apply(&mut self, entry: &Entry) -> Result<(), Error>;
 }
 
-/// How a log works.
+/// WAL settings.
 #[derive(Clone)]
 pub struct LogConfig {
     /// Directory of the segments.
     pub dir: PathBuf,
-    /// When to sync.
+    /// When to fsync.
     pub fsync: FsyncMode,
-    /// Size from which a new segment is begun, in bytes.
+    /// Segment size in bytes at which a new segment is started.
     pub segment_bytes: u64,
 }
 
-/// An open log.
+/// A running WAL that accepts writes.
 pub struct Log {
     shared: Arc<Shared>,
     threads: parking_lot::Mutex<Vec<std::thread::JoinHandle<()>>>,
 }
 
-/// What trimming has done.
+/// The result of trimming the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trimmed {
-    /// Segments removed.
+    /// The number of segments removed.
     pub removed: usize,
-    /// Bytes of segments that stay for other replicas alone.
+    /// The size of the segments that are kept only for lagging replicas.
     pub kept_bytes: u64,
 }
 
-/// For each shard the entry up to which it needs nothing of the log itself, and the one up to which the others do not.
+/// For each shard, the last entry that is flushed locally and the last entry that all other replicas have.
 type Asked = HashMap<ShardId, (Option<Seq>, Option<Seq>)>;
 
-/// When the entries of closed segments are checked.
+/// When to verify the checksums in closed segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Checked {
-    /// When the log is opened.
+    /// When the WAL is opened.
     Now,
-    /// When they are read, where a summary says which there are.
+    /// When the entries are read. A segment without a valid summary is still verified on open.
     WhenRead,
 }
 
-/// A log that has been read but takes no writes yet.
+/// A WAL that has been scanned and indexed, but does not accept writes yet.
 pub struct Opened {
     config: LogConfig,
     files: Arc<dyn Files>,
     index: Index,
     segments: Vec<segment::Segment>,
-    /// Length of the part of the last segment that is known to be synced, because a later record says so.
+    /// Length of the prefix of the last segment that a later record proves to be durable.
     synced_len: u64,
 }
 
 impl Opened {
-    /// Reads all segments: checks them, cuts a torn tail, and finds which entries still count.
+    /// Verifies all segments and indexes the valid entries, ignoring a torn tail.
     pub fn open(config: LogConfig, files: Arc<dyn Files>) -> Result<Self, Error> {
         Self::open_checking(config, files, Checked::Now)
     }
 
-    /// As [`Opened::open`]; the entries of closed segments may be checked later.
+    /// Like [`RecoveredWal::open`], but can defer the verification of closed segments.
     pub(crate) fn open_checking(
         config: LogConfig,
         files: Arc<dyn Files>,
@@ -117,12 +120,12 @@ impl Opened {
         Ok(Self { config, files, index, segments, synced_len })
     }
 
-    /// Bytes of all segments.
+    /// Returns the total size of all segments in bytes.
     pub fn bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.len).sum()
     }
 
-    /// Refuses a log that ends before where it is known to have reached.
+    /// Returns an error if the WAL ends before `expected_end`, the position that the ledger records.
     pub(crate) fn check_end(&self, reached: LogEnd) -> Result<(), Error> {
         let last = self.segments.last().map_or(0, |segment| segment.number);
         let len = self.segments.iter().find(|segment| segment.number == reached.segment);
@@ -137,43 +140,46 @@ impl Opened {
         }
     }
 
-    /// The last entry of a shard.
+    /// Returns the sequence number of a shard's last entry.
     pub fn last(&self, shard: ShardId) -> Seq {
         self.index.last(shard).seq
     }
 
-    /// The epoch of a shard's last entry, under which the shard was at least.
+    /// Returns the epoch of a shard's last entry, which is a lower bound for the shard's epoch.
     pub fn last_epoch(&self, shard: ShardId) -> Epoch {
         self.index.last(shard).epoch
     }
 
-    /// Whether all entries after one are there, and any at all.
+    /// Returns whether the WAL has at least one entry after `seq`, and none of those entries has been
+    /// trimmed.
     pub fn reaches_back_to(&self, shard: ShardId, seq: Seq) -> bool {
         self.index.places(shard, seq, 1).is_some_and(|places| !places.is_empty())
     }
 
-    /// Tells where a shard's log begins when it holds none of its entries any more.
+    /// Sets the position up to which a shard's entries are flushed. Fails if the entries that follow it have
+    /// been trimmed.
     pub fn set_base(&mut self, shard: ShardId, base: Position) -> Result<(), Error> {
         self.index.set_base(shard, base)
     }
 
-    /// Shards that the log knows.
+    /// Returns the shards in the WAL index.
     pub fn shards(&self) -> Vec<ShardId> {
         self.index.shards()
     }
 
-    /// Forgets a shard that the state says is gone.
+    /// Removes a deleted shard from the WAL index.
     pub fn forget(&mut self, shard: ShardId) {
         self.index.forget(shard);
     }
 
-    /// The last of a shard's entries after one, or that one where there are none, and their bytes.
+    /// Returns a shard's last entry and the total size of its entries after `after`. Returns `(after, 0)` if
+    /// there are none.
     pub(crate) fn unread(&self, shard: ShardId, after: Seq) -> (Seq, u64) {
         let places = self.index.places_after(shard, after).into_iter().flatten();
         places.fold((after, 0), |(last, bytes), place| (last.next(), bytes + u64::from(place.len)))
     }
 
-    /// Starts the threads: from now on the log takes writes.
+    /// Starts the writer and applier threads, after which the WAL accepts writes.
     pub fn start(self, sink: Box<dyn Sink>) -> Result<Log, Error> {
         let Self { config, files, index, segments, synced_len } = self;
         let (shared, threads) = writer::start(config, files, index, segments, synced_len, sink)?;
@@ -182,18 +188,19 @@ impl Opened {
 }
 
 impl Log {
-    /// Appends entries; resolves when they are durable and applied.
+    /// Appends entries. The receiver resolves when they are durable and applied.
     pub fn append(&self, entries: Vec<Entry>) -> oneshot::Receiver<Result<(), Error>> {
         self.submit(Work::Entries(entries))
     }
 
-    /// As [`Log::append`], but begun at the next [`Log::wake`] at the latest, and told by a call on a thread of the log,
-    /// or on this one when the log takes nothing more.
+    /// Like [`Wal::append`], but does not wake the writer, so the write may not start until the next
+    /// [`Wal::wake`]. `callback` runs on a WAL thread, or on the calling thread if the WAL has closed or
+    /// failed.
     pub fn append_later(&self, entries: Vec<Entry>, done: Done) {
         self.shared.push(Submission { work: Work::Entries(entries), done });
     }
 
-    /// Begins with what was appended.
+    /// Wakes the writer to process the queued appends.
     pub fn wake(&self) {
         self.shared.wake();
     }
@@ -203,51 +210,55 @@ impl Log {
         wait(self.append(entries))
     }
 
-    /// Writes a control record; returns when it is durable and done.
+    /// Writes a control record, and waits until it is durable and the index is updated.
     pub(crate) fn control(&self, kind: Kind, shard: ShardId, position: Position) -> Result<(), Error> {
         wait(self.submit(Work::Control(kind, shard, position)))
     }
 
-    /// Makes everything appended so far durable, in any mode, and waits until it is applied.
+    /// Makes all earlier appends durable regardless of the fsync mode, and waits until they are applied.
     pub fn sync(&self) -> Result<(), Error> {
         wait(self.submit(Work::Sync))
     }
 
-    /// As [`Log::sync`]; what follows goes into a new segment, so that those up to now can be removed.
+    /// Like [`Wal::sync`], but also starts a new segment, so that the current one can be trimmed.
     pub fn roll(&self) -> Result<(), Error> {
         wait(self.submit(Work::Roll))
     }
 
     fn submit(&self, work: Work) -> oneshot::Receiver<Result<(), Error>> {
         let (done, waiting) = oneshot::channel();
-        // A caller may go away, which is its own affair.
+        // The caller may have dropped the receiver.
         let done: Done = Box::new(move |result| drop(done.send(result)));
         self.shared.push(Submission { work, done });
         self.shared.wake();
         waiting
     }
 
-    /// The last durable entry of a shard.
+    /// Returns the position of a shard's last durable entry.
     pub fn position(&self, shard: ShardId) -> Position {
         self.shared.index.read().last(shard)
     }
 
-    /// The epoch of an entry that is still there, or of the last one trimmed.
+    /// Returns the epoch of an entry that is still in the WAL, or of the last trimmed entry.
     pub fn epoch_at(&self, shard: ShardId, seq: Seq) -> Option<Epoch> {
         self.shared.index.read().epoch_at(shard, seq)
     }
 
-    /// Entries after one, at least one when there is any; `None` when some of them are trimmed.
+    /// Returns a shard's entries after `after`, up to `max_bytes` but at least one if any exist. Returns
+    /// `None` if some of them have been trimmed.
     pub fn entries(&self, shard: ShardId, after: Seq, max_bytes: usize) -> Result<Option<Vec<Entry>>, Error> {
-        // Trimming removes files under this lock, so places stay readable while it is held.
+        // Trimming removes files under this lock, so the locations stay valid while it is held.
         let index = self.shared.index.read();
         let Some(places) = index.places(shard, after, max_bytes) else { return Ok(None) };
         segment::entries(&*self.shared.files, &self.shared.config.dir, shard, &places).map(Some)
     }
 
-    /// Removes the oldest segments while, for every shard, all entries in them are at or before `done(shard)`, which
-    /// must be stored durably as where the shard's log begins, and at or before `wanted(shard)`, up to which other
-    /// replicas have them (`None`: none lacks any). At most `keep` segments stay for other replicas alone.
+    /// Removes the oldest segments whose entries are no longer needed by any shard.
+    ///
+    /// `flushed` returns the entry up to which a shard does not need the WAL, which must already be stored
+    /// durably as its base. `replicated` returns the entry up to which all other replicas have the shard's
+    /// entries, or `None` if no replica is lagging. At most `max_kept` segments are kept only for lagging
+    /// replicas.
     pub fn trim(
         &self,
         keep: usize,
@@ -256,7 +267,7 @@ impl Log {
     ) -> Result<Trimmed, Error> {
         let asked = self.ask(done, wanted);
         let mut index = self.shared.index.write();
-        // Listed under the lock: another trim may have removed some meanwhile.
+        // List the segments under the lock, because a concurrent trim may have removed some.
         let (removed, trimmed) = self.spare(&index, keep, &asked);
         if let Some(through) = removed.last() {
             index.trim(*through);
@@ -265,7 +276,7 @@ impl Log {
         Ok(trimmed)
     }
 
-    /// What [`Log::trim`] would do.
+    /// Returns what [`Wal::trim`] would do, without removing anything.
     pub fn would_trim(
         &self,
         keep: usize,
@@ -276,13 +287,14 @@ impl Log {
         self.spare(&self.shared.index.read(), keep, &asked).1
     }
 
-    /// Asks before the index is locked: who answers may hold a lock under which the index is read.
+    /// Runs the callbacks without holding the index lock, because they may acquire locks that precede it in
+    /// the lock order.
     fn ask(&self, done: &dyn Fn(ShardId) -> Option<Seq>, wanted: &dyn Fn(ShardId) -> Option<Seq>) -> Asked {
         let shards = self.shared.index.read().shards();
         shards.into_iter().map(|shard| (shard, (done(shard), wanted(shard)))).collect()
     }
 
-    /// The segments that may go, and what they come to.
+    /// Returns the numbers of the segments that can be removed, and the resulting statistics.
     fn spare(&self, index: &Index, keep: usize, asked: &Asked) -> (Vec<u64>, Trimmed) {
         let of = |shard: ShardId| asked.get(&shard).copied().unwrap_or((Some(Seq(0)), None));
         let closed = self.shared.closed_segments();
@@ -295,7 +307,7 @@ impl Log {
         (spare, trimmed)
     }
 
-    /// Shards that have entries after `done(shard)` in the oldest segment.
+    /// Returns the shards that have entries after `flushed(shard)` in the oldest closed segment.
     pub fn pinning(&self, done: &dyn Fn(ShardId) -> Option<Seq>) -> Vec<ShardId> {
         let closed = self.shared.closed_segments();
         let Some(oldest) = closed.first() else { return Vec::new() };
@@ -306,37 +318,37 @@ impl Log {
             .collect()
     }
 
-    /// Bytes of all segments.
+    /// Returns the total size of all segments in bytes.
     pub fn bytes(&self) -> u64 {
         self.shared.bytes()
     }
 
-    /// Where the log ends; durable only after the next [`Log::sync`].
+    /// Returns the end of the WAL. It is guaranteed to be durable only after the next [`Wal::sync`].
     pub(crate) fn end(&self) -> LogEnd {
         self.shared.end()
     }
 
-    /// Bytes submitted and not yet written.
+    /// Returns the bytes that are queued for writing.
     pub fn queued_bytes(&self) -> u64 {
         self.shared.queued_bytes()
     }
 
-    /// Entries and syncs since the start.
+    /// Returns the number of records written and the number of fsyncs since startup.
     pub fn counts(&self) -> (u64, u64) {
         self.shared.counts()
     }
 
-    /// Whether an earlier failure stopped the log.
+    /// Returns the error that stopped the WAL, if any.
     pub fn failure(&self) -> Option<Error> {
         self.shared.failure()
     }
 
-    /// Whether it takes entries.
+    /// Returns whether the WAL accepts entries.
     pub fn is_open(&self) -> bool {
         self.failure().is_none() && !self.threads.lock().is_empty()
     }
 
-    /// Makes everything submitted durable, then ends the threads.
+    /// Makes all queued entries durable, then stops the threads.
     pub fn close(&self) {
         self.shared.close();
         for thread in self.threads.lock().drain(..) {
@@ -367,10 +379,10 @@ fn wait(mut waiting: oneshot::Receiver<Result<(), Error>>) -> Result<(), Error> 
     }
 }
 
-/// An index that readers share with the writer.
+/// The WAL index, shared between readers and the writer.
 type SharedIndex = RwLock<Index>;
 
-/// Where the segments of a store lie.
+/// Returns the WAL directory of a store.
 pub fn directory(store: &Path) -> PathBuf {
     store.join("log")
 }

@@ -1,5 +1,8 @@
-//! Windows on disk: what a shard got in a stretch of time becomes a generation of sorted files in RocksDB, and generations
-//! are merged into longer ones.
+//! Windows on disk.
+//!
+//! A flush writes the shards' data for one time window to RocksDB as an immutable generation of SST files.
+//! Compaction combines generations into longer ones, and retention drops them entirely. A generation is
+//! visible to a shard only if the shard has a manifest entry for it.
 
 pub(crate) mod cache;
 pub(crate) mod classes;

@@ -39,7 +39,7 @@ pub(crate) struct Targets {
 }
 
 impl AlertmanagerSet {
-    /// Resolves the static targets and the discovered targets in `found`.
+    /// Resolves the static targets and the targets in `discovered`.
     pub(crate) fn targets(&self, found: &[TargetGroup]) -> Targets {
         let mut targets = Targets::default();
         for group in self.groups.iter().chain(found) {

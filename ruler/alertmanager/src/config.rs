@@ -1,4 +1,5 @@
-//! Which Alertmanagers get which alerts: addresses, or a file with the sections of Prometheus' configuration.
+//! The alerting configuration: the Alertmanagers, external labels and alert relabeling rules. It is built
+//! from a Prometheus-style configuration file, from URLs, or from both.
 
 mod file;
 
@@ -17,12 +18,12 @@ use crate::http::{Client, Http, Login, Secret, Text, Tls, has_valid_escapes};
 use crate::notification::{Notification, enforce_tenant_label};
 use file::{File, TIMEOUT};
 
-/// What is wrong with a configuration, without anything secret.
+/// An invalid alerting configuration. The message contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct ConfigError(String);
 
-/// A configuration that is ready to be put in force. The default one names no Alertmanager.
+/// A validated alerting configuration. The default has no Alertmanagers.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
     external_labels: LabelSet,
@@ -31,16 +32,17 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads the sections `alerting` and `global`, the latter with `external_labels` alone, as Prometheus has them. Paths are
-    /// relative to `dir`, the directory of the file. Certificates and passwords must be there. Blocks for as long as that takes.
+    /// Parses the `alerting` and `global` sections of a Prometheus configuration. `global` may only contain
+    /// `external_labels`. Relative paths are resolved against `dir`. Blocks while it reads the certificate
+    /// and password files.
     ///
-    /// Needs a default provider of rustls in the process, as `tricord_auth::crypto()` is.
+    /// The process must have a default rustls provider, such as `tricord_auth::crypto()`.
     ///
     /// # Errors
-    /// Says what is wrong, and which setting is not supported.
+    /// If a setting is invalid or unsupported, or if a file cannot be read.
     pub fn parse(text: &str, dir: &Path) -> Result<Self, ConfigError> {
         if text.trim().is_empty() {
-            // It may be written at this moment, and must not count as one that names nobody.
+            // The file may be in the middle of being rewritten, so do not treat it as "no Alertmanagers".
             return Err(ConfigError(
                 "it is empty; to have no Alertmanagers, write `alerting: {}`".to_owned(),
             ));
@@ -68,11 +70,10 @@ impl Config {
         Ok(config)
     }
 
-    /// Adds an Alertmanager by its address: `http://HOST:9093`, with a path where it has a prefix, and with
-    /// `NAME:PASSWORD@` before the host where it asks for a password.
+    /// Adds an Alertmanager by URL, in the form `http://[NAME:PASSWORD@]HOST:9093[/PREFIX]`.
     ///
     /// # Errors
-    /// When it is no such address.
+    /// If `text` is not a URL of that form.
     pub fn add_url(&mut self, text: &str) -> Result<(), ConfigError> {
         let wrong = || {
             let shown = without_login(text);
@@ -108,19 +109,21 @@ impl Config {
         Ok(())
     }
 
-    /// Labels that all alerts get which lack them. Templates of rules know them as `$externalLabels`.
+    /// Returns the labels that are added to every alert that does not already have them. Alert templates read
+    /// them as `$externalLabels`.
     #[must_use]
     pub fn external_labels(&self) -> &LabelSet {
         &self.external_labels
     }
 
-    /// Whether there is anybody who may get alerts.
+    /// Returns whether no Alertmanagers are configured.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// An alert as all Alertmanagers get it; none where it is dropped.
+    /// Adds the external labels and applies the global alert relabeling rules. Returns `None` if they drop
+    /// the alert.
     pub(crate) fn outgoing(&self, mut notice: Notification) -> Option<Notification> {
         notice.labels.retain(|_, value| !value.is_empty());
         for (name, value) in &self.external_labels {
@@ -136,7 +139,7 @@ impl Config {
     }
 }
 
-/// An entry whose own targets have addresses, and whose files are there.
+/// Checks that the static targets of a set are valid and that its credential and TLS files can be loaded.
 fn checked(entry: AlertmanagerSet) -> Result<AlertmanagerSet, String> {
     if let Some(wrong) = entry.targets(&[]).wrong.pop() {
         return Err(wrong);
@@ -145,7 +148,7 @@ fn checked(entry: AlertmanagerSet) -> Result<AlertmanagerSet, String> {
     Ok(entry)
 }
 
-/// What a message says of a file's form, without the value that it shows: it may be a password in the wrong place.
+/// Removes the offending value from a serde error message, because it may be a misplaced password.
 fn without_value(text: &str) -> String {
     let value =
         ["invalid type: ", "invalid value: "].iter().find_map(|kind| Some(text.find(kind)? + kind.len()));

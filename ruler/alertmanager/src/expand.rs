@@ -1,6 +1,6 @@
-//! Environment variables in the values of external labels, as `replica: ${HOSTNAME}`.
+//! Expands environment variables in external label values, such as `replica: ${HOSTNAME}`.
 
-/// Puts the values of `$NAME` and `${NAME}` into a text, and a dollar sign for `$$`.
+/// Replaces `$NAME` and `${NAME}` with the result of `lookup`, and `$$` with `$`.
 pub(crate) fn expand(text: &str, variable: impl Fn(&str) -> String) -> String {
     let (mut out, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once('$') {
@@ -16,7 +16,7 @@ pub(crate) fn expand(text: &str, variable: impl Fn(&str) -> String) -> String {
     out + rest
 }
 
-/// The name behind a dollar sign, and what follows it.
+/// Splits the text after a `$` into the variable name and the remainder.
 fn named(text: &str) -> Option<(&str, &str)> {
     if let Some(tail) = text.strip_prefix('$') {
         return Some(("$", tail));

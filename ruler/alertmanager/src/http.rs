@@ -1,4 +1,4 @@
-//! Requests to an Alertmanager: passwords, certificates, time limits and redirects.
+//! The HTTP client for an Alertmanager: authentication, TLS, timeouts and redirects.
 
 use std::error::Error;
 use std::fmt::{self, Debug, Formatter};
@@ -17,13 +17,15 @@ use tricord_model::HumanDuration;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_REDIRECTS: usize = 10;
-/// Alerts are sent again each minute or so. By then something between here and there may have forgotten the connection.
+/// Alerts are resent about once a minute. By then a NAT or load balancer may have silently dropped an idle
+/// connection.
 const IDLE_FOR: Duration = Duration::from_secs(15);
-/// What is read of an answer that refuses alerts, and what of it is told.
+/// Maximum size of an error response body that is read. Only the first `MAX_REASON_CHARS` characters are
+/// reported.
 const MAX_REASON_BYTES: usize = 4096;
 const MAX_REASON_CHARS: usize = 200;
 
-/// A password or a key, which nothing shows.
+/// A password or key that is redacted in `Debug` output.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Secret(pub(crate) String);
@@ -34,7 +36,7 @@ impl Debug for Secret {
     }
 }
 
-/// A text that stands in the configuration, or alone in a file that may change.
+/// A value that is set inline in the configuration, or read from a file that may change at runtime.
 #[derive(Clone, Debug)]
 pub(crate) enum Text {
     Here(Secret),
@@ -54,54 +56,54 @@ impl Text {
     }
 }
 
-/// Who this process says it is.
+/// The credentials for the `Authorization` header.
 #[derive(Clone, Debug)]
 pub(crate) enum Login {
     Basic {
         name: Text,
         password: Text,
     },
-    /// A word such as `Bearer`, and what follows it.
+    /// Any other authentication scheme, such as `Bearer`.
     Other {
         kind: String,
         credentials: Text,
     },
 }
 
-/// Certificates, and which versions of TLS may be used.
+/// Certificates and permitted TLS versions.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tls {
-    /// Who signs for Alertmanager; none for those whom the machine trusts.
+    /// The CA bundle that verifies the Alertmanager. `None` uses the system's root certificates.
     pub(crate) authority: Option<Text>,
-    /// The certificate and the key of this process.
+    /// The client certificate and its key.
     pub(crate) own: Option<(Text, Text)>,
     pub(crate) trusts_anybody: bool,
     pub(crate) least: Option<tls::Version>,
     pub(crate) most: Option<tls::Version>,
 }
 
-/// How requests are made.
+/// The HTTP client settings of one Alertmanager set.
 #[derive(Clone, Debug)]
 pub(crate) struct Http {
     pub(crate) login: Option<Login>,
     pub(crate) tls: Tls,
     pub(crate) timeout: Duration,
     pub(crate) follows_redirects: bool,
-    /// Whether it is to do without TLS, and so without the machine's list of authorities.
+    /// Whether the scheme is `http`, in which case the client also works without system root certificates.
     pub(crate) is_plain: bool,
 }
 
-/// What the texts say that may change: a client holds for as long as they do.
+/// The current values of the credential and TLS settings. The client is rebuilt when they change.
 #[derive(PartialEq)]
 struct Texts {
     authorization: Option<HeaderValue>,
-    /// What must not be in a message.
+    /// Strings that must not appear in error messages.
     secrets: Vec<String>,
     authority: Option<String>,
     own: Option<String>,
 }
 
-/// A client with what its files said when they were last read.
+/// An HTTP client, together with the settings and secrets that it was built from.
 pub(crate) struct Client {
     settings: Arc<Http>,
     texts: Texts,
@@ -137,14 +139,16 @@ impl Http {
         Ok(Texts { authorization, secrets, authority, own })
     }
 
-    /// Without a text with authorities the machine's list counts, if it has one and that is wanted.
+    /// Builds a client. Without a configured CA, it trusts the system's root certificates if
+    /// `use_system_roots` is set, and no certificates otherwise.
     fn build(&self, texts: &Texts, has_list: bool) -> Result<reqwest::Client, String> {
         let mut builder = reqwest::Client::builder()
             .user_agent(concat!("tricord/", env!("CARGO_PKG_VERSION")))
             .no_proxy()
             .http1_only()
             .pool_idle_timeout(IDLE_FOR)
-            // They are followed below: reqwest would turn some into a GET, which succeeds and sends nothing.
+            // `post_with_redirects` handles redirects. reqwest would turn some of them into a GET, which
+            // succeeds without delivering the alerts.
             .redirect(Policy::none())
             .tls_danger_accept_invalid_certs(self.tls.trusts_anybody);
         if let Some(authority) = &texts.authority {
@@ -173,7 +177,8 @@ impl Http {
 }
 
 impl Client {
-    /// A client that is as settings and files are now: the known one if it still is. Reads files.
+    /// Rereads the credential and TLS files. Returns `cached` if neither they nor the settings have changed,
+    /// and a new client otherwise.
     pub(crate) fn current(known: Option<Self>, settings: Arc<Http>) -> Result<Self, String> {
         let texts = settings.texts()?;
         if let Some(known) =
@@ -183,13 +188,13 @@ impl Client {
         }
         let mut client = settings.build(&texts, true);
         if client.is_err() && settings.is_plain {
-            // Small images have no list of authorities, and none is needed here.
+            // Minimal container images have no root certificates, and plain HTTP does not need any.
             client = settings.build(&texts, false);
         }
         Ok(Self { client: client?, settings, texts })
     }
 
-    /// Sends a body of JSON. An error says why it did not arrive, without anything secret.
+    /// Posts a JSON body. The error message contains no secrets.
     pub(crate) async fn post(&self, url: &Url, body: Vec<u8>) -> Result<(), String> {
         let limit = self.settings.timeout;
         let sent = tokio::time::timeout(limit, self.follow(url, body.into())).await;
@@ -219,9 +224,9 @@ impl Client {
         Err(format!("more than {MAX_REDIRECTS} redirects"))
     }
 
-    /// Where the same request is to be made instead.
+    /// Returns the URL to repeat the request at, if the response is a redirect that should be followed.
     fn next(&self, from: &Url, answer: &Response) -> Option<Url> {
-        // Only these two keep the method.
+        // Only 307 and 308 preserve the request method.
         let is_same =
             matches!(answer.status(), StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
         let location =
@@ -246,7 +251,7 @@ impl Client {
         }
         let text = String::from_utf8_lossy(&bytes);
         let reason: String = text.trim().chars().take(MAX_REASON_CHARS).collect();
-        // Some servers show the request that they refuse.
+        // Some servers echo the rejected request, including its credentials.
         if reason.is_empty() || self.texts.secrets.iter().any(|secret| text.contains(secret)) {
             return format!("it answers {status}");
         }
@@ -254,8 +259,8 @@ impl Client {
     }
 }
 
-/// Returns whether every `%` in a URL component is followed by two hex digits. `Url` and `percent_encoding` pass
-/// malformed escapes through.
+/// Returns whether every `%` in a URL component is followed by two hex digits. `Url` and `percent_encoding`
+/// pass malformed escapes through.
 pub(crate) fn has_valid_escapes(text: &str) -> bool {
     let is_escape = |after: &str| {
         after.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
@@ -263,13 +268,14 @@ pub(crate) fn has_valid_escapes(text: &str) -> bool {
     text.split('%').skip(1).all(is_escape)
 }
 
-/// Whether credentials for one address may be sent to another one: on the same host, and never less protected.
+/// Returns whether the credentials for `configured` may be sent to `target`: it must have the same origin, or
+/// be an upgrade to HTTPS on the same host.
 fn may_know(own: &Url, other: &Url) -> bool {
     let is_upgrade = own.scheme() == "http" && other.scheme() == "https";
     own.host() == other.host() && (is_upgrade || own.origin() == other.origin())
 }
 
-/// What went wrong, down to its cause, and without the address.
+/// Formats an error with its chain of causes and without the URL.
 fn why(error: reqwest::Error) -> String {
     let error = error.without_url();
     let (mut text, mut cause) = (error.to_string(), error.source());

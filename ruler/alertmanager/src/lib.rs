@@ -1,14 +1,18 @@
-//! Sending alerts to Alertmanagers: which ones there are, what each of them gets, and a queue for each.
+//! Sends alerts to Alertmanagers.
 //!
-//! Which alerts fire, and when they are sent again, is the caller's business: nothing is repeated here. An Alertmanager that
-//! misses an alert gets it when it is sent the next time.
+//! A [`Config`] lists the Alertmanagers, either statically or through service discovery, and defines external
+//! labels and alert relabeling. The [`AlertSender`] keeps one bounded queue per Alertmanager, so that a slow
+//! instance does not delay the others.
+//!
+//! The caller decides which alerts are firing and when to resend them. This crate does not retry failed
+//! requests: an Alertmanager that misses an alert receives it with the next resend.
 //!
 //! ```ignore
-//! let config = Config::parse(&text, dir)?;            // and config.add_url("http://am:9093")? for single ones
-//! let sender = Sender::new(Options::default(), &metrics);
-//! sender.apply(config);                               // again with each new file
+//! let config = Config::parse(&text, dir)?; // or config.add_url("http://am:9093")?
+//! let sender = AlertSender::new(QueueOptions::default(), &metrics);
+//! sender.apply(config); // call again on every reload
 //! tokio::spawn({ let sender = sender.clone(); async move { sender.run(shutdown).await } });
-//! sender.send(notices);                               // never waits
+//! sender.send(notifications); // never blocks
 //! ```
 
 mod alertmanager_set;

@@ -79,7 +79,7 @@ impl NotifierMetrics {
         }
     }
 
-    /// Forgets an Alertmanager to which nothing is sent any more.
+    /// Removes the metrics of an Alertmanager that no longer receives alerts.
     pub(crate) fn forget(&self, url: &str) {
         let labels = Labels { alertmanager: url.to_owned() };
         self.sent.remove(&labels);

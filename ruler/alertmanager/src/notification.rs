@@ -7,33 +7,37 @@ use tricord_relabel::LabelSet;
 
 use crate::http::has_valid_escapes;
 
-/// The last time that can be written, at the end of the year 9999. Alertmanager refuses a whole batch for a wrong one.
+/// The latest timestamp that is sent, at the end of the year 9999. Alertmanager rejects the entire batch if
+/// one timestamp is invalid.
 const LAST_MS: i64 = 253_402_207_200_000;
 
-/// Reserved label that separates tenants in Alertmanager, which identifies an alert by its labels alone.
+/// Reserved label that separates tenants in Alertmanager, which identifies an alert only by its labels.
 const TENANT_LABEL: &str = "tricord_tenant";
 
-/// An alert that fires, or has ended.
+/// A firing or resolved alert to send to Alertmanager.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notification {
     /// The tenant that owns the rule.
     pub tenant: Tenant,
-    /// What the alert is; with `alertname`. Two with the same labels are one alert.
+    /// The labels that identify the alert, including `alertname`.
     pub labels: LabelSet,
-    /// What it says to people.
+    /// The human-readable annotations.
     pub annotations: LabelSet,
-    /// When it began to fire, in milliseconds since the Unix epoch. Alertmanager takes now where this is 0.
+    /// When the alert started firing, in milliseconds since the Unix epoch. If 0, Alertmanager uses the
+    /// current time.
     pub starts_at_ms: i64,
-    /// When it has ended, or will have if nobody sends it again. Alertmanager takes its `resolve_timeout` where this is 0.
+    /// When the alert was resolved, or when it expires unless it is resent. If 0, Alertmanager applies its
+    /// `resolve_timeout`.
     pub ends_at_ms: i64,
-    /// Where people see the expression behind it; empty for none.
+    /// A link to the alert's expression, or an empty string.
     pub generator_url: String,
 }
 
-/// Sets the tenant label, or removes it for the default tenant. Call this after every step that changes labels.
+/// Sets the tenant label, or removes it for the default tenant. Call this after every step that changes
+/// labels.
 ///
-/// A conflicting value moves to `exported_tricord_tenant`, as in a Prometheus scrape, so that alerts that differ
-/// only in this label stay distinct.
+/// A conflicting value moves to `exported_tricord_tenant`, as in a Prometheus scrape, so that alerts that
+/// differ only in this label stay distinct.
 pub(crate) fn enforce_tenant_label(labels: &mut LabelSet, tenant: &Tenant) {
     let expected = Some(tenant.as_str()).filter(|name| *name != Tenant::DEFAULT);
     if let Some(value) = labels.remove(TENANT_LABEL).filter(|value| Some(value.as_str()) != expected) {
@@ -48,7 +52,7 @@ pub(crate) fn enforce_tenant_label(labels: &mut LabelSet, tenant: &Tenant) {
     }
 }
 
-/// As `POST /api/v2/alerts` takes it.
+/// An alert in the format of `POST /api/v2/alerts`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct PostableAlert<'a> {
@@ -62,7 +66,7 @@ struct PostableAlert<'a> {
     generator_url: Option<String>,
 }
 
-/// The body of a request with these alerts.
+/// Encodes alerts as a JSON request body.
 pub(crate) fn body<'a>(notices: impl IntoIterator<Item = &'a Notification>) -> Result<Vec<u8>, String> {
     let time = |ms: i64| (1..=LAST_MS).contains(&ms).then(|| moment(ms));
     let posted = notices.into_iter().map(|notice| PostableAlert {
@@ -75,7 +79,8 @@ pub(crate) fn body<'a>(notices: impl IntoIterator<Item = &'a Notification>) -> R
     serde_json::to_vec(&posted.collect::<Vec<_>>()).map_err(|error| error.to_string())
 }
 
-/// An address in a form that Alertmanager takes, if it has one: a wrong one costs all alerts that are sent with it.
+/// Normalizes a generator URL. Returns `None` if it is invalid, because Alertmanager would then reject the
+/// entire batch.
 fn link(text: &str) -> Option<String> {
     let url = Url::parse(text).ok()?;
     has_valid_escapes(url.path()).then(|| url.into())

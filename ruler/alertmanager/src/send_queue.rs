@@ -1,6 +1,7 @@
 //! The bounded queue of one Alertmanager, and the loop that sends its alerts in order.
 //!
-//! Each Alertmanager has its own queue, so a slow one does not delay the others. Failed requests are not retried.
+//! Each Alertmanager has its own queue, so a slow one does not delay the others. Failed requests are not
+//! retried.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Limits of each send queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Maximum number of queued alerts per Alertmanager. When the queue is full, the oldest alerts are dropped.
+    /// Maximum number of queued alerts per Alertmanager. When the queue is full, the oldest alerts are
+    /// dropped.
     pub queue_capacity: usize,
     /// Maximum number of alerts per request.
     pub batch_size: usize,
@@ -56,7 +58,8 @@ struct QueueState {
     /// The number of alerts in the current request.
     under_way: usize,
     is_closed: bool,
-    /// This queue's share of the queue length gauge. Two entries that name the same Alertmanager share one gauge.
+    /// This queue's share of the queue length gauge. Two entries that name the same Alertmanager share one
+    /// gauge.
     shown: i64,
 }
 
@@ -84,7 +87,8 @@ impl SendQueue {
         *self.http.write() = Arc::clone(http);
     }
 
-    /// Enqueues alerts. On overflow the oldest alerts are dropped, because newer alerts carry the current state.
+    /// Enqueues alerts. On overflow the oldest alerts are dropped, because newer alerts carry the current
+    /// state.
     pub(crate) fn push(&self, notices: &[Arc<Notification>]) {
         let capacity = self.options.queue_capacity;
         let fresh = &notices[notices.len().saturating_sub(capacity)..];
@@ -124,7 +128,8 @@ impl SendQueue {
         self.changed.notify_one();
     }
 
-    /// Sends alerts until the queue is closed and empty. Alerts that remain [`Options::drain`] after closing are dropped.
+    /// Sends alerts until the queue is closed and empty. Alerts that are still queued
+    /// [`QueueOptions::drain_timeout`] after closing are dropped.
     pub(crate) async fn run(&self) {
         let overdue = async {
             self.closed.cancelled().await;

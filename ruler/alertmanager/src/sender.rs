@@ -1,4 +1,4 @@
-//! Which Alertmanagers there are at the moment, and what each of them is to get.
+//! Tracks the current Alertmanagers, and distributes alerts to their send queues.
 
 use std::mem;
 use std::sync::Arc;
@@ -19,27 +19,27 @@ use crate::metrics::NotifierMetrics;
 use crate::notification::Notification;
 use crate::send_queue::{Options, SendQueue};
 
-/// How often files that name Alertmanagers are looked at.
+/// Poll interval for service discovery.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// The answer of `GET /api/v1/alertmanagers`.
+/// The response to `GET /api/v1/alertmanagers`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Alertmanagers {
-    /// Those to which alerts are sent.
+    /// The Alertmanagers that receive alerts.
     pub active_alertmanagers: Vec<Alertmanager>,
-    /// Those that relabelling left out.
+    /// The targets that relabeling dropped.
     pub dropped_alertmanagers: Vec<Alertmanager>,
 }
 
-/// One of them.
+/// An entry of an [`AlertmanagerList`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Alertmanager {
-    /// Where alerts are sent, without a password.
+    /// The URL that alerts are posted to, without credentials.
     pub url: String,
 }
 
-/// Sends alerts to all Alertmanagers of a configuration. Clones are the same sender.
+/// Sends alerts to all configured Alertmanagers. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Sender(Arc<Inner>);
 
@@ -48,32 +48,32 @@ struct Inner {
     options: Options,
     metrics: NotifierMetrics,
     state: RwLock<State>,
-    /// There is another configuration.
+    /// Notified when a new configuration is applied.
     changed: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
     config: Arc<Config>,
-    /// Counts configurations: what was looked for by an older one does not count.
+    /// Incremented for each new configuration, so that discovery results for an older one can be ignored.
     version: u64,
-    /// For each entry of the configuration, in its order.
+    /// One element per Alertmanager set of `config`, in the same order.
     sets: Vec<SetState>,
     /// Queues whose send loop has not started yet.
     new: Vec<Arc<SendQueue>>,
 }
 
-/// The Alertmanagers of an entry.
+/// The current targets and queues of one Alertmanager set.
 #[derive(Debug, Default)]
 struct SetState {
-    /// What discovery told last.
+    /// The latest service discovery result.
     found: Vec<TargetGroup>,
     queues: Vec<Arc<SendQueue>>,
     dropped: Vec<String>,
 }
 
 impl Sender {
-    /// A sender that knows no Alertmanager yet.
+    /// Creates a sender without any Alertmanagers.
     #[must_use]
     pub fn new(options: Options, metrics: &Metrics) -> Self {
         let options = Options {
@@ -86,13 +86,13 @@ impl Sender {
         Self(Arc::new(Inner { options, metrics, state: RwLock::default(), changed: Notify::new() }))
     }
 
-    /// Puts a configuration in force. What waits for an Alertmanager that stays is kept.
+    /// Replaces the configuration. An Alertmanager that is still configured keeps its queued alerts.
     pub fn apply(&self, config: Config) {
         let mut state = self.0.state.write();
         let config = Arc::new(config);
         let former = mem::replace(&mut state.config, Arc::clone(&config));
         let sets = mem::take(&mut state.sets);
-        // The same files and names still tell the same, until they are looked at again.
+        // If a set's discovery sources are unchanged, keep its discovered targets until the next refresh.
         let found = |entry: &AlertmanagerSet| {
             let known = former.entries.iter().zip(&sets).find(|(known, _)| known.sources == entry.sources);
             known.map(|(_, set)| set.found.clone()).unwrap_or_default()
@@ -112,7 +112,8 @@ impl Sender {
         self.0.changed.notify_one();
     }
 
-    /// Creates the queues of an entry, reusing those in `spare` that have the same URL.
+    /// Assigns a queue to each target of the set at `index`, reusing the queues in `old_queues` that have the
+    /// same URL.
     fn connect(&self, state: &mut State, at: usize, spare: &mut Vec<Arc<SendQueue>>) {
         let State { config, sets, new, .. } = state;
         let (Some(entry), Some(set)) = (config.entries.get(at), sets.get_mut(at)) else { return };
@@ -144,7 +145,8 @@ impl Sender {
         self.0.metrics.active.set(i64::try_from(active).unwrap_or(i64::MAX));
     }
 
-    /// Takes over what discovery tells for an entry.
+    /// Applies a discovery result to the set at `index`, unless the configuration has changed since
+    /// `config_version`.
     fn found(&self, version: u64, at: usize, groups: Vec<TargetGroup>) {
         let mut state = self.0.state.write();
         let is_new = state.version == version;
@@ -155,7 +157,8 @@ impl Sender {
         self.close(&state, spare);
     }
 
-    /// Has alerts sent, in their order, to every Alertmanager. Never waits: what cannot be sent is dropped and counted.
+    /// Enqueues alerts, in order, for every Alertmanager. Never blocks: if a queue overflows, its oldest
+    /// alerts are dropped and counted.
     pub fn send(&self, notices: Vec<Notification>) {
         let state = self.0.state.read();
         let notices: Vec<Arc<Notification>> =
@@ -173,7 +176,7 @@ impl Sender {
         }
     }
 
-    /// The Alertmanagers that are known at the moment.
+    /// Returns the active and dropped Alertmanagers.
     #[must_use]
     pub fn alertmanagers(&self) -> Alertmanagers {
         let state = self.0.state.read();
@@ -185,8 +188,8 @@ impl Sender {
         }
     }
 
-    /// Does the work, until shutdown and then for as long as alerts wait and [`Options::drain`] allows. Trigger the shutdown
-    /// when nobody sends any more.
+    /// Runs service discovery and the send queues until shutdown, then drains the queues for at most
+    /// [`QueueOptions::drain_timeout`]. Trigger `shutdown` after the last call to [`AlertSender::send`].
     pub async fn run(&self, shutdown: Shutdown) {
         let mut queues = JoinSet::new();
         let (mut version, mut discoveries) = (0, Vec::new());

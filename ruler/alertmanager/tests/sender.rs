@@ -1,5 +1,5 @@
-//! The sender against Alertmanagers of a few lines on loopback: who gets what, in which order, and what a slow or a missing
-//! one costs the others.
+//! Tests the sender against mock Alertmanagers on loopback: delivery order, queue overflow, shutdown and
+//! redirects.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test")]
 
@@ -20,11 +20,10 @@ use tokio::time::timeout;
 use tricord_alertmanager::{Config, Notification, Options, Sender};
 use tricord_runtime::{Metrics, Shutdown};
 
-/// For what should happen at once, on a busy machine.
+/// Generous timeout for steps that should complete immediately, even on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 const API: &str = "/api/v2/alerts";
 
-/// What came with one request.
 #[derive(Debug, PartialEq)]
 struct Got {
     alerts: Vec<String>,
@@ -44,7 +43,7 @@ fn got(headers: &HeaderMap, alerts: &[Value]) -> Got {
     Got { alerts: alerts.iter().map(name).collect(), authorization }
 }
 
-/// An Alertmanager that tells what it gets, and answers each request for a permit.
+/// A mock Alertmanager that reports each request to `request_tx` and consumes one permit before it responds.
 fn taking(tell: UnboundedSender<Got>, permits: Arc<Semaphore>) -> Router {
     let take = move |headers: HeaderMap, Json(alerts): Json<Vec<Value>>| async move {
         tell.send(got(&headers, &alerts)).unwrap();
@@ -65,7 +64,7 @@ async fn next(told: &mut UnboundedReceiver<Got>) -> String {
 }
 
 fn config(urls: &[&str]) -> Config {
-    // It fails where another test has done so.
+    // Fails harmlessly if another test has already installed the provider.
     let _ = tricord_auth::crypto().install_default();
     let mut config = Config::default();
     urls.iter().for_each(|url| config.add_url(url).unwrap());
@@ -119,7 +118,7 @@ async fn a_slow_one_gets_all_in_order_and_holds_up_nobody() {
     assert_eq!(next(&mut slow_told).await, "0 1 2");
     assert_counted(&metrics, &slow, &[("queue_length", 5), ("sent_total", 0)]);
 
-    // What waits at the end is still sent.
+    // Alerts that are queued at shutdown are still sent.
     shutdown.trigger();
     permits.add_permits(100);
     end(running, &shutdown).await;
@@ -135,7 +134,7 @@ async fn who_does_not_answer_delays_the_end_only_so_long() {
     let (metrics, shutdown) = (Metrics::new(), Shutdown::new());
     let drain = Duration::from_millis(50);
     let sender = Sender::new(Options { batch_size: 2, drain, ..Options::default() }, &metrics);
-    // Without the bound each request would take as long as this.
+    // Without the drain timeout, each request would block shutdown for an hour.
     let text = format!(
         "alerting: {{alertmanagers: [{{timeout: 1h, static_configs: [{{targets: ['{}']}}]}}]}}",
         url.trim_start_matches("http://")
@@ -157,7 +156,7 @@ async fn the_newest_alerts_stay_where_there_are_too_many() {
     sender.apply(config(&[&url]));
     sender.send(alerts(0..2));
     sender.send(alerts(2..4));
-    // Another configuration with the same Alertmanager changes nothing for what waits.
+    // Applying a configuration with the same Alertmanager keeps the queued alerts.
     sender.apply(config(&[&url]));
     let running = run(&sender, &shutdown);
     assert_eq!(next(&mut told).await, "1 2 3");
@@ -183,7 +182,7 @@ async fn who_is_no_longer_named_still_gets_what_waits() {
     assert!(told.try_recv().is_err());
 }
 
-/// Answers everything with a redirect, and tells what came.
+/// A server that redirects every request and reports its `Authorization` header to `request_tx`.
 fn leading(status: StatusCode, to: String, tell: UnboundedSender<Option<String>>) -> Router {
     Router::new().fallback(any(move |request: Request| async move {
         let authorization = request.headers().get(AUTHORIZATION);
@@ -196,7 +195,7 @@ fn leading(status: StatusCode, to: String, tell: UnboundedSender<Option<String>>
 async fn credentials_do_not_follow_redirects() {
     let (tell, mut told) = unbounded_channel();
     let (tell_hops, mut hops) = unbounded_channel();
-    // The other server has a redirect of its own: what was left out on the way to it must not come back there.
+    // The target server redirects again, to itself. The credentials must not reappear on that second hop.
     let there = taking(tell, Arc::new(Semaphore::new(1)));
     let there = there.route("/moved", any(|| async { (StatusCode::PERMANENT_REDIRECT, [(LOCATION, API)]) }));
     let there = serve(there).await;

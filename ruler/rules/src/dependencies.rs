@@ -9,29 +9,30 @@ use tricord_promql::ast::{AtModifier, Expr, ExprKind};
 use crate::file::{Alerting, Rule, RuleGroup};
 use crate::state::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE};
 
-/// What the rules of a group have to do with each other.
+/// The dependency graph of a rule group. Rules are identified by their index in the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dependencies {
-    /// For each rule those that it reads, by their places in the group.
+    /// For each rule, the indexes of the rules whose output it reads.
     reads: Vec<BTreeSet<usize>>,
     batches: Vec<Vec<usize>>,
     needs_rounds: bool,
 }
 
 impl Dependencies {
-    /// Finds them in the expressions. A selector without a metric's name may read anything.
+    /// Analyzes the expressions of a group. A selector without a metric name may read the output of any rule.
     #[must_use]
     pub fn of(group: &RuleGroup) -> Self {
         let rules = &group.rules;
         let read_by = |(at, rule): (usize, &Rule)| {
-            // What a template asks for is not looked at: it may be anything that is there by then.
+            // Queries in templates are not analyzed, so assume that they read every earlier rule.
             let asks = rule.alerting().is_some_and(|alerting| has_queries(rule, alerting));
             (0..rules.len()).filter(|other| (asks && *other < at) || reads(rule, &rules[*other])).collect()
         };
         let reads: Vec<BTreeSet<usize>> = rules.iter().enumerate().map(read_by).collect();
         let mut levels: Vec<usize> = Vec::with_capacity(rules.len());
         for (at, rule) in rules.iter().enumerate() {
-            // An earlier rule comes first where one of the two reads the other, or both may write the same series.
+            // Two rules keep their order if either reads the other's output, or if they may write the same
+            // series.
             let is_bound = |earlier: &usize| {
                 let (before, own) = (&reads[*earlier], &reads[at]);
                 own.contains(earlier) || before.contains(&at) || may_write_alike(&rules[*earlier], rule)
@@ -49,28 +50,30 @@ impl Dependencies {
         }
     }
 
-    /// The rules that a rule reads, by their places in the group: itself and later ones too, whose samples are those of the
-    /// round before.
+    /// Returns the indexes of the rules whose output `rule` reads. They can include the rule itself and later
+    /// rules, in which case it reads samples from the previous evaluation.
     pub fn reads(&self, rule: usize) -> impl Iterator<Item = usize> {
         self.reads.get(rule).into_iter().flatten().copied()
     }
 
-    /// The rules in batches, by their places in the group. Those of one batch may be evaluated at the same time, when the
-    /// samples of the batches before can be read.
+    /// Returns the rule indexes in batches. The rules of one batch can run concurrently, once the samples of
+    /// all earlier batches are readable.
     #[must_use]
     pub fn batches(&self) -> &[Vec<usize>] {
         &self.batches
     }
 
-    /// Whether many rounds can only be made up for one after the other. Otherwise they can be so rule by rule: one range
-    /// query with the group's interval as its step answers all rounds of a rule.
+    /// Returns whether missed evaluations must run one at a time. Otherwise one range query per rule, with
+    /// the group's interval as its step, returns the results of all of them.
     #[must_use]
     pub fn needs_rounds(&self) -> bool {
         self.needs_rounds
     }
 }
 
-/// Whether many rounds can be evaluated rule by rule: none reads what is written later, and no two write the same series.
+/// Returns whether several evaluations of a group can be computed with one range query per rule. This
+/// requires that [`RuleDependencies::needs_sequential_evaluation`] is false and that no two rules write the
+/// same series.
 #[must_use]
 pub fn may_go_by_range(group: &RuleGroup) -> bool {
     let mut rules = group.rules.iter().enumerate();
@@ -78,13 +81,14 @@ pub fn may_go_by_range(group: &RuleGroup) -> bool {
         && rules.all(|(at, rule)| !group.rules.iter().skip(at + 1).any(|later| may_write_alike(rule, later)))
 }
 
-/// Whether two rules may write the same series. Rules of one name do not where a fixed label tells them apart.
+/// Returns whether two rules may write the same series: they have the same kind and name, and no static label
+/// distinguishes them.
 fn may_write_alike(rule: &Rule, other: &Rule) -> bool {
     let is_alert = rule.alerting().is_some();
     if rule.name != other.name || is_alert != other.alerting().is_some() {
         return false;
     }
-    // Only those of alerts are templates.
+    // Only the labels of alerting rules are templates.
     let is_open = |value: &str| is_alert && value.contains("{{");
     let may_be_equal = |(name, value): (&String, &String)| {
         other.labels.get(name).is_none_or(|other| other == value || is_open(other) || is_open(value))
@@ -92,13 +96,13 @@ fn may_write_alike(rule: &Rule, other: &Rule) -> bool {
     rule.labels.iter().all(may_be_equal)
 }
 
-/// Whether the expression of a rule reads what another one writes.
+/// Returns whether the expression of `rule` may select series that `other` writes.
 fn reads(rule: &Rule, other: &Rule) -> bool {
     let selectors = rule.expression.promql().map(Expr::selectors).unwrap_or_default();
     selectors.iter().any(|selector| selects(&selector.matchers, other))
 }
 
-/// Whether a template of an alert has queries.
+/// Returns whether a label or annotation template of an alerting rule calls `query`.
 fn has_queries(rule: &Rule, alerting: &Alerting) -> bool {
     let is_query = |word: &str| word == "query";
     let asks = |action: &str| action.split(|c: char| !c.is_alphanumeric()).any(is_query);
@@ -117,7 +121,8 @@ fn selects(matchers: &[Matcher], other: &Rule) -> bool {
     }
 }
 
-/// Whether an expression has another value within a range query than alone at the same time.
+/// Returns whether an expression depends on the query's start, end, range or step, so that a range query and
+/// an instant query can differ at the same timestamp.
 fn uses_query_range(expr: &Expr) -> bool {
     let mut found = false;
     expr.walk(&mut |expr| {
@@ -129,7 +134,7 @@ fn uses_query_range(expr: &Expr) -> bool {
         };
         found |= matches!(at, Some(AtModifier::Start | AtModifier::End));
     });
-    // Durations can use the range and the step of the query, and only there these words stand for calls.
+    // `range()` and `step()` can appear in duration expressions, so search the printed expression for them.
     found || ["range()", "step()"].iter().any(|call| expr.to_string().contains(call))
 }
 
@@ -182,7 +187,7 @@ mod tests {
         let apart = "- {record: a, expr: up, labels: {x: '1'}}\n- {record: a, expr: 'a{x=\"1\"}', labels: {x: '2'}}\n";
         assert_eq!(Dependencies::of(&group(apart)).reads(1).collect::<Vec<_>>(), [0]);
         assert!(may_go_by_range(&group(apart)));
-        // The label of the first rule may come from its expression, and then be the other's.
+        // The first rule's result may already have `x="2"`, and then collide with the second rule.
         assert!(!may_go_by_range(&group(
             "- {record: a, expr: up}\n- {record: a, expr: b, labels: {x: '2'}}\n"
         )));

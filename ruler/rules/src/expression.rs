@@ -1,4 +1,4 @@
-//! The expressions of rules: metric queries in PromQL, LogQL or TraceQL, told apart by reading them.
+//! Rule expressions: metric queries in PromQL, LogQL or TraceQL, with automatic language detection.
 
 use std::fmt;
 
@@ -7,21 +7,21 @@ use tricord_promql::ast::Expr;
 use tricord_promql::parser::{ParseError, ParserOptions};
 use tricord_traceql::ast::Body;
 
-/// The language of an expression.
+/// The query language of a rule expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Language {
-    /// Over metrics.
+    /// PromQL, for metrics.
     PromQl,
-    /// Over logs.
+    /// LogQL, for logs.
     LogQl,
-    /// Over traces.
+    /// TraceQL, for traces.
     TraceQl,
 }
 
 impl Language {
     const ALL: [Self; 3] = [Self::PromQl, Self::LogQl, Self::TraceQl];
 
-    /// Its name in files.
+    /// Returns the value of the `language` field in rule files.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -31,28 +31,29 @@ impl Language {
         }
     }
 
-    /// The language with that name.
+    /// Parses the value of the `language` field.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|language| language.as_str() == name)
     }
 }
 
-/// An expression that was read: it parses, and its value is one of numbers.
+/// A validated rule expression. LogQL and TraceQL expressions are always metric queries.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Expression {
     text: String,
     language: Language,
-    /// The tree, where it is PromQL.
+    /// The syntax tree, for PromQL only.
     tree: Option<Expr>,
 }
 
 impl Expression {
-    /// Reads an expression. Without a language the first of PromQL, LogQL and TraceQL in which it is a metric query is its
-    /// own, so that `rate({app="a"}[5m])` is PromQL, and `rate({app="a"} |= "error" [5m])` is LogQL.
+    /// Parses an expression. If `language` is `None`, tries PromQL, LogQL and TraceQL in that order and uses
+    /// the first in which the text is a metric query. For example, `rate({app="a"}[5m])` is PromQL, and
+    /// `rate({app="a"} |= "error" [5m])` is LogQL.
     ///
     /// # Errors
-    /// The parser's error. Without a language, [`Language::guess`] selects the parser.
+    /// The parser's error. If `language` is `None`, [`QueryLanguage::guess`] selects the parser.
     pub fn read(text: &str, language: Option<Language>) -> Result<Self, String> {
         let known = |language, tree| Self { text: text.to_owned(), language, tree };
         match language {
@@ -80,7 +81,8 @@ impl Expression {
         selectors.iter().flat_map(|selector| &selector.matchers).any(|matcher| matcher.name == METRIC_NAME)
     }
 
-    /// Returns whether this was parsed as PromQL but could also select log streams, like `rate({app="a"}[5m])`.
+    /// Returns whether this was parsed as PromQL but could also select log streams, like
+    /// `rate({app="a"}[5m])`.
     pub(crate) fn is_ambiguous(&self) -> bool {
         let has_selector = self.promql().is_some_and(|tree| !tree.selectors().is_empty());
         has_selector && !self.names_metric() && logql(&self.text).is_ok()
@@ -91,26 +93,26 @@ impl Expression {
         (self.language, self.tree) = (Language::LogQl, None);
     }
 
-    /// The text as it was written.
+    /// Returns the original source text.
     #[must_use]
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// The language.
+    /// Returns the specified or detected language.
     #[must_use]
     pub fn language(&self) -> Language {
         self.language
     }
 
-    /// The tree of an expression in PromQL.
+    /// Returns the syntax tree if the expression is PromQL.
     #[must_use]
     pub fn promql(&self) -> Option<&Expr> {
         self.tree.as_ref()
     }
 }
 
-/// PromQL on one line and in one form, as Prometheus shows it; the others as they were written.
+/// Formats PromQL in canonical single-line form, as Prometheus does. Other languages keep their source text.
 impl fmt::Display for Expression {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.tree {

@@ -1,7 +1,8 @@
-//! Files with groups of rules, in the format of Prometheus: what they hold, and how it is written.
+//! The data model of Prometheus rule files.
 //!
-//! Beyond Prometheus, groups have the further fields of Mimir's ruler, and rules and groups may name the `language` of
-//! their expressions. Reading is in `read`, with all its errors in `error`.
+//! In addition to the Prometheus format, groups accept the extra fields of Mimir's ruler, and both rules and
+//! groups can set the `language` of their expressions. `read` parses and validates files, and `write`
+//! serializes them.
 
 mod error;
 mod kubernetes;
@@ -20,85 +21,85 @@ pub use read::ReadOptions;
 use crate::expression::{Expression, Language};
 use crate::text::Text;
 
-/// What a file holds. Reading checks everything, so that all of it can be evaluated.
+/// A parsed rule file. Parsing validates all expressions and templates, so every rule can be evaluated.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct RuleFile {
-    /// The groups, whose names differ.
+    /// The rule groups. Their names are unique.
     pub groups: Vec<RuleGroup>,
-    /// Whether the file has more YAML documents, which are not read.
+    /// Whether the file contains further YAML documents, which were ignored.
     pub has_more_documents: bool,
 }
 
-/// Rules that are evaluated together, one after the other.
+/// A list of rules that are evaluated in order, at the same timestamps.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct RuleGroup {
-    /// The name.
+    /// The group name.
     pub name: String,
-    /// The time from one evaluation to the next, in milliseconds; `None` takes the default.
+    /// The evaluation interval in milliseconds, or `None` for the default.
     pub interval_ms: Option<i64>,
-    /// How far in the past the rules are evaluated, in milliseconds; `None` takes the default.
+    /// The offset of the query time before the evaluation time in milliseconds, or `None` for the default.
     pub query_offset_ms: Option<i64>,
-    /// The most series or alerts of each rule; 0 for any number.
+    /// The maximum number of series or alerts per rule, or 0 for unlimited.
     pub limit: u64,
-    /// Labels for all rules; those of a rule win.
+    /// Labels added to every rule. A rule's labels take precedence.
     pub labels: BTreeMap<String, String>,
-    /// The tenants whose data is read; none for the group's own.
+    /// The tenants whose data the rules query. If empty, they query the tenant that owns the group.
     pub source_tenants: Vec<String>,
-    /// Evaluations lie at multiples of the interval rather than at a time of the group's own between them.
+    /// Whether evaluations run at exact multiples of the interval, instead of at a per-group offset.
     pub align_to_interval: bool,
-    /// The language of rules that name none.
+    /// The default language of the group's rules.
     pub language: Option<Language>,
-    /// The rules, in the order of their evaluation.
+    /// The rules, in evaluation order.
     pub rules: Vec<Rule>,
 }
 
-/// A rule.
+/// A recording or alerting rule.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Rule {
-    /// The name of the metric that is recorded, or of the alert.
+    /// The name of the recorded metric or of the alert.
     pub name: String,
-    /// What is evaluated.
+    /// The query to evaluate.
     pub expression: Expression,
-    /// The language as the file names it.
+    /// The rule's `language` field, if set.
     pub language: Option<Language>,
-    /// The rule's own labels with those of the group below them, as they are written in the file.
+    /// The group's labels merged with the rule's labels, with templates unexpanded.
     pub labels: BTreeMap<String, String>,
-    /// The labels that the rule itself names.
+    /// The labels set on the rule itself.
     pub own_labels: BTreeMap<String, String>,
-    /// What becomes of the result.
+    /// Whether this is a recording or an alerting rule.
     pub kind: RuleKind,
 }
 
-/// What becomes of a rule's result.
+/// The type of a rule.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RuleKind {
-    /// It is written as series.
+    /// The result is written as series.
     Recording,
-    /// Each series of it is an alert.
+    /// Each series in the result is an alert.
     Alerting(Alerting),
 }
 
-/// What an alerting rule has beyond a recording one.
+/// The fields that only alerting rules have.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Alerting {
-    /// How long a series must be there before its alert fires, in milliseconds.
+    /// How long a series must be present before its alert fires, in milliseconds.
     pub for_ms: i64,
-    /// How long an alert goes on firing without its series, in milliseconds.
+    /// How long an alert keeps firing after its series disappears, in milliseconds.
     pub keep_firing_for_ms: i64,
-    /// The annotations as they are written in the file.
+    /// The annotations, with templates unexpanded.
     pub annotations: BTreeMap<String, String>,
-    /// The templates of [`Rule::labels`].
+    /// The parsed templates of [`Rule::labels`].
     pub(crate) label_texts: Vec<(String, Text)>,
-    /// The templates of the annotations.
+    /// The parsed templates of `annotations`.
     pub(crate) annotation_texts: Vec<(String, Text)>,
 }
 
 impl Rule {
-    /// What only alerting rules have.
+    /// Returns the alerting fields, or `None` for a recording rule.
     #[must_use]
     pub fn alerting(&self) -> Option<&Alerting> {
         match &self.kind {
@@ -112,7 +113,7 @@ impl Rule {
         self.language.is_none() && self.expression.is_ambiguous()
     }
 
-    /// The series of a recording rule from a series of its result.
+    /// Returns the labels that a recording rule writes for one series of its query result.
     pub(crate) fn recorded(&self, labels: &Labels) -> Labels {
         let mut builder = labels.to_builder();
         builder.set(tricord_model::METRIC_NAME, &self.name);
@@ -120,7 +121,8 @@ impl Rule {
         builder.finish()
     }
 
-    /// Whether two rules stand for the same one before and after a change: their names and labels are equal.
+    /// Returns whether two rules have the same kind, name and labels. Such a rule keeps its state when its
+    /// group changes.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.alerting().is_some() == other.alerting().is_some()
             && self.name == other.name
@@ -135,8 +137,8 @@ fn set_all(builder: &mut LabelsBuilder, labels: &BTreeMap<String, String>) {
 }
 
 impl RuleGroup {
-    /// The group for clients of Mimir's and Loki's rulers, Grafana among them, which refuse a list with fields that they do
-    /// not know: labels of the group stand in its rules, and languages are left out.
+    /// Returns a copy for clients of the Mimir and Loki ruler APIs. Some of them, including Grafana, reject
+    /// unknown fields, so the group's labels move to its rules and `language` is omitted.
     #[must_use]
     pub fn for_clients(&self) -> Self {
         let mut group = self.clone();
@@ -160,8 +162,9 @@ impl RuleGroup {
         }
     }
 
-    /// Expressions that stand in the group before a change keep the language that they have there, unless the new group
-    /// names one: what comes back from [`RuleGroup::for_clients`] says none.
+    /// Gives each unchanged expression the language that it has in `previous`, unless the new rule or group
+    /// sets one. Clients send back the output of [`RuleGroup::for_api_clients`], which has no `language`
+    /// fields.
     pub fn keep_languages(&mut self, before: &Self) {
         let is_free = self.language.is_none();
         for rule in self.rules.iter_mut().filter(|rule| is_free && rule.language.is_none()) {

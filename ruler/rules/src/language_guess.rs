@@ -40,7 +40,8 @@ fn is_traceql(query: &str) -> bool {
     query.contains('{') && !is_other() && (tricord_traceql::parse(query).is_ok() || is_filter())
 }
 
-/// Returns whether a query starts with `{`, ignoring comments and parentheses. Such a LogQL query returns lines.
+/// Returns whether a query starts with `{`, ignoring comments and parentheses. Such a LogQL query returns
+/// lines.
 #[must_use]
 pub fn starts_with_selector(query: &str) -> bool {
     split_at_braces(query).0.trim_start_matches('(').starts_with('{')

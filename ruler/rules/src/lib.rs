@@ -1,18 +1,21 @@
-//! Recording and alerting rules, evaluated as Prometheus does, without a clock and without I/O.
+//! Evaluates recording and alerting rules with Prometheus semantics. This crate has no clock and does no I/O.
 //!
-//! [`RuleFile::read`] and [`RuleGroup::read`] check everything, so that whatever they answer can be evaluated. Whoever runs
-//! a group holds a [`GroupState`] and does for each round of its [`Schedule`], rule by rule:
+//! [`RuleFile::parse`] and [`RuleGroup::parse`] validate their input, so every group that they return can be
+//! evaluated. The caller keeps a [`GroupState`] per group. At each timestamp of the group's
+//! [`GroupSchedule`], it does the following for each rule:
 //!
-//! 1. ask [`Rule::expression`] at [`GroupState::query_time_ms`], and make [`Element`]s of the answer with [`elements_at`],
-//! 2. [`GroupState::evaluate`],
-//! 3. store the [`Outcome::samples`],
-//! 4. [`GroupState::finish`], with the outcome and whether it was stored;
+//! 1. Query [`Rule::expression`] at [`GroupState::query_time_ms`], and convert the result to
+//!    [`VectorElement`]s with [`samples_at_step`].
+//! 2. Call [`GroupState::evaluate`].
+//! 3. Write the [`RuleOutcome::samples`].
+//! 4. Call [`GroupState::commit`] with the outcome and the result of the write.
 //!
-//! and at the end of the round sends the [`GroupState::notices`].
+//! After the last rule, the caller sends the alerts from [`GroupState::take_due_notifications`].
 //!
-//! Rounds that were missed are made up for in the same way and in their order, without notices; [`Dependencies`] tells
-//! whether one range query for each rule can answer all of them. A changed group goes on with [`GroupState::replace`], and
-//! one that was evaluated elsewhere with [`GroupState::rebuild`].
+//! Missed evaluations are caught up in the same way, oldest first and without notifications.
+//! [`RuleDependencies`] determines whether one range query per rule can cover all of them.
+//! [`GroupState::replace_group`] applies a changed group definition, and [`GroupState::rebuild`] restores the
+//! state of a group that another process evaluated.
 
 mod dependencies;
 mod expression;

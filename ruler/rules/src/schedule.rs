@@ -1,10 +1,11 @@
-//! When a group is evaluated: always at `k · interval + phase`, whoever does it and however late.
+//! The evaluation timestamps of a rule group. They are always `k · interval + phase`, regardless of which
+//! process evaluates the group or how late it runs.
 
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::file::RuleGroup;
 
-/// The times of a group's rounds.
+/// The evaluation timestamps of one rule group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Schedule {
     interval_ms: i64,
@@ -12,8 +13,8 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// The times of a group, whose phase comes from who it belongs to and what it is called: groups spread over the
-    /// interval, and every node computes the same times. A group without an interval has the default one.
+    /// Creates the schedule of a group. The phase is a hash of the tenant, namespace and group name, so
+    /// groups are spread over the interval and every node computes the same timestamps.
     #[must_use]
     pub fn new(tenant: &str, namespace: &str, group: &RuleGroup, default_interval_ms: i64) -> Self {
         let interval_ms = group.interval_ms.unwrap_or(default_interval_ms).max(1);
@@ -22,45 +23,46 @@ impl Schedule {
             key.extend_from_slice(&(part.len() as u64).to_le_bytes());
             key.extend_from_slice(part.as_bytes());
         }
-        // The interval is positive, so that the rest fits again.
+        // The remainder is less than the interval, so it fits in an `i64`.
         let phase = xxh3_64(&key) % interval_ms.unsigned_abs();
         let phase_ms = if group.align_to_interval { 0 } else { i64::try_from(phase).unwrap_or_default() };
         Self { interval_ms, phase_ms }
     }
 
-    /// The times `k · interval + phase`, as somebody tells them who knows the group.
+    /// Creates the schedule `k · interval + phase` from a known phase, such as one that the rules API
+    /// reports.
     #[must_use]
     pub fn at_phase(interval_ms: i64, phase_ms: i64) -> Self {
         let interval_ms = interval_ms.max(1);
         Self { interval_ms, phase_ms: phase_ms.rem_euclid(interval_ms) }
     }
 
-    /// The time from one round to the next, in milliseconds.
+    /// Returns the evaluation interval in milliseconds.
     #[must_use]
     pub fn interval_ms(&self) -> i64 {
         self.interval_ms
     }
 
-    /// The last round that is not later than a time.
+    /// Returns the latest evaluation time at or before `time_ms`.
     #[must_use]
     pub fn at_or_before(&self, time_ms: i64) -> i64 {
         time_ms.saturating_sub(time_ms.saturating_sub(self.phase_ms).rem_euclid(self.interval_ms))
     }
 
-    /// The first round that is not earlier than a time.
+    /// Returns the earliest evaluation time at or after `time_ms`.
     #[must_use]
     pub fn at_or_after(&self, time_ms: i64) -> i64 {
         let before = self.at_or_before(time_ms);
         if before == time_ms { before } else { before.saturating_add(self.interval_ms) }
     }
 
-    /// The first round that is later than a time.
+    /// Returns the earliest evaluation time after `time_ms`.
     #[must_use]
     pub fn after(&self, time_ms: i64) -> i64 {
         self.at_or_before(time_ms).saturating_add(self.interval_ms)
     }
 
-    /// How many rounds lie between two times, the later time included.
+    /// Returns the number of evaluations in `(after_ms, until_ms]`.
     #[must_use]
     pub fn count(&self, after_ms: i64, until_ms: i64) -> u64 {
         let length = self.at_or_before(until_ms).saturating_sub(self.at_or_before(after_ms));
@@ -94,7 +96,7 @@ mod tests {
     #[test]
     fn the_phase_comes_from_the_names_alone() {
         let phase = |group| schedule(group).at_or_before(60_000 * 1000) % 60_000;
-        // Changing how it is computed moves all times of all groups.
+        // Pins the hash, because changing it would shift the evaluation times of every group.
         assert_eq!(phase("{name: a}"), 12_589);
         assert_eq!(phase("{name: a}"), phase("{name: a, limit: 5}"));
         assert_ne!(phase("{name: a}"), phase("{name: b}"));

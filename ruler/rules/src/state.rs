@@ -1,8 +1,8 @@
-//! The state of a group between its rounds, and what one evaluation of a rule makes of it.
+//! The state of a rule group between evaluations, and the evaluation of a single rule.
 //!
-//! [`GroupState::evaluate`] changes nothing: it answers an [`Outcome`] with what is to be written. Only when that is
-//! stored does [`GroupState::finish`] put the outcome's state in the place of the former one, so that a round can be
-//! tried again after any failure. Nothing here reads a clock, asks for data or sends anything.
+//! [`GroupState::evaluate`] does not modify the state. It returns a [`RuleOutcome`] with the samples to
+//! write. [`GroupState::commit`] applies the outcome only after they are written, so an evaluation can be
+//! retried after any failure.
 
 mod alerts;
 mod notifications;
@@ -27,22 +27,22 @@ use crate::vector_sample::{Element, Query};
 use alerts::Alerts;
 use staleness::StaleSeries;
 
-/// How the last evaluation of a rule went.
+/// The result of a rule's last evaluation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Health {
-    /// There was none yet.
+    /// The rule has not been evaluated yet.
     #[default]
     Unknown,
-    /// Well.
+    /// The evaluation succeeded.
     Good,
-    /// It failed, for this reason.
+    /// The evaluation failed with this error.
     Failing(String),
 }
 
-/// What is known of a rule.
+/// The state of one rule between evaluations.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RuleState {
-    /// The series of the last good round.
+    /// The series written by the last successful evaluation.
     series: BTreeSet<Labels>,
     alerts: Alerts,
     health: Health,
@@ -51,36 +51,37 @@ pub struct RuleState {
 }
 
 impl RuleState {
-    /// How the last round went.
+    /// Returns the result of the last evaluation.
     #[must_use]
     pub fn health(&self) -> &Health {
         &self.health
     }
 
-    /// The time of the last round, good or not.
+    /// Returns the timestamp of the last evaluation, whether or not it succeeded.
     #[must_use]
     pub fn last_round_ms(&self) -> Option<i64> {
         self.last_round_ms
     }
 
-    /// The pending and firing alerts by their labels.
+    /// Returns the pending and firing alerts with their labels.
     pub fn active_alerts(&self) -> impl Iterator<Item = (&Labels, &Alert)> {
         self.alerts.iter().filter(|(_, alert)| alert.state != AlertState::Inactive)
     }
 }
 
-/// A group with all that is known of its rules.
+/// A rule group and the state of its rules.
 #[derive(Clone, Debug)]
 pub struct GroupState {
     group: Arc<RuleGroup>,
     settings: Arc<Settings>,
-    /// One for each rule.
+    /// One state per rule of `group`, in the same order.
     rules: Vec<RuleState>,
-    /// Series that ended, while a rule that is still to be evaluated may go on with them.
+    /// Series that their rule no longer writes. They have no stale marker yet, because a rule that is
+    /// evaluated later may continue them.
     ending: BTreeSet<Labels>,
 }
 
-/// What a rule made of a result. Its samples must be stored before [`GroupState::finish`] takes it over.
+/// The result of evaluating one rule. Write its samples before passing it to [`GroupState::commit`].
 #[derive(Clone, Debug)]
 #[must_use = "the state does not change until it is given to `GroupState::finish`"]
 pub struct Outcome {
@@ -92,7 +93,7 @@ pub struct Outcome {
     next: Result<Next, Failure>,
 }
 
-/// The state after a good round.
+/// The state of a rule after a successful evaluation.
 #[derive(Clone, Debug)]
 struct Next {
     series: BTreeSet<Labels>,
@@ -100,11 +101,11 @@ struct Next {
     endings: StaleSeries,
 }
 
-/// Why there is no result to write.
+/// A failed rule evaluation, which writes no samples.
 #[derive(Clone, Debug)]
 struct Failure {
     message: String,
-    /// Whether the rule's alerts are forgotten, as they are above the limit.
+    /// Whether the rule's alerts are discarded, which happens when they exceed the group's limit.
     forgets_alerts: bool,
 }
 
@@ -115,8 +116,8 @@ impl From<String> for Failure {
 }
 
 impl Outcome {
-    /// What is to be written, all of it at [`Outcome::time_ms`]: the results, and
-    /// [`STALE_NAN`](tricord_model::STALE_NAN) for each series that ended. Nothing after a failure.
+    /// Returns the samples to write at [`RuleOutcome::time_ms`]: the rule's results, and a
+    /// [`STALE_NAN`](tricord_model::STALE_NAN) for each series that disappeared. Empty if the rule failed.
     #[must_use]
     pub fn samples(&self) -> &[Element] {
         &self.samples
@@ -129,19 +130,19 @@ impl Outcome {
         })
     }
 
-    /// The time of the samples, in milliseconds: that of the round less the offset.
+    /// Returns the timestamp of the samples in milliseconds: the evaluation time minus the query offset.
     #[must_use]
     pub fn time_ms(&self) -> i64 {
         self.time_ms
     }
 
-    /// The alerts that came, changed their state or went.
+    /// Returns the alerts that were created, changed state or were removed.
     #[must_use]
     pub fn changes(&self) -> &[Change] {
         &self.changes
     }
 
-    /// Why the rule failed, if it did.
+    /// Returns the error if the rule failed.
     #[must_use]
     pub fn error(&self) -> Option<&str> {
         self.next.as_ref().err().map(|failure| failure.message.as_str())
@@ -149,34 +150,36 @@ impl Outcome {
 }
 
 impl GroupState {
-    /// A group that was never evaluated. One that was continues with [`GroupState::rebuild`].
+    /// Creates the state of a group that has never been evaluated. To resume a group, use
+    /// [`GroupState::rebuild`].
     #[must_use]
     pub fn new(group: Arc<RuleGroup>, settings: Arc<Settings>) -> Self {
         let rules = vec![RuleState::default(); group.rules.len()];
         Self { group, settings, rules, ending: BTreeSet::new() }
     }
 
-    /// The group.
+    /// Returns the group definition.
     #[must_use]
     pub fn group(&self) -> &Arc<RuleGroup> {
         &self.group
     }
 
-    /// The rules with what is known of them, in the order of their evaluation.
+    /// Returns each rule with its state, in evaluation order.
     pub fn rules(&self) -> impl ExactSizeIterator<Item = (&Rule, &RuleState)> {
         self.group.rules.iter().zip(&self.rules)
     }
 
-    /// The time at which the rules of a round are asked, which their samples have too, in milliseconds.
+    /// Returns the query time of the evaluation at `eval_ms`, which is also the timestamp of its samples.
     #[must_use]
     pub fn query_time_ms(&self, round_ms: i64) -> i64 {
         round_ms.saturating_sub(self.group.query_offset_ms.unwrap_or(self.settings.query_offset_ms))
     }
 
-    /// Evaluates a rule, given by its place in the group, with what its expression answered at
-    /// [`GroupState::query_time_ms`]. Rounds come in the order of their times; within one, rules come in their order, each
-    /// after the samples of those before it can be read (or as `Dependencies` allows). `query` asks
-    /// for templates, at `round_ms`.
+    /// Evaluates the rule at `rule_index`, given the `result` of its expression at
+    /// [`GroupState::query_time_ms`]. `query` runs the queries of alert templates at `eval_ms`.
+    ///
+    /// Evaluations must run in time order. Within one evaluation, each rule must run after the samples of the
+    /// preceding rules are readable, unless `RuleDependencies` shows that it is independent of them.
     pub fn evaluate(
         &self,
         rule: usize,
@@ -219,8 +222,8 @@ impl GroupState {
         outcome
     }
 
-    /// Takes over an outcome whose samples are stored, or notes why they are not; then all but the rule's health stays as
-    /// it was, and the round may be evaluated again.
+    /// Applies an outcome after its samples are written. If `write_result` is an error, only the rule's
+    /// health and last evaluation time change, so the evaluation can be retried.
     pub fn finish(&mut self, outcome: Outcome, stored: Result<(), String>) {
         let Some(state) = self.rules.get_mut(outcome.rule) else { return };
         state.last_round_ms = Some(outcome.round_ms);
@@ -244,8 +247,9 @@ impl GroupState {
         next.endings.take_over(&mut self.ending);
     }
 
-    /// Puts a changed group in the place of this one. Rules of equal name and labels keep what is known of them, equal ones
-    /// in their order. The series of rules that are gone end with the next round.
+    /// Replaces the group definition and settings. A rule with the same kind, name and labels keeps its
+    /// state, and duplicates are matched in order. The series of removed rules become stale in the next
+    /// evaluation.
     pub fn replace(&mut self, group: Arc<RuleGroup>, settings: Arc<Settings>) {
         let states = std::mem::take(&mut self.rules);
         let mut old: Vec<_> = self.group.rules.iter().zip(states).map(Some).collect();
@@ -258,8 +262,8 @@ impl GroupState {
         (self.group, self.settings) = (group, settings);
     }
 
-    /// All series that the group wrote last. When the group is removed, they end with a marker two intervals later, so that
-    /// a group of another name can take them over before.
+    /// Returns all series that the group has written and not yet marked stale. If the group is removed, the
+    /// caller marks them stale two intervals later, which gives a renamed group time to continue them.
     pub fn series(&self) -> impl Iterator<Item = &Labels> {
         self.rules.iter().flat_map(|state| &state.series).chain(&self.ending)
     }
@@ -273,7 +277,8 @@ fn no_rule() -> Failure {
     Failure::from("the group has no such rule".to_owned())
 }
 
-/// The series of a recording rule.
+/// Applies a recording rule's name and labels to its query result. Fails on duplicate series, or if the
+/// result exceeds `limit`.
 fn recorded(rule: &Rule, result: Vec<Element>, limit: u64) -> Result<Vec<Element>, Failure> {
     let mut seen = BTreeSet::new();
     let mut samples = Vec::with_capacity(result.len());

@@ -1,4 +1,4 @@
-//! The texts of alerts, which are templates over the series that they belong to.
+//! Label and annotation templates of alerting rules.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -9,18 +9,19 @@ use tricord_template::{Data, Sample, Template};
 use crate::settings::Settings;
 use crate::vector_sample::{Element, Query};
 
-/// The most bytes that the texts of all alerts of a rule may have in a round. Each is bounded by itself, and there may be many.
+/// Maximum total size of the expanded labels and annotations of one rule in one evaluation. Each template has
+/// its own output limit, but a rule can have many alerts.
 const MAX_BYTES: usize = 64 << 20;
 
-/// A text of an alert that was read.
+/// A parsed label or annotation template.
 #[derive(Clone, Debug)]
 pub(crate) struct Text {
     text: String,
-    /// `None` where the text has no actions, as most labels have none.
+    /// `None` if the source has no template actions, which is the case for most labels.
     template: Option<Template>,
 }
 
-/// The text says it all.
+/// The parsed template is derived from the source, so comparing the source is sufficient.
 impl PartialEq for Text {
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text
@@ -28,7 +29,7 @@ impl PartialEq for Text {
 }
 
 impl Text {
-    /// Reads a text of the alert with that name.
+    /// Parses a template of the alerting rule named `alert`.
     pub(crate) fn read(alert: &str, text: &str) -> Result<Self, String> {
         let parse = || Template::parse(&format!("__alert_{alert}"), text).map_err(|error| error.to_string());
         let template = if text.contains("{{") { Some(parse()?) } else { None };
@@ -36,7 +37,7 @@ impl Text {
     }
 }
 
-/// What the templates of a round can use beside their series.
+/// The template inputs that all alerts of one rule evaluation share.
 pub(crate) struct Surroundings<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) now_ms: i64,
@@ -44,7 +45,7 @@ pub(crate) struct Surroundings<'a> {
     pub(crate) room: Room,
 }
 
-/// How many bytes the texts of a rule's alerts may still have in a round.
+/// The remaining bytes of template output for one rule evaluation.
 #[derive(Debug)]
 pub(crate) struct Room(Cell<usize>);
 
@@ -55,7 +56,8 @@ impl Default for Room {
 }
 
 impl Room {
-    /// The text, if there is room for it; from then on there is none for others.
+    /// Calls `render` and charges its output to the budget. Returns `None` if the output does not fit, and
+    /// for every call after that.
     fn take(&self, text: impl FnOnce() -> String) -> Option<String> {
         let left = Some(self.0.get()).filter(|left| *left > 0)?;
         let text = text();
@@ -65,7 +67,7 @@ impl Room {
     }
 }
 
-/// Makes texts for one series of a result.
+/// Expands templates for one series of a query result.
 pub(crate) struct Writer<'a> {
     element: &'a Element,
     labels: BTreeMap<String, String>,
@@ -77,22 +79,24 @@ impl<'a> Writer<'a> {
         Self { element, labels: as_map(&element.labels), surroundings }
     }
 
-    /// The labels of that series.
+    /// Expands the label templates.
     ///
     /// # Errors
-    /// Where there is no room for them: without them it would be another alert.
+    /// If the budget is exhausted. Labels identify the alert, so they cannot be omitted.
     pub(crate) fn labels(&self, texts: &[(String, Text)]) -> Result<BTreeMap<String, String>, String> {
         let write = |(name, text): &(String, Text)| Some((name.clone(), self.write(text)?));
         texts.iter().map(write).collect::<Option<_>>().ok_or_else(too_long)
     }
 
-    /// The annotations of that series. Those for which there is no room say so.
+    /// Expands the annotation templates. An annotation that exceeds the budget is replaced by an error
+    /// message.
     pub(crate) fn annotations(&self, texts: &[(String, Text)]) -> BTreeMap<String, String> {
         let write = |text: &Text| self.write(text).unwrap_or_else(|| format!("<{}>", too_long()));
         texts.iter().map(|(name, text)| (name.clone(), write(text))).collect()
     }
 
-    /// A template that fails becomes a text that says why, and its alert goes on.
+    /// Returns `None` if the budget is exhausted. A failing template expands to its error message, so that
+    /// the alert still fires.
     fn write(&self, text: &Text) -> Option<String> {
         self.surroundings.room.take(|| match &text.template {
             None => text.text.clone(),

@@ -3,17 +3,17 @@
 use tricord_model::{Labels, Value};
 use tricord_promql::value::{Column, QueryValue, is_absent};
 
-/// A series with its value at one time.
+/// One element of an instant vector: a label set and its value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Element {
-    /// The labels.
+    /// The labels of the series.
     pub labels: Labels,
-    /// The value; [`STALE_NAN`](tricord_model::STALE_NAN) where the series ends.
+    /// The sample value, or [`STALE_NAN`](tricord_model::STALE_NAN) for a stale marker.
     pub value: Value,
 }
 
 impl Element {
-    /// A series with a number.
+    /// Creates a float sample.
     #[must_use]
     pub fn float(labels: Labels, value: f64) -> Self {
         Self { labels, value: Value::Float(value) }
@@ -23,11 +23,11 @@ impl Element {
 /// Runs a PromQL query for an alert template at the evaluation time.
 pub type Query<'a> = &'a dyn Fn(&str) -> Result<Vec<Element>, String>;
 
-/// What a query answers at one of its steps: step 0 of an instant query, or any of a range query, which gives the results
-/// of many rounds at once. A scalar becomes a series without labels.
+/// Returns the instant vector at one step of a query result. An instant query has only step 0; a range query
+/// has one step per evaluation. A scalar becomes a sample without labels.
 ///
 /// # Errors
-/// A text, where the value is neither a vector nor a scalar.
+/// If the value is neither a vector nor a scalar.
 pub fn elements_at(value: &QueryValue, step: usize) -> Result<Vec<Element>, String> {
     match value {
         QueryValue::Scalar(values) => {

@@ -1,4 +1,5 @@
-//! Groups as the rulers of Mimir and Loki have them listed and changed, for mimirtool, lokitool and Grafana.
+//! The Mimir and Loki ruler configuration APIs, which mimirtool, lokitool and Grafana use to list and change
+//! rule groups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,19 +19,20 @@ use tricord_rules::{Language, ReadOptions, RuleFile, RuleGroup};
 use crate::context::RulerContext;
 use crate::groups::{Error, GroupKey, GroupSet};
 
-/// Whose clients ask. They differ in what an empty list is.
+/// The ruler API to emulate. The flavors differ in their default query language and in their response to an
+/// empty listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigurationOf {
-    /// An empty list is one.
+    /// Mimir's API, which returns an empty map if there are no groups.
     Mimir,
-    /// Where there is no group, nothing is found.
+    /// Loki's API, which returns 404 if there are no groups and defaults to LogQL.
     Loki,
 }
 
-/// The text by which Grafana knows that groups can be changed here. It must not stand in an answer otherwise.
+/// Grafana matches this text to detect that rule groups are editable, so no other response may contain it.
 const NO_GROUP: &str = "group does not exist";
 const NO_GROUPS: &str = "no rule groups found";
-/// The longest text of a group, in bytes; metadata takes half of that.
+/// Maximum size of a request body. The metadata service accepts groups of half this size.
 const MAX_BODY: usize = 512 << 10;
 
 #[derive(Clone)]
@@ -48,7 +50,7 @@ pub(crate) fn configuration_routes(context: Arc<RulerContext>, of: Configuration
         .with_state(Api { context, of })
 }
 
-/// A refusal: a line of text, whose begin clients show.
+/// A status and a plain-text error message. Clients display the start of the message.
 type Refused = (StatusCode, String);
 
 impl Api {
@@ -56,7 +58,8 @@ impl Api {
         self.context.groups.all().await.map_err(refused)
     }
 
-    /// What is said where nothing is found.
+    /// Returns a 404 with `text`. A read-only store uses a different message, so that clients do not offer
+    /// editing.
     fn missing(&self, text: &str) -> Refused {
         match self.context.groups.is_writable() {
             true => (StatusCode::NOT_FOUND, format!("{text}\n")),
@@ -80,7 +83,7 @@ fn refused(error: Error) -> Refused {
     (status, format!("{error}\n"))
 }
 
-/// The one tenant whose groups are meant.
+/// Parses the tenant header, which must contain a single tenant.
 fn tenant(headers: &HeaderMap) -> Result<Tenant, Refused> {
     let name = headers.get(Tenant::HEADER).map_or(Ok(Tenant::DEFAULT), |name| name.to_str());
     let tenant = name
@@ -95,7 +98,7 @@ fn yaml(value: &impl Serialize) -> Result<Response, Refused> {
     Ok(([(header::CONTENT_TYPE, "application/yaml")], text).into_response())
 }
 
-/// Groups by namespace, of one or of all.
+/// Returns a tenant's groups by namespace, optionally restricted to one namespace.
 fn by_namespace(set: &GroupSet, tenant: &Tenant, only: Option<&str>) -> BTreeMap<String, Vec<RuleGroup>> {
     let mut found: BTreeMap<String, Vec<RuleGroup>> = BTreeMap::new();
     let is_wanted =
@@ -137,10 +140,10 @@ async fn group(
     }
 }
 
-/// Reads a group; answers what is wrong with it, a line for each error.
+/// Parses a rule group. The error has one line per problem.
 fn read(text: &str, of: ConfigurationOf) -> Result<RuleGroup, String> {
     let group = match of {
-        // What Loki's clients write is LogQL, also where PromQL reads it otherwise.
+        // Loki clients send LogQL, even if an expression is also valid PromQL.
         ConfigurationOf::Loki => RuleGroup::read_in(text, Language::LogQl).or_else(|_| RuleGroup::read(text)),
         ConfigurationOf::Mimir => RuleGroup::read(text),
     };
@@ -170,7 +173,7 @@ async fn put(
     let read = move || read(&text, api.of);
     let mut group =
         tricord_runtime::blocking(read).await.map_err(|why| (StatusCode::BAD_REQUEST, format!("{why}\n")))?;
-    // Who may change rules of one tenant may not read others for that.
+    // Permission to change one tenant's rules must not grant read access to other tenants.
     if group.source_tenants.iter().any(|name| name != tenant.as_str()) {
         let text =
             "source_tenants: rules that read other tenants come from files alone, which --rule-files names\n";

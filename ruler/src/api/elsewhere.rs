@@ -1,4 +1,5 @@
-//! Groups that other processes evaluate, as those tell them: only they know how the last round went.
+//! Fetches the state of rule groups from the peer rulers that evaluate them. Only a group's owner has the
+//! result of its last evaluation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -10,28 +11,27 @@ use reqwest::Client;
 use serde_json::Value;
 use tricord_model::Tenant;
 
-/// Says that another process asks, which must not be asked back.
+/// Marks a request from a peer, which must not be forwarded again.
 const ASKED_FOR: HeaderName = HeaderName::from_static("x-tricord-asked-for");
-/// How long another process may take.
 const LIMIT: Duration = Duration::from_secs(5);
-/// What is passed on: whose rules are wanted, and who wants them.
+/// The tenant and the credentials of the original request.
 const PASSED_ON: [HeaderName; 2] = [HeaderName::from_static(Tenant::HEADER), header::AUTHORIZATION];
 
-/// What others have answered.
+/// The merged responses of all peers.
 #[derive(Debug, Default)]
 pub(super) struct Elsewhere {
-    /// Groups by file and name, with the rules that fit the question.
+    /// The groups by file and name, with only the rules that match the request's filters.
     pub(super) groups: BTreeMap<(String, String), Value>,
-    /// Who did not answer.
+    /// One warning per peer whose request failed.
     pub(super) warnings: Vec<String>,
 }
 
-/// Whether a request comes from another process that evaluates rules.
+/// Returns whether a request was forwarded by another ruler.
 pub(super) fn is_passed_on(headers: &HeaderMap) -> bool {
     headers.contains_key(ASKED_FOR)
 }
 
-/// Asks processes, by their base URLs, for the same groups and rules.
+/// Requests `/api/v1/rules` concurrently from each base URL in `owners`.
 pub(super) async fn ask(
     owners: &BTreeSet<String>,
     parameters: &[(String, String)],
@@ -68,10 +68,10 @@ async fn one(
     let client = match CLIENT.get() {
         Some(client) => client,
         None => {
-            // Nobody else is to get what the asker has said of himself.
+            // Do not follow redirects, which could leak the client's credentials to another server.
             let mut client = Client::builder().timeout(LIMIT).redirect(reqwest::redirect::Policy::none());
             if owner.starts_with("http:") {
-                // A system without authorities has no need of them here.
+                // Plain HTTP needs no root certificates, and the system may not have any.
                 client = client.tls_certs_only([]);
             }
             let client = client.build()?;

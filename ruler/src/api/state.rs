@@ -1,4 +1,4 @@
-//! Groups, rules and alerts as `GET /api/v1/rules` and `/api/v1/alerts` tell them.
+//! Filters and renders rule groups, rules and alerts for `GET /api/v1/rules` and `GET /api/v1/alerts`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,27 +16,28 @@ use crate::context::RulerContext;
 use crate::groups::GroupKey;
 use crate::seen::{Known, Ran};
 
-/// What Go shows for a time that never was.
+/// Go's zero `time.Time`, which Prometheus reports for a rule that has never been evaluated.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-/// A group with what is known of its last round.
+/// A rule group and the status of its last evaluation.
 pub(super) struct Shown {
     key: GroupKey,
     group: Arc<RuleGroup>,
     interval_ms: i64,
     offset_ms: i64,
     known: Option<Arc<Known>>,
-    /// The answer of the process that evaluates it, with the rules that are asked for.
+    /// The group as rendered and filtered by the peer that evaluates it.
     elsewhere: Option<Value>,
 }
 
-/// Groups, and what their reader should know.
+/// The groups for a response, with a warning for each peer that could not be queried.
 pub(super) struct Found {
     pub(super) groups: Vec<Shown>,
     pub(super) warnings: Vec<String>,
 }
 
-/// The groups of tenants, by file and name. Processes that evaluate some of them are asked with the same parameters.
+/// Returns the groups of `tenants`, sorted by file and name. The state of groups that peers evaluate is
+/// fetched from them, using the same filters but no pagination.
 pub(super) async fn groups(
     context: &RulerContext,
     tenants: &BTreeSet<Tenant>,
@@ -71,25 +72,25 @@ pub(super) async fn groups(
     Ok(Found { groups, warnings })
 }
 
-/// What a request asks for.
+/// The filter and pagination parameters of a rules request.
 #[derive(Debug, Default)]
 pub(super) struct Asked {
-    /// Alerting rules alone, or recording ones alone.
+    /// `Some(true)` selects only alerting rules, and `Some(false)` only recording rules.
     is_alerting: Option<bool>,
     rules: BTreeSet<String>,
     groups: BTreeSet<String>,
     files: BTreeSet<String>,
-    /// One of them must fit.
+    /// If not empty, a rule's labels must match at least one selector.
     selectors: Vec<Vec<Matcher>>,
     excludes_alerts: bool,
-    /// Whether to tell the times of the rounds too, which Prometheus does not.
+    /// Whether to add each group's `phase` and `queryOffset`. This is a Tricord extension.
     has_schedule: bool,
     limit: usize,
     next: String,
 }
 
 impl Asked {
-    /// Reads parameters. Those that may be given several times are known with and without `[]`.
+    /// Parses query parameters. Repeatable parameters are accepted with or without the `[]` suffix.
     pub(super) fn read(parameters: &[(String, String)]) -> Result<Self, String> {
         with_regex_budget(|| Self::parse(parameters)).map_err(|error| format!("match[]: {error}"))?
     }
@@ -144,7 +145,7 @@ impl Asked {
         }
     }
 
-    /// The answer over groups in their order.
+    /// Renders one page of the matching groups, in the given order.
     pub(super) fn answer(&self, groups: &[Shown]) -> Result<Value, String> {
         let has = |set: &BTreeSet<String>, name: &str| set.is_empty() || set.contains(name);
         let mut fitting =
@@ -165,13 +166,13 @@ impl Asked {
         Ok(json!({ "groups": shown }))
     }
 
-    /// A group with the rules that fit, unless none does.
+    /// Renders a group with its matching rules. Returns `None` if no rule matches.
     fn group(&self, of: &Shown) -> Option<Value> {
         if of.elsewhere.is_some() {
             return of.elsewhere.clone();
         }
         let rules: Vec<Value> = (0..of.group.rules.len()).filter_map(|at| self.rule(of, at)).collect();
-        // Also without any filter: Prometheus shows no group without rules.
+        // Prometheus omits groups without rules, even if the request has no filter.
         if rules.is_empty() {
             return None;
         }
@@ -243,14 +244,15 @@ impl Asked {
     }
 }
 
-/// The evaluation of a rule. Where many rounds were evaluated at once, only all of them together were measured.
+/// Returns the timing of a rule's last evaluation. Falls back to the group's timing if the rule was evaluated
+/// only by range queries, which are not timed per rule.
 fn ran(known: Option<&Known>, state: Option<&RuleState>, at: usize) -> Ran {
     let own = known.and_then(|known| known.rules.get(at)).filter(|ran| ran.began_ms > 0);
     let of_round = || known.filter(|_| state.is_some_and(|state| state.last_round_ms().is_some()));
     own.or_else(|| of_round().map(|known| &known.round)).cloned().unwrap_or_default()
 }
 
-/// All pending and firing alerts.
+/// Renders all pending and firing alerts.
 pub(super) fn alerts(groups: &[Shown]) -> Vec<Value> {
     let known = groups.iter().filter_map(|of| of.known.as_ref());
     let rules = known.flat_map(|known| known.state.rules());
@@ -287,17 +289,17 @@ fn time(ran: &Ran) -> String {
     if ran.began_ms == 0 && ran.took == Duration::ZERO { NEVER.to_owned() } else { moment(ran.began_ms) }
 }
 
-/// Seconds as Go writes them: whole ones without a fraction.
+/// Converts milliseconds to seconds. As in Go's JSON encoding, an integral value has no fraction.
 fn seconds(ms: i64) -> Value {
     if ms % 1000 == 0 { json!(ms / 1000) } else { json!(ms as f64 / 1000.0) }
 }
 
-/// What stands for a group in `group_next_token`.
+/// Returns the `group_next_token` that identifies a group.
 fn token(key: &GroupKey) -> String {
     hex::encode(Sha256::digest(key.to_string()))
 }
 
-/// A number as Go writes it with an exponent: `1e+00`.
+/// Formats a float in Go's exponent notation, such as `1e+00`.
 fn number(value: f64) -> String {
     if !value.is_finite() {
         let sign = if value.is_nan() {
@@ -334,7 +336,7 @@ mod tests {
         Asked::read(&pairs)?.answer(&["g1", "g2", "g3"].map(shown))
     }
 
-    /// Each group with its rules.
+    /// Returns `group:rule+rule` for each group in a response.
     fn names(answer: &Value) -> Vec<String> {
         let groups = answer["groups"].as_array().unwrap().iter();
         let names = |group: &Value| {

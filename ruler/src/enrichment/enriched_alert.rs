@@ -10,10 +10,11 @@ use super::enricher::AlertEnricher;
 use super::hints::Hints;
 use crate::incidents::{Cause, Place};
 
-/// An alert on its way.
+/// An outgoing alert during enrichment.
 pub(super) struct EnrichedAlert {
+    /// The labels that the rule produced, without incident labels.
     pub(super) alert: Labels,
-    /// Where it belongs.
+    /// The service that the alert is about.
     pub(super) place: Option<Place>,
     pub(super) cause: Option<Cause>,
     pub(super) notice: Notification,
@@ -39,12 +40,13 @@ impl EnrichedAlert {
         }
     }
 
-    /// Whose hints it is to have: those of its service, and of the cause.
+    /// Returns the services whose hints the alert needs: its own service and the likely cause.
     pub(super) fn places(&self) -> impl Iterator<Item = &Place> {
         self.place.iter().chain(self.cause.as_ref().map(|cause| &cause.place))
     }
 
-    /// Adds what is known: of its service by the settings and by what was found, and of the cause.
+    /// Adds the configured annotations and the hints of the alert's service, followed by recent changes and
+    /// the likely cause.
     pub(super) fn annotate(&mut self, enricher: &AlertEnricher, known: &BTreeMap<Place, Arc<Hints>>) {
         let changes: BTreeSet<&str> =
             self.places().filter_map(|place| known.get(place)?.change.as_deref()).collect();
@@ -63,7 +65,7 @@ impl EnrichedAlert {
         }
     }
 
-    /// Adds an annotation, unless the rule has it.
+    /// Adds an annotation unless the alert already has a non-empty one with that name.
     fn add(&mut self, name: &str, text: &str) {
         if self.notice.annotations.get(name).is_none_or(String::is_empty) {
             self.notice.annotations.insert(name.to_owned(), text.to_owned());

@@ -1,4 +1,5 @@
-//! Cached lookups for alert enrichment. Concurrent callers share one lookup, and each waits only until its deadline.
+//! Cached lookups for alert enrichment. Concurrent callers share one lookup, and each waits only until its
+//! deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,24 +16,23 @@ use crate::config::{Config, ServiceNotes};
 use crate::incidents::{Graph, Place};
 use crate::outside::Queries;
 
-/// How long looking may go on for later notices.
+/// Timeout of a lookup. It keeps running after the caller's deadline, so that later notifications can use the
+/// result.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 const GRAPH_TTL: Duration = Duration::from_secs(5);
 const PODS_TTL: Duration = Duration::from_secs(60);
 const HINTS_TTL: Duration = Duration::from_secs(10 * 60);
-/// Alerts of a service that begin in the same minutes have the same hints.
+/// Alerts of one service that start firing in the same time bucket share their hints.
 const SAME_HINTS_MS: i64 = 5 * 60_000;
 const MAX_GRAPHS: usize = 100;
 const MAX_HINTS: usize = 1000;
-/// How many services are looked at at once: a storm comes when the cluster is busy.
+/// Limits concurrent hint lookups, because alert storms tend to happen when the cluster is already busy.
 const MAX_CONCURRENT_LOOKUPS: usize = 4;
 
 /// The enrichment settings and lookup caches, shared by all groups.
 pub(crate) struct AlertEnricher {
     queries: Arc<dyn Queries>,
-    /// Whether alerts get the labels of their incident.
     pub(super) labels: bool,
-    /// Whether they get hints.
     pub(super) hints: bool,
     pub(super) log_lines: u32,
     notes: Vec<ServiceNotes>,
@@ -57,7 +57,7 @@ impl AlertEnricher {
         }
     }
 
-    /// Who calls whom.
+    /// Returns the graph of calls between services.
     pub(super) async fn graph(&self, tenants: &[Tenant], now_ms: i64, until: Instant) -> Option<Arc<Graph>> {
         let (queries, tenants) = (Arc::clone(&self.queries), tenants.to_vec());
         let key = tenants.clone();
@@ -67,7 +67,7 @@ impl AlertEnricher {
         self.graphs.get(&key, until, look).await
     }
 
-    /// Which services are in pods.
+    /// Returns the mapping from pod names to services.
     pub(super) async fn pods(&self, tenants: &[Tenant], now_ms: i64, until: Instant) -> Option<Arc<Pods>> {
         let (queries, tenants) = (Arc::clone(&self.queries), tenants.to_vec());
         let key = tenants.clone();
@@ -76,7 +76,7 @@ impl AlertEnricher {
         self.pods.get(&key, until, look).await
     }
 
-    /// Hints about a service.
+    /// Returns the troubleshooting hints for a service.
     pub(super) async fn look(&self, question: Question, until: Instant) -> Option<Arc<Hints>> {
         let minutes = question.at_ms / SAME_HINTS_MS;
         let key = (question.tenants.clone(), question.place.clone(), minutes);
@@ -88,7 +88,7 @@ impl AlertEnricher {
         self.found.get(&key, until, look).await
     }
 
-    /// What the settings say of a service, by annotations.
+    /// Returns the annotations that `rules.services` configures for a service, as name-value pairs.
     pub(super) fn notes(&self, service: &str) -> impl Iterator<Item = (&'static str, &str)> {
         let notes = self.notes.iter().filter(move |notes| notes.service == service);
         let pairs = notes.flat_map(|notes| {

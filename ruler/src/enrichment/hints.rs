@@ -1,5 +1,5 @@
-//! What is known of a service at the time of its alerts: a trace, lines, a new version, and what its resource says. All of
-//! it is a help; whatever cannot be found in time is left out.
+//! Looks up troubleshooting hints for a service at the time of an alert: an example trace, error logs, new
+//! versions and resource attributes. Hints are best effort, so a failed lookup only omits its hint.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,15 +15,16 @@ use crate::outside::{Failure, Queries, Trace};
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
-/// How long before an alert its examples may lie.
+/// How far before the alert to search for traces and logs.
 const BEFORE_MS: i64 = 10 * MINUTE_MS;
-/// Of so many traces the slowest is shown, where none has failed.
+/// If no trace failed, the hint links to the slowest among this number of recent traces.
 const TRACES: u32 = 20;
 const MAX_CHARS: usize = 240;
-/// How many versions are looked for in the past.
+/// Maximum number of versions to check against older spans.
 const MAX_VERSIONS: usize = 3;
 
-/// Attributes of resources, as labels spell them, with the annotation that they become.
+/// Resource attributes, as label names, and the annotation that each one provides. The first match wins. The
+/// version is queried, but is not an annotation.
 const ATTRIBUTES: [(&str, &str); 8] = [
     ("service_owner", "owner"),
     ("owner", "owner"),
@@ -36,36 +37,36 @@ const ATTRIBUTES: [(&str, &str); 8] = [
 ];
 const VERSION: &str = "service_version";
 
-/// What is asked.
+/// The parameters of a hint lookup.
 pub(super) struct Question {
     pub(super) tenants: Vec<Tenant>,
     pub(super) place: Place,
-    /// When the alert began to fire, in milliseconds.
+    /// When the alert started firing, in milliseconds.
     pub(super) at_ms: i64,
-    /// How many lines are wanted.
+    /// The number of log lines to include.
     pub(super) lines: u32,
-    /// Where people reach this system.
+    /// The base URL for links.
     pub(super) external_url: String,
 }
 
-/// What was found.
+/// The troubleshooting hints for one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Hints {
-    /// By the names of annotations.
+    /// Values by annotation name.
     pub(super) annotations: BTreeMap<String, String>,
-    /// What has changed in the last hour.
+    /// A description of the versions that appeared within the last hour.
     pub(super) change: Option<String>,
 }
 
-/// Attributes of a resource by their names as labels.
+/// Resource attributes, keyed by their label names.
 type Resource = BTreeMap<String, String>;
 
-/// A text as all three languages read it.
+/// Quotes `text` as a string literal that is valid in PromQL, LogQL and TraceQL.
 pub(super) fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// Looks for everything at once.
+/// Searches traces, `target_info` and logs concurrently, and then checks for new versions.
 pub(super) async fn look(queries: Arc<dyn Queries>, question: Question) -> Hints {
     let look = Look { queries: &*queries, question: &question };
     let at_ms = question.at_ms;
@@ -111,7 +112,6 @@ pub(super) async fn look(queries: Arc<dyn Queries>, question: Question) -> Hints
 }
 
 impl Hints {
-    /// Sets an annotation that is not there yet.
     fn set(&mut self, name: &str, text: String) {
         self.annotations.entry(name.to_owned()).or_insert(text);
     }
@@ -147,24 +147,25 @@ impl Look<'_> {
         self.queries.traces(&self.question.tenants, &query, time_ms, limit).await
     }
 
-    /// The newest errors in the logs, and the query for more.
+    /// Returns the query for the service's error logs, its time range and the newest matching lines, or
+    /// `None` if there are no such lines.
     async fn lines(&self, time_ms: Range<i64>) -> Option<(String, Range<i64>, Vec<String>)> {
         let Place { service, environment } = &self.question.place;
         let mut query =
             format!("{{service_name={}}} | detected_level=~\"error|critical|fatal\"", quoted(service));
         if let Some(environment) = environment {
-            // Lines that name none may be of any.
+            // Also match lines without an environment, because they may belong to any.
             let name = quoted(&format!("|{}", escape_regexp(environment)));
             query += &format!(" | deployment_environment_name=~{name} | deployment_environment=~{name}");
         }
-        // One tells whether there are any.
+        // Fetch at least one line, to find out whether there are any errors.
         let limit = self.question.lines.max(1);
         let lines = self.queries.lines(&self.question.tenants, &query, time_ms.clone(), limit).await;
         let lines: Vec<String> = found(lines).iter().map(|line| cut(line)).collect();
         (!lines.is_empty()).then_some((query, time_ms, lines))
     }
 
-    /// What `target_info` says of the service at a time.
+    /// Returns the service's resource attributes from `target_info` at `time_ms`.
     async fn resources(&self, time_ms: i64) -> Vec<Resource> {
         let Place { service, environment } = &self.question.place;
         let job = quoted(&format!("(.+/)?{}", escape_regexp(service)));
@@ -185,18 +186,20 @@ impl Look<'_> {
         elements.into_iter().map(|element| pairs(element.labels)).collect()
     }
 
-    /// Those versions that `target_info` does not know of an hour before; none where it knows no others.
+    /// Returns the `versions` that were not in `target_info` an hour before the alert. Returns an empty set
+    /// if `target_info` had no versions then.
     async fn new_resources(&self, versions: BTreeSet<String>) -> BTreeSet<String> {
         let before = self::versions(&self.resources(self.question.at_ms.saturating_sub(HOUR_MS)).await);
         if before.is_empty() { before } else { versions.difference(&before).cloned().collect() }
     }
 
-    /// Those versions that no span has in the hour before the last one; none where there are no spans.
+    /// Returns the `versions` that no span had between two hours and one hour before the alert. Returns an
+    /// empty set if the service had no spans then.
     async fn new_in_spans(&self, versions: BTreeSet<String>) -> BTreeSet<String> {
         let until_ms = self.question.at_ms.saturating_sub(HOUR_MS);
         let before = until_ms.saturating_sub(HOUR_MS)..until_ms;
         let mut new = BTreeSet::new();
-        // What cannot be found out is not new.
+        // If a query fails, the version does not count as new.
         let is_there =
             async |more: &str| self.traces(more, before.clone(), 1).await.map(|all| !all.is_empty());
         if versions.is_empty() || !matches!(is_there("").await, Ok(true)) {
@@ -212,7 +215,7 @@ impl Look<'_> {
     }
 }
 
-/// What was answered, or nothing.
+/// Logs a failed lookup and treats it as an empty result.
 fn found<T>(answer: Result<Vec<T>, Failure>) -> Vec<T> {
     answer.unwrap_or_else(|error| {
         tracing::debug!(%error, "an alert goes out without a part of what is known of its service");
@@ -228,7 +231,7 @@ fn versions(resources: &[Resource]) -> BTreeSet<String> {
     resources.iter().filter_map(|resource| resource.get(VERSION)).cloned().collect()
 }
 
-/// The begin of a text, on one line.
+/// Truncates `text` to [`MAX_LINE_CHARS`] and replaces control characters with spaces.
 fn cut(text: &str) -> String {
     let mut chars = text.trim().chars().map(|c| if c.is_control() { ' ' } else { c });
     let begin: String = chars.by_ref().take(MAX_CHARS).collect();

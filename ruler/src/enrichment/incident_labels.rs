@@ -1,8 +1,8 @@
 //! The incident labels and hints that each alert of a group was sent with.
 //!
-//! Alertmanager identifies an alert by its labels, so they must not change until the alert resolves, even if another
-//! ruler takes over the group. Each alert therefore writes a sample of [`INCIDENTS`] when it begins to fire and
-//! periodically afterwards. The next ruler reads these samples back.
+//! Alertmanager identifies an alert by its labels, so they must not change until the alert resolves, even if
+//! another ruler takes over the group. Each alert therefore writes a sample of [`INCIDENTS`] when it begins
+//! to fire and periodically afterwards. The next ruler reads these samples back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,36 +17,35 @@ use crate::incidents::{Cause, Incident, Place, Role};
 use crate::outside::Failure;
 use crate::round::Evaluation;
 
-/// The series of the alerts with the labels of their incidents.
+/// The metric that stores each alert's labels together with its incident labels.
 const INCIDENTS: &str = "tricord_alert_incident";
-/// The labels of incidents.
 pub(super) const INCIDENT: &str = "incident";
 pub(super) const INCIDENT_ROLE: &str = "incident_role";
-/// How often the marks of alerts that go on are written again.
+/// How often the assignment of an alert that keeps firing is written again.
 const WRITE_EVERY_MS: i64 = 6 * 3_600_000;
-/// How long a mark stays that no notice has asked for: alerts that ended are sent again for less.
+/// How long an unused assignment is retained. This is longer than resolved alerts are resent.
 const KEPT_MS: i64 = 20 * 60_000;
 
-/// The marks of all alerts of a group.
+/// The incident assignments of all alerts of a group.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IncidentAssignments {
     by_alert: BTreeMap<Labels, IncidentAssignment>,
-    /// Somebody else may have sent the alerts that began to fire until then.
+    /// Alerts that started firing up to this time may already have been sent by the group's previous ruler.
     taken_over_ms: i64,
 }
 
-/// What an alert went out with.
+/// The incident labels and hints that one alert was sent with.
 #[derive(Clone, Debug, Default)]
 pub(super) struct IncidentAssignment {
     pub(super) starts_ms: i64,
-    /// The values of [`INCIDENT`] and [`INCIDENT_ROLE`], as far as it has them.
+    /// The values of [`INCIDENT_LABEL`] and [`INCIDENT_ROLE_LABEL`], if the alert has them.
     pub(super) incident: Option<String>,
     pub(super) role: Option<String>,
-    /// When it was written last for others to read; 0 for never.
+    /// When the assignment was last stored, or 0 if it has not been stored.
     stored_ms: i64,
-    /// What was found about its service and about that of the cause.
+    /// The hints for the alert's service and for the likely cause.
     pub(super) hints: BTreeMap<Place, Arc<Hints>>,
-    /// The last one that was known.
+    /// The most recently identified cause.
     pub(super) cause: Option<Cause>,
     used_ms: i64,
 }
@@ -57,20 +56,19 @@ impl IncidentAssignment {
         self.incident.as_deref().map(|id| (INCIDENT, id)).into_iter().chain(role)
     }
 
-    /// Whether it is to be written for others.
     fn is_due(&self, now_ms: i64) -> bool {
         self.stored_ms == 0 || now_ms.saturating_sub(self.stored_ms) >= WRITE_EVERY_MS
     }
 
-    /// Puts the labels of the incident to those of the alert.
+    /// Adds the incident labels to an alert's labels.
     pub(super) fn put(&self, labels: &mut BTreeMap<String, String>) {
         labels.extend(self.labels().map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
 }
 
 impl IncidentAssignments {
-    /// The mark of an alert that began to fire at that time. A new one has the labels of the incident that is looked up for
-    /// it, unless the alert has such labels of its own.
+    /// Returns the assignment of the alert that started firing at `starts_ms`. A new assignment gets its
+    /// labels from `incident`, unless the alert already has incident labels of its own.
     pub(super) fn of(
         &mut self,
         alert: &Labels,
@@ -83,7 +81,8 @@ impl IncidentAssignments {
         if mark.starts_ms != starts_ms && !(is_old && mark.starts_ms > 0) {
             *mark = IncidentAssignment { starts_ms, ..IncidentAssignment::default() };
             let has_own = [INCIDENT, INCIDENT_ROLE].iter().any(|name| alert.get(name).is_some());
-            // One that was sent without them goes on without them.
+            // If the previous ruler sent the alert without incident labels, adding them now would change its
+            // identity.
             let may_be_sent = starts_ms < self.taken_over_ms;
             let found = if has_own || may_be_sent { None } else { incident() };
             if let Some(Incident { id, role, .. }) = found {
@@ -95,24 +94,26 @@ impl IncidentAssignments {
         mark
     }
 
-    /// Whether an alert has a mark already.
+    /// Returns whether the alert's incident labels are already fixed, so that no lookup is needed.
     pub(super) fn know(&self, alert: &Labels, starts_ms: i64) -> bool {
         starts_ms < self.taken_over_ms
             || self.by_alert.get(alert).is_some_and(|mark| mark.starts_ms == starts_ms)
     }
 
-    /// What was found for an alert.
+    /// Returns the hints already found for an alert.
     pub(super) fn hints(&self, alert: &Labels) -> Option<&BTreeMap<Place, Arc<Hints>>> {
         self.by_alert.get(alert).map(|mark| &mark.hints)
     }
 
-    /// Forgets alerts that are gone. Firing ones are sent each so often.
+    /// Removes the assignments of alerts that are no longer sent. A firing alert uses its assignment about
+    /// every `resend_ms`.
     pub(super) fn tidy(&mut self, now_ms: i64, resend_ms: i64) {
         let since_ms = now_ms.saturating_sub(KEPT_MS).saturating_sub(resend_ms.saturating_mul(4));
         self.by_alert.retain(|_, mark| mark.used_ms >= since_ms);
     }
 
-    /// What others are to read, and cannot yet, or not much longer: alerts may fire for longer than data is kept.
+    /// Returns samples for the assignments that are new or due to be rewritten. Rewriting is necessary
+    /// because an alert can fire for longer than the retention period.
     pub(super) fn unwritten(&self, now_ms: i64) -> Vec<(Labels, Sample)> {
         let sample = |(alert, mark): (&Labels, &IncidentAssignment)| {
             let mut labels = alert.to_builder();
@@ -127,7 +128,7 @@ impl IncidentAssignments {
         due.map(sample).collect()
     }
 
-    /// Notes that all that was due at a time is written.
+    /// Records that the result of `samples_to_write` at `now_ms` was stored.
     pub(super) fn written(&mut self, now_ms: i64) {
         for mark in self.by_alert.values_mut() {
             if mark.is_due(now_ms) {
@@ -136,14 +137,15 @@ impl IncidentAssignments {
         }
     }
 
-    /// Takes over what somebody else wrote.
+    /// Loads the assignments that a previous ruler stored.
     fn read(&mut self, value: &QueryValue, now_ms: i64) {
         let QueryValue::Matrix(series) = value else { return };
         for (labels, points) in series {
             let Some(starts_ms) = points.t_ms.last().copied() else { continue };
             let alert = labels.filtered(|name| ![METRIC_NAME, INCIDENT, INCIDENT_ROLE].contains(&name));
             let mark = self.by_alert.entry(alert).or_default();
-            // It may have fired before, in another incident.
+            // Keep the newest assignment, because the same alert may have fired earlier in a different
+            // incident.
             if mark.starts_ms < starts_ms {
                 let value = |name| labels.get(name).map(str::to_owned);
                 let (incident, role) = (value(INCIDENT), value(INCIDENT_ROLE));
@@ -161,11 +163,12 @@ impl IncidentAssignments {
 }
 
 impl AlertEnricher {
-    /// Reads back the assignments of a group that another ruler may have evaluated until `stored_until_ms`. `state`
-    /// is the group state as of `done_ms`.
+    /// Reads back the assignments of a group that another ruler may have evaluated until `stored_until_ms`.
+    /// `state` is the group state as of `last_eval_ms`.
     ///
     /// # Errors
-    /// [`Failure::Passing`]; without them alerts would go out as new ones.
+    /// [`BackendError::Transient`]. The caller must retry, because without their incident labels Alertmanager
+    /// would treat the alerts as new.
     pub(crate) async fn restore_assignments(
         &self,
         evaluation: &Evaluation,
@@ -181,19 +184,20 @@ impl AlertEnricher {
         let firing = state.rules().flat_map(|(_, rule)| rule.active_alerts());
         let firing = firing.filter(|(_, alert)| alert.state == AlertState::Firing);
         let oldest_ms = firing.filter_map(|(_, alert)| alert.fired_ms).min();
-        // Rounds that are evaluated again have alerts, too.
+        // Replayed evaluations can also produce alerts.
         let oldest_ms = oldest_ms.or((done_ms < stored_until_ms).then_some(done_ms));
         let Some(oldest_ms) = oldest_ms.filter(|_| self.labels && !names.is_empty()) else {
             return Ok(marks);
         };
-        // All marks are written again so often. After a longer stop Alertmanagers have forgotten the alerts.
+        // Assignments are rewritten every `REWRITE_INTERVAL_MS`, so two intervals are enough. After a longer
+        // outage, Alertmanager has expired the alerts anyway.
         let range_ms =
             now_ms.saturating_sub(oldest_ms.min(done_ms)).min(2 * WRITE_EVERY_MS).saturating_add(2000);
         let query = format!("{INCIDENTS}{{alertname=~{}}}[{range_ms}ms]", quoted(&names.join("|")));
         match evaluation.read_back(&query, now_ms.saturating_add(1000)).await {
             Ok(value) => marks.read(&value, now_ms),
             Err(failure @ Failure::Passing(_)) => return Err(failure),
-            // The group must go on all the same.
+            // Retrying would not help, and the group must still be evaluated.
             Err(error) => {
                 tracing::warn!(group = %evaluation.key, %error, "alerts that fire lose their incidents")
             }
@@ -230,10 +234,11 @@ mod tests {
         assert_eq!((written.len(), written[0].1.t_ms), (1, 1000));
         marks.written(5000);
         assert!(marks.unwritten(6000).is_empty());
-        // Before the data is gone it is written again.
+        // The assignment is rewritten before retention can delete it.
         assert_eq!(marks.unwritten(5000 + WRITE_EVERY_MS)[0].1.t_ms, 5000 + WRITE_EVERY_MS);
 
-        // Another one goes on, for whom the alert began a moment later: its rule may have changed.
+        // Another ruler takes over. It computes a slightly later start time, as it would if the rule had
+        // changed.
         let series = |(labels, sample): (Labels, Sample)| (labels, [sample].into_iter().collect::<Points>());
         let mut next = IncidentAssignments { taken_over_ms: 3000, ..IncidentAssignments::default() };
         next.read(&QueryValue::Matrix(written.into_iter().map(series).collect()), 4000);
@@ -241,7 +246,7 @@ mod tests {
         let mut labels = BTreeMap::new();
         next.of(&alert("a"), 2000, 5000, || None).put(&mut labels);
         assert_eq!(labels["incident_role"], "symptom");
-        // Once it has ended, it is free.
+        // If the alert resolves and fires again, it gets a new assignment.
         assert_eq!(label(&mut next, &alert("a"), 4000, "shop"), "shop");
     }
 
@@ -249,7 +254,7 @@ mod tests {
     fn what_was_sent_without_labels_goes_on_without_them() {
         let mut marks = IncidentAssignments { taken_over_ms: 3000, ..IncidentAssignments::default() };
         assert_eq!(label(&mut marks, &alert("a"), 2000, "bank"), "");
-        // It may have begun in the very round after which somebody ended.
+        // An alert that started in the previous ruler's last evaluation may not have been sent yet.
         assert_eq!(label(&mut marks, &alert("b"), 3000, "bank"), "bank");
         let own = Labels::from_pairs([("alertname", "c"), ("incident", "ours")]);
         assert_eq!(label(&mut marks, &own, 4000, "bank"), "");

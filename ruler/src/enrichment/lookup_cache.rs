@@ -9,19 +9,18 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-/// Answers by what was asked.
+/// Caches the results of asynchronous lookups by key. When the cache is full, it evicts the oldest entry.
 pub(super) struct LookupCache<K, V> {
     answers: Mutex<BTreeMap<K, CacheEntry<V>>>,
-    /// How long an answer counts as new.
+    /// How long an entry is reused, measured from the start of its lookup.
     fresh: Duration,
-    /// The most answers that are kept.
     most: usize,
 }
 
 struct CacheEntry<V> {
     asked: Instant,
     answer: watch::Receiver<Option<Arc<V>>>,
-    /// What was answered the time before.
+    /// The last successful result before this lookup, which serves as a fallback.
     former: Option<Arc<V>>,
 }
 
@@ -30,8 +29,9 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
         Self { answers: Mutex::default(), fresh, most }
     }
 
-    /// The answer, as soon as it is there; the one before that when time is up, if there is any. Whoever looks for it goes
-    /// on then, for those who ask later.
+    /// Returns the value for `key`, starting `lookup` if there is no fresh entry. If the lookup fails or
+    /// misses `deadline`, returns the previous value, if any. A slow lookup continues in the background, so
+    /// that later callers can use its result.
     pub(super) async fn get<F>(&self, key: &K, until: Instant, look: impl FnOnce() -> F) -> Option<Arc<V>>
     where
         F: Future<Output = Option<V>> + Send + 'static,
@@ -95,7 +95,7 @@ mod tests {
         let look = || ready(Some(looked.fetch_add(1, Ordering::Relaxed)));
         let (one, other) = tokio::join!(kept.get(&"a", later(), look), kept.get(&"a", later(), look));
         assert_eq!((one.as_deref(), other.as_deref()), (Some(&0), Some(&0)));
-        // Only so many are kept: the oldest goes.
+        // The cache holds two entries, so the third key evicts the oldest.
         assert_eq!(kept.get(&"b", later(), look).await.as_deref(), Some(&1));
         assert_eq!(kept.get(&"c", later(), look).await.as_deref(), Some(&2));
         assert_eq!(kept.answers.lock().keys().copied().collect::<Vec<_>>(), ["b", "c"]);

@@ -1,4 +1,5 @@
-//! Which service runs in a pod, as `target_info` says: alerts from Kubernetes name pods, and calls name services.
+//! Maps pods to services using `target_info`. Kubernetes alerts identify pods, but the service graph
+//! identifies services.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,26 +12,26 @@ use crate::incidents::{Place, environment};
 use crate::outside::Queries;
 
 const QUERY: &str = "group by (job, k8s_pod_name) (target_info{k8s_pod_name!=\"\"})";
-/// Labels with the name of a pod.
+/// The labels that can contain a pod name, in order of precedence.
 const POD: [&str; 3] = ["k8s_pod_name", "resource.k8s.pod.name", "pod"];
 
-/// Services by the names of their pods.
+/// A map from pod name to service name.
 #[derive(Debug, Default)]
 pub(super) struct Pods(BTreeMap<String, String>);
 
-/// The pod that an alert names.
+/// Returns the pod name in an alert's labels.
 pub(super) fn pod(alert: &Labels) -> Option<&str> {
     POD.iter().find_map(|name| alert.get(name))
 }
 
 impl Pods {
-    /// The service in the pod that an alert names. Its environment is the one that the alert names itself, as with others.
+    /// Returns the service that runs in the alert's pod. The environment comes from the alert's labels.
     pub(super) fn place(&self, alert: &Labels) -> Option<Place> {
         let service = self.0.get(pod(alert)?)?.clone();
         Some(Place { service, environment: environment(alert) })
     }
 
-    /// Those of a time; `None` where they cannot be read.
+    /// Queries the mapping at `now_ms`. Returns `None` if the query fails.
     pub(super) async fn read(queries: Arc<dyn Queries>, tenants: Vec<Tenant>, now_ms: i64) -> Option<Self> {
         let expression = Expression::read(QUERY, Some(Language::PromQl)).ok()?;
         let value = queries.ask(&tenants, &expression, Grid::instant(now_ms)).await.ok()?;

@@ -13,9 +13,10 @@ use crate::outside::Queries;
 const REQUESTS: &str = "traces_service_graph_request_total";
 const FAILED: &str = "traces_service_graph_request_failed_total";
 
-/// The calls of the last minutes by client and server, as they were counted and not extrapolated: what the total has grown by
-/// since, or since the least of these minutes where counting began or has rested for long. Who sends a message does not suffer
-/// from what becomes of it, and so messages are no calls here.
+/// Returns a query for the increase of `metric` over the last 5 minutes by client and server, without
+/// extrapolation. If a counter is new, was reset or had no samples for an hour, the increase is measured from
+/// its minimum in those 5 minutes. Messaging edges are excluded, because a producer is not affected by its
+/// consumer's failures.
 fn query(metric: &str) -> String {
     let series = format!("{metric}{{connection_type!=\"messaging_system\"}}");
     format!(
@@ -24,7 +25,7 @@ fn query(metric: &str) -> String {
     )
 }
 
-/// The graph as of a time; `None` where it cannot be read.
+/// Queries the service graph at `now_ms`. Returns `None` if a query fails.
 pub(super) async fn read(queries: Arc<dyn Queries>, tenants: Vec<Tenant>, now_ms: i64) -> Option<Graph> {
     let ask = async |metric| {
         let expression = Expression::read(&query(metric), Some(Language::PromQl))?;

@@ -1,12 +1,13 @@
-//! Where an alert belongs: the service that its labels name, in whatever way its metric, its logs or its spans spell it.
+//! Identifies the service that an alert is about, from the label names that metrics, logs and spans use for
+//! it.
 
 use std::fmt;
 
 use tricord_model::Labels;
 
-/// Labels with a service's name, the surest first.
+/// The labels that can contain a service name, most reliable first.
 const SERVICE: [&str; 3] = ["service_name", "resource.service.name", "service"];
-/// Labels with the environment of a service.
+/// The labels that can contain a deployment environment, in order of precedence.
 const ENVIRONMENT: [&str; 6] = [
     "deployment_environment_name",
     "deployment_environment",
@@ -16,40 +17,39 @@ const ENVIRONMENT: [&str; 6] = [
     "env",
 ];
 
-/// A service in an environment.
+/// A service name and its deployment environment.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Place {
     pub(crate) service: String,
-    /// `None` where nobody says.
+    /// `None` if the labels specify no environment.
     pub(crate) environment: Option<String>,
 }
 
 impl Place {
-    /// Where an alert or a call belongs by its labels.
+    /// Extracts the service from the labels of an alert or series.
     pub(crate) fn of(labels: &Labels) -> Option<Self> {
         let service = first(labels, &SERVICE)
-            // Other things than the service graph have servers, too.
+            // Unrelated metrics also have a `server` label, so require `client` too, as in the service graph.
             .or_else(|| labels.get("server").filter(|_| labels.get("client").is_some()))
-            // A job is called `namespace/name`, where its service has a namespace.
+            // If the service has a namespace, `job` has the form `namespace/name`.
             .or_else(|| labels.get("job").map(|job| job.rsplit('/').next().unwrap_or(job)))
             .filter(|service| !service.is_empty())?;
         Some(Self { service: service.to_owned(), environment: environment(labels) })
     }
 }
 
-/// As `environment/service`.
+/// Formats as `environment/service`, or `service` if there is no environment.
 impl fmt::Display for Place {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&within(self.environment.as_deref(), &self.service))
     }
 }
 
-/// A name with its environment, where that is known.
+/// Prefixes `name` with the environment, if there is one.
 pub(super) fn within(environment: Option<&str>, name: &str) -> String {
     environment.map_or_else(|| name.to_owned(), |environment| format!("{environment}/{name}"))
 }
 
-/// The environment that labels name.
 pub(crate) fn environment(labels: &Labels) -> Option<String> {
     first(labels, &ENVIRONMENT).map(str::to_owned)
 }

@@ -1,8 +1,8 @@
-//! Graphs of a few services, and what becomes of their alerts.
+//! Tests for incident grouping on small service graphs.
 
 use super::*;
 
-/// Calls as `client server calls failed`, with an environment behind them where there is one.
+/// Builds a graph from edges of the form `client server calls failed [environment]`.
 fn graph(edges: &[&str]) -> Graph {
     let edge = |text: &&str| {
         let words: Vec<&str> = text.split(' ').collect();
@@ -25,7 +25,7 @@ fn incident(graph: &Graph, alert: &Labels) -> Incident {
     graph.incident(alert, Place::of(alert).as_ref())
 }
 
-/// The id and the role of an alert on each service.
+/// Returns the incident ID and role of an alert on each service.
 fn of(graph: &Graph, services: &[&str]) -> Vec<String> {
     let told = |service: &&str| {
         let incident = incident(graph, &alert(&[("service_name", service)]));
@@ -39,7 +39,7 @@ fn of(graph: &Graph, services: &[&str]) -> Vec<String> {
 fn a_chain_has_its_cause_at_the_end() {
     let graph = graph(&["user web 100 50", "web shop 90 48", "shop bank 80 48", "bank store 500 0"]);
     assert_eq!(of(&graph, &["web", "shop", "bank"]), ["bank symptom", "bank symptom", "bank cause"]);
-    // It is called by one that fails, and is well itself.
+    // `store` is healthy, although its caller is failing.
     assert_eq!(of(&graph, &["store"]), ["store -"]);
     let cause = incident(&graph, &alert(&[("job", "our/web")])).cause.unwrap();
     assert_eq!(cause.place, Place { service: "bank".to_owned(), environment: None });
@@ -63,7 +63,7 @@ fn a_circle_is_one_incident_without_a_cause() {
 
 #[test]
 fn a_healthy_service_that_all_call_joins_nothing() {
-    // Some calls fail at any time.
+    // A low error ratio is background noise.
     let graph = graph(&[
         "user web 100 30",
         "user shop 100 30",
@@ -85,7 +85,8 @@ fn of_several_causes_each_has_its_own_incident() {
 
 #[test]
 fn what_a_service_copes_with_is_not_its_cause() {
-    // One in fifty questions to the cache fails, and nobody who asks the shop notices; or the shop fails far more often.
+    // 2% of the calls to the cache fail. The cache is not the cause if the shop's callers see no errors, or
+    // far more errors than that.
     let cache = "shop cache 1000 20";
     assert_eq!(of(&graph(&["web shop 1000 0", cache]), &["shop"]), ["shop -"]);
     assert_eq!(of(&graph(&["web shop 1000 700", cache]), &["shop"]), ["shop cause"]);
@@ -124,6 +125,6 @@ fn environments_are_kept_apart() {
     };
     assert_eq!(told("staging"), ("staging/bank".to_owned(), Some(Role::Symptom)));
     assert_eq!(told("live"), ("live/web".to_owned(), None));
-    // Who is in one environment alone need not name it.
+    // A service that exists in only one environment needs no environment label.
     assert_eq!(of(&graph, &["till"]), ["live/shop symptom"]);
 }

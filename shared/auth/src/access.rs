@@ -1,4 +1,4 @@
-//! The access file: the tenants and rights of users, tokens and OIDC grants.
+//! The access file, which defines the tenants and permissions of users, tokens and OIDC grants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -20,7 +20,8 @@ use crate::rules::WebRules;
 use crate::tls::{Roles, Tls};
 use crate::users::AuthResult;
 
-/// Paths that need no authentication. They reveal only liveness and readiness, and probes have no credentials.
+/// Paths that need no authentication. They reveal only liveness and readiness, and probes have no
+/// credentials.
 const OPEN_PATHS: [&str; 2] = ["/health/live", "/health/ready"];
 
 /// Fetches the latest tokens and passes them to [`Authenticator::set_tokens`]. Returns whether it succeeded.
@@ -66,8 +67,8 @@ struct ActiveConfig {
 }
 
 impl Authenticator {
-    /// Creates an authenticator that normalizes each path with `tidy` before authorizing it. No later layer
-    /// may rewrite the path.
+    /// Creates an authenticator that applies `normalize_path` to each request before authorizing it. No later
+    /// layer may rewrite the path.
     #[must_use]
     pub fn with_path_normalizer(tidy: fn(&mut Uri)) -> Self {
         Self { tidy: Some(tidy), ..Self::default() }

@@ -76,7 +76,8 @@ impl WebConfig {
 }
 
 impl RateLimit {
-    /// Returns a rate of one request per `interval` with the configured burst, or `None` if there is no limit.
+    /// Returns a rate of one request per `interval` with the configured burst, or `None` if there is no
+    /// limit.
     fn rate(&self) -> Result<Option<Rate>, WebConfigError> {
         let Some(text) = &self.interval else { return Ok(None) };
         let interval: HumanDuration = match text.as_str() {

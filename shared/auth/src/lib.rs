@@ -1,8 +1,9 @@
 //! Authentication and authorization for listeners: TLS, client certificates, basic authentication, bearer
 //! tokens, OIDC and the certificates that cluster members present to each other.
 //!
-//! [`WebConfig`] reads Prometheus' web configuration file and [`Access`] reads the access file. The server
-//! passes each request through an [`Authenticator`], in which both can be replaced at run time.
+//! [`WebConfig`] parses Prometheus' web configuration file, which configures TLS and users. [`AccessPolicy`]
+//! parses the access file, which grants tenants and permissions to users and tokens. The server passes each
+//! request through an [`Authenticator`], in which both can be replaced at run time.
 
 mod access;
 mod authenticator;

@@ -242,7 +242,7 @@ fn rejection_reason(error: &ErrorKind) -> &'static str {
     }
 }
 
-/// Fetches the keys, unless they were fetched after `since` or `is_there` finds the required key.
+/// Fetches the keys, unless they were fetched after `since` or `has_key` finds the required key.
 async fn renew(
     (config, keys): &(Arc<OidcConfig>, Arc<Keys>),
     since: Instant,

@@ -10,7 +10,7 @@ use tricord_model::{Right, Tenant};
 /// The wildcard that matches all tenants.
 pub(crate) const ALL: &str = "*";
 
-/// The tenants and rights of a principal.
+/// The tenants that a principal may access, and the operations that it may perform on them.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Permissions {
@@ -23,7 +23,7 @@ enum RequiredPermission {
     Of(Right),
     /// Any authenticated client may send the request.
     Any,
-    /// The request concerns all tenants, so it requires the admin right for `*`.
+    /// The request affects all tenants, so it requires the admin permission for `*`.
     Cluster,
 }
 
@@ -36,8 +36,8 @@ impl Permissions {
         self.tenants.contains(ALL) || self.tenants.contains(tenant)
     }
 
-    /// Checks the right that the request requires and the tenant that it names. A principal with a single
-    /// tenant may omit the tenant header, which is then added. Only reads may name several tenants.
+    /// Checks that the principal has the required permission for the requested tenant. A principal with a
+    /// single tenant may omit the tenant header, which is then added. Only reads may name several tenants.
     pub(crate) fn admit(&self, request: &mut Request) -> Result<(), String> {
         let needed = needed(request.method(), request.uri().path());
         match needed {

@@ -1,5 +1,5 @@
 //! Coalesces and rate-limits refreshes of tokens and keys. A request with an unknown credential waits for a
-//! refresh, because senders drop their data after a rejection.
+//! refresh, because clients drop their data after a rejection.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -38,9 +38,9 @@ struct LastRefresh {
 }
 
 impl Refresher {
-    /// Runs `ask`, unless a successful refresh started at or after `time` or `is_there` returns `true`. One
-    /// refresh serves all waiting callers. Returns `false` if the refresh fails or a recent failure prevents
-    /// it.
+    /// Runs `refresh`, unless a successful refresh started at or after `since` or `is_cached` returns `true`.
+    /// One refresh serves all waiting callers. Returns `false` if the refresh fails or a recent failure
+    /// prevents it.
     pub(crate) async fn since(
         &self,
         time: Instant,

@@ -41,6 +41,7 @@ pub(crate) enum AuthRejection {
     Busy,
     /// The source of tokens or keys is unreachable. Clients retry.
     Unverifiable,
+    /// The listener's rate limit is exceeded. Clients retry after the given delay.
     TooMany(Duration),
 }
 

@@ -41,13 +41,15 @@ impl WebRules {
         self.users.names().cloned().collect()
     }
 
-    /// Returns the TLS client configuration for calls to peers whose certificates are signed by the client CA.
+    /// Returns the TLS client configuration for calls to peers whose certificates are signed by the client
+    /// CA.
     #[must_use]
     pub fn peer(&self) -> Option<PeerTls> {
         self.tls.as_ref()?.peer().cloned()
     }
 
-    /// Validates the rules for the internal RPC port, on which every process needs a certificate that its peers accept.
+    /// Validates the rules for the internal RPC port, on which every process needs a certificate that its
+    /// peers accept.
     ///
     /// # Errors
     /// [`WebConfigError`] if users or a rate limit are configured, client certificates are not verified, or

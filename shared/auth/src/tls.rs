@@ -109,7 +109,7 @@ impl Tls {
         if is_grpc { &self.grpc } else { &self.acceptor }
     }
 
-    /// Returns the client configuration for calls to peers whose certificates come from the same CA.
+    /// Returns the client configuration for calls to peers whose certificates are signed by the same CA.
     pub(crate) fn peer(&self) -> Option<&PeerTls> {
         self.peer.as_ref()
     }

@@ -19,7 +19,7 @@ use crate::error::{WebConfigError, wrong};
 
 /// The maximum number of pending comparisons. A longer queue would exceed the timeouts of clients.
 const MAX_WAITING: usize = 100;
-/// The cache size at which the results for wrong passwords are evicted.
+/// The cache size at which the results for incorrect passwords are evicted.
 const MAX_CACHED_PASSWORDS: usize = 1000;
 
 /// The basic authentication users. If there are none, every request is accepted.
@@ -86,7 +86,8 @@ impl Users {
             return AuthResult::Authenticated(None);
         }
         let Some((name, password)) = said.and_then(read) else { return AuthResult::Unknown };
-        // An unknown user is checked against another user's hash, so that timing does not reveal which users exist.
+        // An unknown user is checked against another user's hash, so that timing does not reveal which users
+        // exist.
         let hash = self.hashes.get(&name).or_else(|| self.hashes.values().next());
         let (is_known, Some(hash)) = (self.hashes.contains_key(&name), hash.cloned()) else {
             return AuthResult::Unknown;
@@ -99,7 +100,7 @@ impl Users {
         let turn = Arc::clone(&self.answers.turn);
         let compare = async move || {
             let turn = turn.lock_owned().await;
-            // The lock is held until the comparison ends, even if the request is cancelled.
+            // The lock is held until the comparison finishes, even if the request is canceled.
             let compare = move || {
                 let _turn = turn;
                 bcrypt::verify(&password, &hash).unwrap_or(false)

@@ -57,7 +57,7 @@ pub(crate) fn expand_pattern(pattern: &Path) -> Vec<PathBuf> {
     names.map(|entry| entry.path()).collect()
 }
 
-/// Reads the target groups of a file. Blocks.
+/// Reads the target groups of a file, using blocking I/O.
 pub(crate) fn read_groups(path: &Path) -> Result<Vec<TargetGroup>, String> {
     let bytes = tricord_files::read_limited(path, MAX_FILE_BYTES).map_err(|error| error.to_string())?;
     let text = tricord_yaml::decode(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;

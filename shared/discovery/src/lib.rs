@@ -1,8 +1,8 @@
 //! Prometheus service discovery from files and DNS.
 //!
-//! Embed [`FileSdConfig`] and [`DnsSdConfig`] in a configuration file, validate them into [`Sources`], and call
-//! [`Discovery::refresh`] periodically. A source that fails keeps its last known targets. The caller decides what
-//! the targets are for, and applies relabeling.
+//! Embed [`FileSdConfig`] and [`DnsSdConfig`] in a configuration file, validate them into [`Sources`], and
+//! call [`Discovery::refresh`] periodically. A source that fails keeps its last known targets. The caller
+//! decides what the targets are for, and applies relabeling.
 
 mod dns;
 mod error;
@@ -52,7 +52,7 @@ impl Sources {
     }
 }
 
-/// Polls [`Sources`] and caches the last successful result of each file and DNS name.
+/// Polls [`DiscoverySources`] and caches the last successful result of each file and DNS name.
 #[derive(Debug)]
 pub struct Discovery {
     sources: Sources,
@@ -87,8 +87,8 @@ impl Discovery {
         Self { sources, files: BTreeMap::new(), names }
     }
 
-    /// Takes the discovery with equal sources out of `previous`, or creates a new one. This keeps cached targets
-    /// across a configuration reload.
+    /// Takes the discovery with equal sources out of `previous`, or creates a new one. This keeps cached
+    /// targets across a configuration reload.
     #[must_use]
     pub fn reuse_or_new(sources: &Sources, previous: &mut Vec<Self>) -> Self {
         match previous.iter().position(|discovery| discovery.sources == *sources) {
@@ -103,7 +103,8 @@ impl Discovery {
         !self.sources.is_empty()
     }
 
-    /// Reads all files, resolves the DNS names whose refresh interval has passed, and returns all known targets.
+    /// Reads all files, resolves the DNS names whose refresh interval has passed, and returns all known
+    /// targets.
     pub async fn refresh(&mut self) -> Vec<TargetGroup> {
         let patterns = self.sources.files.clone();
         let read = blocking(move || {

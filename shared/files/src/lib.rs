@@ -4,12 +4,12 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-/// Replaces a file durably and at once: after a crash there is the former one or this one. Only one thread may replace a file
-/// at a time, since the new one is written beside it first, with `.new` behind the name.
+/// Replaces a file atomically and durably: after a crash, it has either the old or the new contents. The
+/// caller must not replace the same file concurrently, because the contents are staged in `<path>.new`.
 ///
 /// # Errors
-/// When the directory is not there, or the disk is full or fails. The former file is then still in place, unless the last
-/// step failed: then either may be there after a crash.
+/// If the directory is missing, the disk is full or I/O fails. The old file then stays in place, unless the
+/// final directory sync failed, in which case either version may survive a crash.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut staged = path.as_os_str().to_owned();
     staged.push(".new");
@@ -17,12 +17,12 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&staged, path)?;
-    // The name is in the directory, which is synced on its own.
+    // The rename is durable only after the directory is synced.
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(dir)?.sync_all()
 }
 
-/// Reads a whole file of at most `max_bytes`.
+/// Reads an entire file of at most `max_bytes`.
 ///
 /// # Errors
 /// If the file cannot be read or is too large. The message includes the path.
@@ -57,7 +57,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("identity");
         replace(&path, b"former").unwrap();
-        // As a crash leaves it.
+        // Simulate a crash before the rename.
         fs::write(dir.path().join("identity.new"), b"longer than what comes").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"former");
         replace(&path, b"next").unwrap();

@@ -1,4 +1,4 @@
-//! What the proxy asks of a data node.
+//! Query fragments: the requests that the query engine sends to data nodes.
 
 use serde::{Deserialize, Serialize};
 use tricord_model::{Matcher, PastLogs, with_regex_budget};
@@ -10,179 +10,189 @@ use crate::limits::{QueryLimits, is_default};
 use crate::log::{LogLinesQuery, LogSeriesQuery, LogStreamsQuery};
 use crate::trace::{Condition, Field, SearchQuery, TraceById, TraceqlSearch, TraceqlSeries, TraceqlValues};
 
-/// The version that this build writes. Fields may be added with a default under the same version; anything else
-/// raises it.
+/// The fragment format version that this release writes. Adding a field with a default value is compatible;
+/// any other change needs a new version.
 pub const FRAGMENT_VERSION: u8 = 1;
 
-/// A piece of a query. Which shards it runs over stands beside it in the request, with their epochs.
+/// The part of a query that runs on data nodes. The enclosing request lists the shards to query and their
+/// epochs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Fragment {
-    /// The query's "now", in milliseconds: replicas read no clock.
+    /// The query's current time in milliseconds. It is sent because replicas do not read a clock.
     pub now_ms: i64,
-    /// Samples and spans before this are past retention, in milliseconds; `i64::MIN` keeps everything.
+    /// Retention horizon in milliseconds: older samples and spans have expired. `i64::MIN` if nothing
+    /// expires.
     pub horizon_ms: i64,
-    /// Which log records are past before that.
+    /// Log records that expire before the retention horizon reaches them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub past_logs: Vec<PastLogs>,
-    /// What it may use.
+    /// Resource limits for running the fragment.
     pub limits: QueryLimits,
-    /// What to do.
+    /// The operation to run.
     pub body: FragmentBody,
 }
 
-/// The kinds of fragments.
+/// The operation that a fragment runs. Each variant names the [`PartialBody`](crate::PartialBody) variant
+/// that it returns.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FragmentBody {
-    /// An expression that is local to a series, perhaps folded into groups. Answered by `Columns` or `Groups`.
+    /// A PromQL expression that can be evaluated within a shard, optionally aggregated. Returns `Columns` or
+    /// `Groups`.
     Promql(PromqlFragment),
-    /// Raw samples of a selector, for range selectors at the top of an instant query, exports and remote read.
-    /// Answered by `Raw`.
+    /// Raw samples of a selector, for instant queries of a range selector, exports and remote read. Returns
+    /// `Raw`.
     Raw(LabelQuery),
-    /// Label names of matching series. Answered by `Names`.
+    /// Label names of matching series. Returns `Names`.
     LabelNames(LabelQuery),
-    /// Values of one label. Answered by `Names`.
+    /// Values of one label. Returns `Names`.
     LabelValues {
-        /// The label.
+        /// The label name.
         name: String,
-        /// Of which series.
+        /// The series to inspect.
         query: LabelQuery,
     },
-    /// Label sets of matching series. Answered by `Series`.
+    /// Label sets of matching series. Returns `Series`.
     Series(LabelQuery),
-    /// Exemplars of matching series. Answered by `Exemplars`.
+    /// Exemplars of matching series. Returns `Exemplars`.
     Exemplars(LabelQuery),
-    /// Metadata of metric families. Answered by `Metadata`.
+    /// Metadata of metric families. Returns `Metadata`.
     Metadata {
-        /// Only this family, or all where empty.
+        /// The metric family, or empty for all families.
         family: String,
-        /// At most this many families; 0 for no bound.
+        /// Maximum number of families; 0 for unlimited.
         limit: u64,
     },
-    /// Cardinality counts of the newest day. Answered by `Cardinality`.
+    /// Cardinality statistics for the most recent day. Returns `Cardinality`.
     Cardinality {
-        /// How many entries each list has.
+        /// Number of entries in each list.
         top: u32,
     },
-    /// What reading samples would cost, from the index alone. Answered by `Estimate`.
+    /// The cost of reading the matching samples, estimated from the index. Returns `Estimate`.
     Estimate(LabelQuery),
-    /// One trace. Answered by `Spans`.
+    /// A trace lookup by ID. Returns `Spans`.
     TraceById(TraceById),
-    /// Traces by attributes. Answered by `Traces`.
+    /// A trace search by attributes. Returns `Traces`.
     TraceSearch(SearchQuery),
-    /// Service and operation names. Answered by `Operations`.
+    /// Service and operation names. Returns `Operations`.
     Operations {
-        /// Only of this service, or of all where empty.
+        /// The service, or empty for all services.
         service: String,
-        /// Spans that start no earlier, in nanoseconds.
+        /// Earliest span start time, in nanoseconds.
         start_ns: u64,
-        /// Spans that start no later, in nanoseconds.
+        /// Latest span start time, in nanoseconds.
         end_ns: u64,
     },
-    /// Attribute names of spans. Answered by `Names`, each a scope (`resource`, `span`, …), a zero byte and the name.
+    /// Span attribute names. Returns `Names`, in which each entry is a scope (`resource`, `span`, …), a zero
+    /// byte and the name.
     SpanTags {
-        /// Spans that start no earlier, in nanoseconds.
+        /// Earliest span start time, in nanoseconds.
         start_ns: u64,
-        /// Spans that start no later, in nanoseconds; 0 for no bound.
+        /// Latest span start time, in nanoseconds; 0 for unlimited.
         end_ns: u64,
     },
-    /// Values of one field of spans. Answered by `Names`, each a type (`string`, `int`, …), a zero byte and the value.
+    /// Values of one span field. Returns `Names`, in which each entry is a type (`string`, `int`, …), a zero
+    /// byte and the value.
     SpanTagValues {
-        /// The field.
+        /// The field whose values are listed.
         field: Field,
-        /// Only of spans for which all of these hold.
+        /// Conditions that a span must all satisfy.
         conditions: Vec<Condition>,
-        /// Spans that start no earlier, in nanoseconds.
+        /// Earliest span start time, in nanoseconds.
         start_ns: u64,
-        /// Spans that start no later, in nanoseconds; 0 for no bound.
+        /// Latest span start time, in nanoseconds; 0 for unlimited.
         end_ns: u64,
-        /// At most this many values.
+        /// Maximum number of values.
         limit: u64,
     },
-    /// Traces by TraceQL. Answered by `Traces`.
+    /// A TraceQL search. Returns `Traces`.
     Traceql(TraceqlSearch),
-    /// Series made of spans. Answered by `SpanSeries`.
+    /// A TraceQL metric query. Returns `SpanSeries`.
     TraceqlSeries(TraceqlSeries),
-    /// Names or values of attributes. Answered by `Names`, as `SpanTags` and `SpanTagValues`.
+    /// Attribute names or values of the spans that match a TraceQL filter. Returns `Names`, formatted as for
+    /// `SpanTags` and `SpanTagValues`.
     TraceqlValues(TraceqlValues),
-    /// Lines of logs. Answered by `LogLines`.
+    /// A LogQL log query. Returns `LogLines`.
     LogLines(LogLinesQuery),
-    /// Series made of lines. Answered by `LogSeries`.
+    /// A LogQL range aggregation. Returns `LogSeries`.
     LogSeries(LogSeriesQuery),
-    /// Streams of logs. What answers it says the query's [`StreamDetail`](crate::log::StreamDetail).
+    /// A log stream lookup. The query's [`StreamDetail`](crate::log::StreamDetail) determines the result
+    /// type.
     LogStreams(LogStreamsQuery),
 }
 
-/// Series by matchers and time.
+/// Selects series by label matchers and a time range.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LabelQuery {
-    /// Alternatives; within one, all matchers must hold. Empty matches every series.
+    /// A series is selected if it satisfies all matchers of at least one selector. An empty list selects
+    /// every series.
     pub matchers: Vec<Vec<Matcher>>,
-    /// From, in milliseconds (inclusive).
+    /// Start of the time range in milliseconds, inclusive.
     pub start_ms: i64,
-    /// To, in milliseconds (inclusive).
+    /// End of the time range in milliseconds, inclusive.
     pub end_ms: i64,
-    /// At most this many results; 0 for no bound but the limits'.
+    /// Maximum number of results; 0 to apply only the query limits.
     pub limit: u64,
 }
 
-/// An expression to evaluate where the data lies.
+/// A PromQL expression that is pushed down to the data nodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PromqlFragment {
-    /// The expression as PromQL: the printer's text parses back to the same tree. Where it is folded into groups, no
-    /// parentheses enclose it.
+    /// The expression as PromQL text, which parses back to the same syntax tree. If `aggregate` is set, the
+    /// expression has no enclosing parentheses.
     pub expr: String,
-    /// Evaluation times of the fragment (those of a subquery's body differ from the query's).
+    /// The fragment's evaluation timestamps. Inside a subquery, they differ from those of the query.
     pub grid: Grid,
-    /// The query's own times, for `@ start()`, `@ end()`, `step()` and `range()`.
+    /// The top-level query's evaluation timestamps, for `@ start()`, `@ end()`, `step()` and `range()`.
     pub query: Grid,
-    /// How far an instant selector looks back, in milliseconds.
+    /// The lookback delta of instant selectors, in milliseconds.
     pub lookback_ms: i64,
-    /// The step of subqueries that name none, in milliseconds.
+    /// The step of subqueries that do not specify one, in milliseconds.
     pub default_subquery_step_ms: i64,
-    /// Whether metric names are dropped only at the end.
+    /// Whether metric names are dropped only at the end of the evaluation.
     pub delayed_name_removal: bool,
     /// Whether start timestamps are used.
     pub start_timestamps: bool,
-    /// Whether samples are counted step by step.
+    /// Whether to collect per-step sample statistics.
     #[serde(default, skip_serializing_if = "is_default")]
     pub count_steps: bool,
-    /// Whether the query reads counts and sums of histograms alone here, so that buckets may stay away.
+    /// Whether the query needs only the count and sum of histograms, so that buckets can be omitted.
     #[serde(default, skip_serializing_if = "is_default")]
     pub histogram_stats: bool,
-    /// Only the first so many series by their labels are wanted; 0 for all of them.
+    /// Return only this many series, the first in label order; 0 returns all series.
     #[serde(default, skip_serializing_if = "is_default")]
     pub first: u64,
-    /// Folds the columns into groups.
+    /// The aggregation to apply to the resulting series, if any.
     pub aggregate: Option<AggregateSpec>,
 }
 
-/// An aggregation to run as its first phase.
+/// An aggregation whose first phase runs on the data nodes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AggregateSpec {
-    /// The operator.
+    /// The aggregation operator.
     pub op: AggregateOp,
-    /// The groups.
+    /// The `by` or `without` clause.
     pub grouping: Grouping,
-    /// The parameter at each step (k of topk); empty where the operator has none, one value where it is constant.
+    /// The operator's parameter at each step, such as k for `topk`. Empty if there is no parameter; a single
+    /// value if it is constant.
     pub param: Vec<f64>,
 }
 
 impl Fragment {
-    /// The fragment as bytes: a version, then MessagePack with named fields.
+    /// Encodes the fragment as a version byte followed by MessagePack with named fields.
     ///
     /// # Errors
-    /// [`Error::Encoding`] when a value cannot be written.
+    /// [`Error::Encoding`] if serialization fails.
     pub fn encode(&self) -> Result<Vec<u8>, Error> {
         let mut bytes = vec![FRAGMENT_VERSION];
         rmp_serde::encode::write_named(&mut bytes, self).map_err(|error| encoding(&error))?;
         Ok(bytes)
     }
 
-    /// Reads what [`Fragment::encode`] wrote.
+    /// Decodes the output of [`Fragment::encode`].
     ///
     /// # Errors
-    /// [`Error`] when the bytes are malformed or of a newer version.
+    /// [`Error`] if the input is malformed or has a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         match bytes.split_first() {
             Some((&FRAGMENT_VERSION, body)) => {

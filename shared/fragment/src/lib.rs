@@ -1,8 +1,12 @@
-//! Fragments and partials: the pieces of a query that data nodes run, and what they answer.
+//! The query protocol between the query engine and the data nodes: fragments and their partial results.
 //!
-//! The proxy plans a query into [`Fragment`]s, each data node runs one over the shards it answers for, and the proxy
-//! merges the [`Partial`]s. Both sides of that contract live here, with the laws of merging, so that neither role
-//! knows the other.
+//! The engine splits a query into [`Fragment`]s. Each data node runs a fragment on the shards that it serves
+//! and returns a [`Partial`], and the engine merges the partials. This crate defines both message types and
+//! their encodings, so that neither role depends on the other.
+//!
+//! Both encodings start with a version byte and use MessagePack with named fields, except for bulk data.
+//! Field and variant names are therefore part of the wire format, and a new field needs a default value so
+//! that different releases can run side by side.
 
 mod error;
 mod fragment;
@@ -18,10 +22,11 @@ pub use fragment::{AggregateSpec, FRAGMENT_VERSION, Fragment, FragmentBody, Labe
 pub use limits::{Estimate, FragmentStats, QueryLimits};
 pub use partial::{Cardinality, Partial, PartialBody};
 
-/// A data node in the process of whoever asks.
+/// A data node in the same process as the query engine, which can be called without encoding.
 pub trait LocalNode: Send + Sync {
-    /// Answers a small fragment over shards under their epochs, within milliseconds and without waiting for anything; also tells
-    /// [`PartialBody::encoded_len`]. `None` means that it has to be asked for as of any other node.
+    /// Runs a small fragment on the calling thread if it can finish within milliseconds and without blocking.
+    /// Returns the partial and its [`PartialBody::encoded_len`], or `None` if the caller must send a regular
+    /// request instead.
     fn at_once(
         &self,
         tenant: &Tenant,

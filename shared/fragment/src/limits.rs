@@ -1,16 +1,16 @@
-//! Bounds that travel with a fragment, and the counts that come back.
+//! The resource limits that are sent with a fragment, and the statistics that are returned with its result.
 
 use serde::{Deserialize, Serialize};
 use tricord_promql::eval::StepSamples;
 
-/// What a fragment may use on one data node.
+/// Resource limits for one fragment on one data node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryLimits {
-    /// Raw samples read.
+    /// Maximum number of raw samples to read.
     pub max_samples: u64,
-    /// Series matched.
+    /// Maximum number of matching series.
     pub max_series: u64,
-    /// Bytes of an encoded partial.
+    /// Maximum size of the encoded partial in bytes.
     pub max_bytes: u64,
 }
 
@@ -20,62 +20,63 @@ impl Default for QueryLimits {
     }
 }
 
-/// What reading would cost, as the index knows it.
+/// The cost of reading a selector, estimated from the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Estimate {
-    /// Series that match.
+    /// Number of matching series.
     pub series: u64,
-    /// Their samples in the range, if they have as many as others.
+    /// Estimated number of samples in the time range, assuming that the matching series have an average
+    /// number of samples.
     pub samples: u64,
 }
 
 impl Estimate {
-    /// Adds what other shards would cost.
+    /// Adds the estimate for other shards.
     pub fn add(&mut self, other: &Self) {
         self.series += other.series;
         self.samples += other.samples;
     }
 }
 
-/// What a fragment has cost.
+/// Execution statistics of a fragment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FragmentStats {
     /// Series matched by all selectors.
     pub series: u64,
     /// Raw samples read.
     pub samples: u64,
-    /// Spans looked at.
+    /// Spans scanned.
     pub spans: u64,
-    /// Spans among them that stand for others, which sampling has left out.
+    /// Scanned spans that also represent spans dropped by sampling.
     #[serde(default, skip_serializing_if = "is_default")]
     pub standing_spans: u64,
-    /// Whether sampling has left out what was asked for.
+    /// Whether the requested trace was dropped by sampling.
     #[serde(default, skip_serializing_if = "is_default")]
     pub left_out: bool,
-    /// Lines of logs looked at.
+    /// Log lines scanned.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lines: u64,
-    /// Lines of logs that were not looked at, as their blocks have none of the texts that are looked for.
+    /// Log lines skipped because their blocks cannot contain the strings that the query searches for.
     #[serde(default, skip_serializing_if = "is_default")]
     pub skipped_lines: u64,
-    /// Bytes of the texts and metadata of these.
+    /// Size of the skipped lines and their metadata.
     #[serde(default, skip_serializing_if = "is_default")]
     pub skipped_bytes: u64,
     /// Stored bytes decoded.
     pub bytes: u64,
     /// Time spent on the data node, in microseconds.
     pub micros: u64,
-    /// The most samples held at once.
+    /// Peak number of samples held in memory.
     #[serde(default, skip_serializing_if = "is_default")]
     pub peak_samples: u64,
-    /// Samples by the steps of the fragment's grid, where it asks for them.
+    /// Sample counts for each step of the fragment's grid, if requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<StepSamples>,
 }
 
 impl FragmentStats {
-    /// Adds another fragment's costs but for the steps, which lie on that fragment's own grid. Fragments run at the
-    /// same time, so what they hold adds up.
+    /// Adds another fragment's statistics, except for `steps`, which refers to that fragment's own grid.
+    /// Fragments run concurrently, so their peak sample counts are summed.
     pub fn add(&mut self, other: &Self) {
         self.series += other.series;
         self.samples += other.samples;

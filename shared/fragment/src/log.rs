@@ -1,4 +1,4 @@
-//! Fragments over logs: lines, series made of lines, and streams.
+//! Fragments and results for log queries: lines, metric series and streams.
 
 use std::collections::BTreeSet;
 
@@ -6,111 +6,114 @@ use serde::{Deserialize, Serialize};
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{Labels, Matcher};
 
-/// Lines of a log query.
+/// A query for log lines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogLinesQuery {
-    /// Selector and pipeline, as LogQL.
+    /// The stream selector and pipeline, as LogQL.
     pub query: String,
-    /// Lines from here on, in nanoseconds.
+    /// Start of the time range in nanoseconds, inclusive.
     pub start_ns: i64,
-    /// Lines before this, in nanoseconds.
+    /// End of the time range in nanoseconds, exclusive.
     pub end_ns: i64,
-    /// At most so many lines.
+    /// Maximum number of lines.
     pub limit: u32,
-    /// Oldest first.
+    /// Whether to return the oldest lines first.
     pub forward: bool,
-    /// Only the lines behind this place, in the query's order; then each says which one of its moment it is.
+    /// If set, returns only the lines after this cursor in query order, and fills in [`LogLine::ordinal`].
     #[serde(default)]
     pub from: Option<LogPlace>,
 }
 
-/// A place between two lines of a query, the same on every replica, in memory and on disk.
+/// A position between two lines of a query result. It is the same on every replica, whether the lines are in
+/// memory or on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPlace {
-    /// A time, in nanoseconds.
+    /// Timestamp in nanoseconds.
     pub time_ns: i64,
-    /// A stream, as in [`LogLine`].
+    /// The stream key, as in [`LogLine::stream`].
     pub stream: u64,
-    /// How many of the query's lines of that stream and time arrived before the place.
+    /// Number of matching lines with this stream and timestamp that arrived before the position.
     pub before: u64,
 }
 
-/// Series of one range aggregation.
+/// A query for the series of one LogQL range aggregation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSeriesQuery {
     /// The aggregation, as LogQL.
     pub query: String,
-    /// The first time of evaluation, in nanoseconds.
+    /// First evaluation timestamp, in nanoseconds.
     pub start_ns: i64,
-    /// The last one.
+    /// Last evaluation timestamp, in nanoseconds.
     pub end_ns: i64,
-    /// Their distance.
+    /// Interval between evaluation timestamps, in nanoseconds.
     pub step_ns: i64,
-    /// Groups to sum the series up into: whether `without`, and the labels.
+    /// Grouping of the enclosing aggregation, if it can be applied on the data node, as
+    /// `(is_without, label_names)`.
     #[serde(default)]
     pub groups: Option<(bool, Vec<String>)>,
-    /// Whether the series are those of the streams with the same names of labels, whatever the values.
+    /// Whether to group streams by their set of label names, ignoring the values.
     #[serde(default)]
     pub by_names: bool,
 }
 
-/// What is to be told of streams.
+/// The information that a stream lookup returns.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StreamDetail {
-    /// Each with what it has. Answered by `LogStreams`.
+    /// The line and byte counts of each stream. Returns `LogStreams`.
     #[default]
     Counts,
-    /// What they have by these labels, each stream with those alone. Answered by `LogStreams`.
+    /// Line and byte counts, summed by these labels. Returns `LogStreams`.
     Sums(Vec<String>),
-    /// What all of them have together. Answered by `LogTotals`.
+    /// Total counts over all streams. Returns `LogTotals`.
     Totals,
-    /// Their labels. Answered by `Series`.
+    /// The label set of each stream. Returns `Series`.
     Labels,
-    /// The names of their labels. Answered by `Names`.
+    /// The streams' label names. Returns `Names`.
     Names,
-    /// The values of one label. Answered by `Names`.
+    /// The values of one label. Returns `Names`.
     Values(String),
 }
 
-/// Streams that have lines.
+/// A query for the log streams that have lines in a time range.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LogStreamsQuery {
-    /// Alternatives; within one, all matchers must hold. Empty matches every stream.
+    /// A stream is selected if it satisfies all matchers of at least one selector. An empty list selects
+    /// every stream.
     pub matchers: Vec<Vec<Matcher>>,
-    /// With lines from here on, in nanoseconds.
+    /// Start of the time range in nanoseconds, inclusive.
     pub start_ns: i64,
-    /// With lines before this, in nanoseconds.
+    /// End of the time range in nanoseconds, exclusive.
     pub end_ns: i64,
-    /// What is asked of them.
+    /// The information to return.
     #[serde(default)]
     pub detail: StreamDetail,
 }
 
-/// A stream, and what it has in a range.
+/// The line and byte counts of one stream in a time range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogStreamSummary {
-    /// Its labels.
+    /// The stream's labels.
     pub labels: Labels,
-    /// How many lines.
+    /// Number of lines.
     pub entries: u64,
-    /// Bytes of their texts and metadata.
+    /// Total size of the lines and their metadata.
     pub bytes: u64,
 }
 
-/// What several streams have in a range.
+/// The total counts of several streams in a time range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogTotals {
-    /// Hashes of the streams' labels: a heavy stream lies on several shards and is one.
+    /// Hashes of the streams' labels, so that a stream that is spread over several shards is counted once.
     pub streams: BTreeSet<u64>,
-    /// How many lines.
+    /// Number of lines.
     pub lines: u64,
-    /// Bytes of their texts and metadata.
+    /// Total size of the lines and their metadata.
     pub bytes: u64,
 }
 
 impl LogTotals {
-    /// Adds what streams have elsewhere.
+    /// Adds the totals of other shards.
     pub fn add(&mut self, other: &Self) {
         self.streams.extend(&other.streams);
         self.lines += other.lines;
@@ -118,38 +121,40 @@ impl LogTotals {
     }
 }
 
-/// Lines that a query found, in its order: by time, then by stream, then as they arrived.
+/// The lines that a query matched, in query order: by timestamp, then stream, then arrival.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogLines {
-    /// The distinct sets of labels.
+    /// The distinct label sets, which lines refer to by index.
     pub labels: Vec<LineLabels>,
     /// The lines.
     pub lines: Vec<LogLine>,
 }
 
-/// Labels of lines by where they come from, each list sorted by name.
+/// The labels of a log line, split by origin. Each list is sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LineLabels {
-    /// Of the stream.
+    /// Stream labels.
     pub stream: Vec<(String, String)>,
     /// Structured metadata.
     pub metadata: Vec<(String, String)>,
-    /// What the pipeline has made.
+    /// Labels extracted by the pipeline.
     pub parsed: Vec<(String, String)>,
 }
 
-/// A line.
+/// A log line in a query result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogLine {
-    /// Its time, in nanoseconds.
+    /// Timestamp in nanoseconds.
     pub time_ns: i64,
-    /// A hash of its stream's labels and, in the last 16 bits, its shard: they order lines of one time.
+    /// The stream key, which orders lines with equal timestamps: a hash of the stream's labels, with the
+    /// shard in the low 16 bits.
     pub stream: u64,
-    /// How many of the query's lines of its stream and time arrived before it, where the query begins at a place; else 0.
+    /// Number of matching lines with the same stream and timestamp that arrived earlier. Always 0 if the
+    /// query has no cursor.
     pub nth: u64,
-    /// The place of its labels.
+    /// Index of the line's labels in [`LogLines::labels`].
     pub labels: u32,
-    /// Its text.
+    /// The content of the line.
     pub text: String,
 }
 
@@ -166,7 +171,7 @@ impl LogStreamSummary {
 }
 
 impl LogLines {
-    /// Puts lines behind these.
+    /// Appends the lines of `other` and adjusts their label indexes.
     pub fn append(&mut self, more: Self) {
         if self.lines.is_empty() {
             *self = more;
@@ -180,10 +185,11 @@ impl LogLines {
         }));
     }
 
-    /// Puts the lines of several shards in order, and keeps the first: by time, then by stream and shard, then as they
-    /// arrived; backward it is all the other way round.
+    /// Sorts lines from several shards and keeps the first `limit`. The order is by timestamp, then stream
+    /// and shard, then arrival, and is reversed unless `forward` is set.
     pub fn keep_first(&mut self, limit: usize, forward: bool) {
-        // Stable, and fast over what is made of sorted runs. What a shard has of one stream and time comes in its order.
+        // A stable sort is fast on presorted runs, and preserves each shard's order of lines with the same
+        // stream and timestamp.
         match forward {
             true => self.lines.sort_by_key(|line| (line.time_ns, line.stream)),
             false => self.lines.sort_by_key(|line| std::cmp::Reverse((line.time_ns, line.stream))),

@@ -1,7 +1,8 @@
-//! What a data node answers, and how it travels.
+//! Partial results, which data nodes return for fragments, and their encoding.
 //!
-//! Bulk data (columns, group states, raw samples, spans) is in the binary encoding of `tricord_model::codec`; lists of
-//! names and summaries are MessagePack. A partial is compressed with zstd from a size on.
+//! Bulk data (columns, aggregation states, raw samples and spans) uses the binary encoding of
+//! `tricord_model::codec`. Statistics and summaries use MessagePack. All but the smallest partials are
+//! compressed with zstd.
 
 use bytes::Bytes;
 use tricord_logql::metric::Folded;
@@ -21,73 +22,74 @@ use crate::trace::{Operation, TraceSummary};
 
 mod bulk;
 
-/// The version that this build writes.
+/// The partial format version that this release writes.
 const PARTIAL_VERSION: u8 = 3;
-/// The version, and whether the body is compressed.
+/// The header is the version byte and a compression flag.
 const HEADER_BYTES: usize = 2;
-/// Bodies from this size on are compressed: below it the frame costs more than it saves.
+/// Smaller bodies are not compressed, because the zstd frame overhead exceeds the savings.
 const COMPRESS_FROM_BYTES: usize = 256;
-/// No partial may inflate to more than this, whatever it claims.
+/// A partial that declares a larger decompressed size is rejected.
 const MAX_INFLATED_BYTES: usize = 2 << 30;
 
-/// A data node's answer to one fragment.
+/// A data node's result for one fragment.
 #[derive(Clone, Debug)]
 pub struct Partial {
-    /// Notes on the fragment's expression, whose nodes stand under their numbers.
+    /// Warnings and infos, which refer to nodes of the fragment's expression by number.
     pub notes: Notes,
-    /// What it has cost.
+    /// Execution statistics.
     pub stats: FragmentStats,
-    /// Whether a limit cut the body (only where the fragment asked for a limit).
+    /// Whether the result was truncated by a limit that the fragment specified.
     pub truncated: bool,
-    /// The answer.
+    /// The result data.
     pub body: PartialBody,
 }
 
-/// The kinds of answers.
+/// The data of a partial result.
 #[derive(Clone, Debug)]
 pub enum PartialBody {
     /// Series over the fragment's grid, sorted by labels.
     Columns(Vec<Column>),
-    /// States of groups, sorted by labels.
+    /// Aggregation states, sorted by group labels.
     Groups(Vec<GroupState>),
     /// Raw samples, sorted by labels.
     Raw(Vec<(Labels, Points)>),
-    /// Sorted texts.
+    /// Sorted strings, such as label names or values.
     Names(Vec<String>),
     /// Sorted label sets.
     Series(Vec<Labels>),
     /// Exemplars by series.
     Exemplars(Vec<(Labels, Vec<Exemplar>)>),
-    /// Metadata by family; a family may have several.
+    /// Metadata by metric family. A family can have several entries.
     Metadata(Vec<(String, MetricMetadata)>),
-    /// Cardinality.
+    /// Cardinality statistics.
     Cardinality(Cardinality),
     /// The spans of a trace.
     Spans(Vec<SpanRecord>),
     /// Traces, newest first.
     Traces(Vec<TraceSummary>),
-    /// Operations, sorted.
+    /// Service operations, sorted.
     Operations(Vec<Operation>),
-    /// What reading would cost.
+    /// The estimated cost of a read.
     Estimate(Estimate),
-    /// Lines of logs.
+    /// Log lines.
     LogLines(LogLines),
-    /// States of series made of lines.
+    /// Aggregation states of a LogQL metric query.
     LogSeries(Folded),
-    /// Streams of logs, sorted by labels.
+    /// Log streams, sorted by labels.
     LogStreams(Vec<LogStreamSummary>),
-    /// What all streams of logs have.
+    /// Total counts over all matching log streams.
     LogTotals(LogTotals),
-    /// States of series made of spans.
+    /// Aggregation states of a TraceQL metric query.
     SpanSeries(SpanSeries),
 }
 
-/// Counts of series, for `status/tsdb`. Lists of several shards are added up by name.
+/// Cardinality statistics for the `status/tsdb` endpoint. The lists of several shards are merged by summing
+/// the counts for each name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Cardinality {
     /// Series in memory.
     pub series: u64,
-    /// Distinct pairs of name and value.
+    /// Distinct label name and value pairs.
     pub label_pairs: u64,
     /// Earliest sample in memory, in milliseconds.
     pub min_ms: i64,
@@ -104,16 +106,17 @@ pub struct Cardinality {
 }
 
 impl Partial {
-    /// A partial without notes or costs.
+    /// Creates a partial with no annotations and empty statistics.
     #[must_use]
     pub fn of(body: PartialBody) -> Self {
         Self { notes: Notes::default(), stats: FragmentStats::default(), truncated: false, body }
     }
 
-    /// The partial as bytes: version, whether compressed (then the body's size), and the body.
+    /// Encodes the partial as a version byte, a compression flag, the uncompressed size (only if compressed)
+    /// and the body.
     ///
     /// # Errors
-    /// [`Error::Encoding`] when compression fails.
+    /// [`Error::Encoding`] if serialization or compression fails.
     pub fn encode(&self) -> Result<Vec<u8>, Error> {
         let plain = self.encode_uncompressed()?;
         let body = plain.get(HEADER_BYTES..).unwrap_or_default();
@@ -122,16 +125,17 @@ impl Partial {
         }
         let mut bytes = vec![PARTIAL_VERSION, 1];
         Writer::new(&mut bytes).u64(body.len() as u64);
-        // Sums and their rounding errors repeat in pieces of a few bytes, which the quickest level does not look for.
+        // Sums and their rounding errors contain repeats of only a few bytes, which level 1 does not search
+        // for.
         let level = if matches!(self.body, PartialBody::Groups(_)) { 3 } else { 1 };
         bytes.extend(zstd::bulk::compress(body, level).map_err(|error| encoding(&error))?);
         Ok(bytes)
     }
 
-    /// As [`Partial::encode`], never compressed: for a reader in the same process.
+    /// Like [`Partial::encode`], but never compresses. Use it for a reader in the same process.
     ///
     /// # Errors
-    /// [`Error::Encoding`] when a value cannot be written.
+    /// [`Error::Encoding`] if serialization fails.
     pub fn encode_uncompressed(&self) -> Result<Vec<u8>, Error> {
         let mut bytes = Vec::with_capacity(self.body.size_hint());
         bytes.extend_from_slice(&[PARTIAL_VERSION, 0]);
@@ -141,18 +145,18 @@ impl Partial {
         Ok(bytes)
     }
 
-    /// Reads what [`Partial::encode`] wrote.
+    /// Decodes the output of [`Partial::encode`].
     ///
     /// # Errors
-    /// [`Error`] when the bytes are malformed, inflate beyond the bound, or are of a newer version.
+    /// [`Error`] if the input is malformed, exceeds the decompressed size limit, or has a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         Self::decode_shared(Bytes::copy_from_slice(bytes))
     }
 
-    /// As [`Partial::decode`]; the messages of spans are not copied, but remain parts of the bytes.
+    /// Like [`Partial::decode`], but span messages share the buffer instead of being copied.
     ///
     /// # Errors
-    /// As [`Partial::decode`].
+    /// Same as [`Partial::decode`].
     pub fn decode_shared(bytes: Bytes) -> Result<Self, Error> {
         let body = match bytes.get(..HEADER_BYTES) {
             Some([PARTIAL_VERSION, 0]) => bytes.slice(HEADER_BYTES..),
@@ -169,7 +173,7 @@ impl Partial {
         Ok(Self { notes, stats, truncated, body: PartialBody::decode(&mut input, &body)? })
     }
 
-    /// How many bytes an encoded partial has once it is inflated; an estimate for malformed ones.
+    /// Returns the decompressed size of an encoded partial. The input is not validated.
     #[must_use]
     pub fn inflated_len(bytes: &[u8]) -> u64 {
         match bytes {
@@ -188,17 +192,17 @@ fn inflate(packed: &mut Reader<'_>) -> Result<Vec<u8>, Error> {
 }
 
 impl PartialBody {
-    /// How many bytes it has when it is encoded and not compressed.
+    /// Returns the encoded size before compression.
     ///
     /// # Errors
-    /// [`Error::Encoding`] when a value cannot be written.
+    /// [`Error::Encoding`] if serialization fails.
     pub fn encoded_len(&self) -> Result<u64, Error> {
         let mut bytes = Vec::with_capacity(self.size_hint());
         self.encode(&mut Writer::new(&mut bytes))?;
         Ok(bytes.len() as u64)
     }
 
-    /// About how many bytes it takes where that is known: growing a buffer of many megabytes copies it over and over.
+    /// Estimates the encoded size, so that a buffer of many megabytes is not copied repeatedly as it grows.
     fn size_hint(&self) -> usize {
         const LABELS: usize = 256;
         match self {
@@ -245,7 +249,7 @@ impl PartialBody {
         Ok(())
     }
 
-    /// Reads a body that lies in `whole`.
+    /// Decodes a body from `input`, which must read from `buffer`.
     fn decode(input: &mut Reader<'_>, whole: &Bytes) -> Result<Self, Error> {
         let body = match input.u8()? {
             0 => Self::Columns(bulk::read(input, Column::decode)?),

@@ -1,86 +1,86 @@
-//! Fragments over spans: lookup by trace id and search.
+//! Fragments and results for trace queries: lookups by ID, searches and metric queries.
 
 use serde::{Deserialize, Serialize};
 
-/// One trace by its id.
+/// A trace lookup by ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceById {
-    /// The 16 bytes of the id.
+    /// The trace ID.
     pub trace_id: [u8; 16],
-    /// Only windows from here on, in nanoseconds; 0 for no bound.
+    /// Skips windows before this time, in nanoseconds; 0 for unlimited.
     pub start_ns: u64,
-    /// Only windows up to here, in nanoseconds; 0 for no bound.
+    /// Skips windows after this time, in nanoseconds; 0 for unlimited.
     pub end_ns: u64,
 }
 
-/// A search for traces that have at least one span for which all conditions hold.
+/// A search for traces with at least one span that satisfies all conditions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SearchQuery {
-    /// All must hold on one span.
+    /// The conditions, which a single span must all satisfy.
     pub conditions: Vec<Condition>,
-    /// Spans that start no earlier, in nanoseconds.
+    /// Earliest span start time, in nanoseconds.
     pub start_ns: u64,
-    /// Spans that start no later, in nanoseconds.
+    /// Latest span start time, in nanoseconds.
     pub end_ns: u64,
-    /// Least duration of the whole trace, in nanoseconds; 0 for no bound.
+    /// Minimum trace duration in nanoseconds; 0 for no minimum.
     pub min_trace_ns: u64,
-    /// Greatest duration of the whole trace, in nanoseconds; 0 for no bound.
+    /// Maximum trace duration in nanoseconds; 0 for no maximum.
     pub max_trace_ns: u64,
-    /// How many traces to return, newest first.
+    /// Maximum number of traces to return, newest first.
     pub limit: u32,
-    /// How many matched spans to return per trace.
+    /// Maximum number of matching spans to return per trace.
     pub spans_per_trace: u32,
-    /// What to return of matched spans beside the fields of the conditions.
+    /// Fields to return for matching spans, in addition to those in the conditions.
     #[serde(default)]
     pub select: Vec<Field>,
 }
 
-/// A search by TraceQL.
+/// A TraceQL search.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceqlSearch {
-    /// The query, without functions that make series.
+    /// The TraceQL query, without metric functions.
     pub query: String,
-    /// Traces that last until then or longer, in nanoseconds.
+    /// Selects traces that end at or after this time, in nanoseconds.
     pub start_ns: u64,
-    /// Traces that begin no later, in nanoseconds; 0 for no bound.
+    /// Selects traces that start at or before this time, in nanoseconds; 0 for unlimited.
     pub end_ns: u64,
-    /// How many traces to return, newest first.
+    /// Maximum number of traces to return, newest first.
     pub limit: u32,
-    /// How many spans to return of each set.
+    /// Maximum number of spans to return per span set.
     pub spans_per_set: u32,
 }
 
-/// Series made of spans by one function of TraceQL.
+/// A TraceQL metric query with one metric function.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceqlSeries {
-    /// The pipeline with its function.
+    /// The TraceQL pipeline, including the metric function.
     pub query: String,
-    /// The first point, in nanoseconds.
+    /// Timestamp of the first point, in nanoseconds.
     pub first_ns: i64,
-    /// The time between points, which is what each stands for.
+    /// Interval between points, which is also the time range that each point covers.
     pub step_ns: i64,
-    /// How many there are.
+    /// Number of points.
     pub points: u32,
-    /// How many spans are to stand for the series.
+    /// Number of exemplars to return.
     pub exemplars: u32,
 }
 
-/// Names or values of attributes, of spans that a filter of TraceQL lets through.
+/// A query for the attribute names or values of the spans that match a TraceQL filter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceqlValues {
-    /// The attribute whose values are asked for; empty for the names of all attributes.
+    /// The attribute whose values are listed; empty to list all attribute names.
     pub attribute: String,
-    /// The query, without functions that make series; empty for all spans.
+    /// The TraceQL query, without metric functions; empty to match all spans.
     pub query: String,
-    /// Spans that start no earlier, in nanoseconds.
+    /// Earliest span start time, in nanoseconds.
     pub start_ns: u64,
-    /// Spans that start no later, in nanoseconds; 0 for no bound.
+    /// Latest span start time, in nanoseconds; 0 for unlimited.
     pub end_ns: u64,
-    /// At most this many values; 0 for no bound but the data node's.
+    /// Maximum number of values; 0 to apply only the data node's limit.
     pub limit: u64,
 }
 
-/// Where a condition looks for its value.
+/// The intrinsic field or attribute that a condition tests.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Field {
@@ -110,8 +110,9 @@ pub enum Field {
     Event(String),
     /// An attribute of one of the span's links.
     Link(String),
-    /// An attribute of the span, its resource, scope, events or links, or one that Jaeger derives of the span's other
-    /// fields (`error`, `span.kind`, …). Values of all types compare with texts, as Jaeger's users write them.
+    /// An attribute of the span, its resource, scope, events or links, or a tag that Jaeger derives from
+    /// other span fields (`error`, `span.kind`, …). Values of every type can be compared with strings,
+    /// because Jaeger queries contain only strings.
     Anywhere(String),
     /// The message of the span's status.
     StatusMessage,
@@ -121,21 +122,21 @@ pub enum Field {
     ScopeVersion,
     /// The name of one of the span's events.
     EventName,
-    /// The trace's id, as 32 hex digits.
+    /// The trace ID, as 32 hex digits.
     TraceId,
-    /// The span's id, as 16 hex digits.
+    /// The span ID, as 16 hex digits.
     SpanId,
-    /// The parent span's id, as 16 hex digits; a root span has none.
+    /// The parent span ID, as 16 hex digits. A root span has none.
     ParentId,
-    /// The trace id of one of the span's links.
+    /// The trace ID of one of the span's links.
     LinkTraceId,
-    /// The span id of one of the span's links.
+    /// The span ID of one of the span's links.
     LinkSpanId,
-    /// How long after the span's start one of its events was, in nanoseconds.
+    /// Time from the span's start to one of its events, in nanoseconds.
     EventTimeSinceStart,
 }
 
-/// How a condition compares.
+/// The comparison operator of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Comparison {
@@ -161,51 +162,51 @@ pub enum Comparison {
     NotExists,
 }
 
-/// What a condition compares with.
+/// The value that a condition compares a field with.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Operand {
-    /// A text; statuses and kinds too.
+    /// A string, which is also used for statuses and span kinds.
     Text(String),
     /// An integer; nanoseconds for durations.
     Int(i64),
     /// A float.
     Float(f64),
-    /// A truth value.
+    /// A boolean.
     Bool(bool),
-    /// Nothing, for `Exists` and `NotExists`.
+    /// No value, for `Exists` and `NotExists`.
     Nil,
 }
 
 /// One condition on a span.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Condition {
-    /// Where.
+    /// The field to test.
     pub field: Field,
-    /// How.
+    /// The comparison operator.
     pub op: Comparison,
-    /// With what.
+    /// The value to compare with.
     pub value: Operand,
-    /// Whether a text need only hold the value as a part, in any case; numbers and truth values compare as a whole. A data
-    /// node that does not know this compares texts as a whole too.
+    /// Whether strings match by case-insensitive substring. Numbers and booleans always match exactly. Older
+    /// data nodes ignore this field and match strings exactly.
     #[serde(default)]
     pub is_part: bool,
 }
 
 impl Condition {
-    /// A condition on whole values.
+    /// Creates a condition without substring matching.
     #[must_use]
     pub fn new(field: Field, op: Comparison, value: Operand) -> Self {
         Self { field, op, value, is_part: false }
     }
 }
 
-/// A trace that a search found, as one shard knows it (a trace lies on one shard).
+/// Summary of a trace that a search matched. A trace is stored on one shard, so summaries need no merging.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceSummary {
-    /// The 16 bytes of the id.
+    /// The trace ID.
     pub trace_id: [u8; 16],
-    /// Service of the root span, or empty where the root has not arrived.
+    /// Service of the root span, or empty if the root span has not arrived.
     pub root_service: String,
     /// Name of the root span, or empty.
     pub root_name: String,
@@ -213,57 +214,57 @@ pub struct TraceSummary {
     pub start_ns: u64,
     /// Latest end minus earliest start, in nanoseconds.
     pub duration_ns: u64,
-    /// Spans in the trace.
+    /// Number of spans in the trace.
     pub spans: u32,
-    /// Spans with status error.
+    /// Number of spans with an error status.
     pub errors: u32,
-    /// Spans whose parent is not there.
+    /// Number of spans whose parent is missing.
     #[serde(default)]
     pub orphans: u32,
-    /// Spans for which the conditions hold, at most as many as were asked for.
+    /// The spans that satisfy the conditions, up to the requested limit.
     pub matched: Vec<MatchedSpan>,
-    /// How many spans matched in all.
+    /// Total number of matching spans.
     pub matched_total: u32,
     /// Span and error counts by service.
     pub services: Vec<(String, u32, u32)>,
-    /// What a query of TraceQL has found; `matched` is empty then.
+    /// The span sets that a TraceQL query matched. For such a query, `matched` is empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sets: Vec<SpanSet>,
 }
 
-/// Spans of a trace that belong together.
+/// A TraceQL span set: a group of matching spans within one trace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpanSet {
-    /// At most as many as were asked for.
+    /// The spans, up to the requested limit.
     pub spans: Vec<MatchedSpan>,
-    /// How many there are in all.
+    /// Total number of spans in the set.
     pub total: u32,
-    /// What the query has found out about them, as `opentelemetry.proto.common.v1.KeyValue`, encoded.
+    /// Values that the query computed for the set, each an encoded `opentelemetry.proto.common.v1.KeyValue`.
     pub attributes: Vec<Vec<u8>>,
 }
 
-/// A span that matched.
+/// A span that matched a search.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MatchedSpan {
-    /// The 8 bytes of the id.
+    /// The span ID.
     pub span_id: [u8; 8],
-    /// The span's name; empty where a query of TraceQL does not ask for it.
+    /// The span name; empty if a TraceQL query does not refer to it.
     pub name: String,
     /// Start, in nanoseconds.
     pub start_ns: u64,
     /// Duration, in nanoseconds.
     pub duration_ns: u64,
-    /// The attributes that conditions looked at, as `opentelemetry.proto.common.v1.KeyValue`, encoded.
+    /// The attributes that the query refers to, each an encoded `opentelemetry.proto.common.v1.KeyValue`.
     pub attributes: Vec<Vec<u8>>,
 }
 
-/// A service's operation, for Jaeger.
+/// An operation of a service, for the Jaeger API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Operation {
     /// `service.name`.
     pub service: String,
     /// The span's name.
     pub name: String,
-    /// The span's kind in Jaeger's words: `server`, `client`, `producer`, `consumer`, `internal`, or empty.
+    /// The span kind as Jaeger names it: `server`, `client`, `producer`, `consumer`, `internal`, or empty.
     pub kind: String,
 }

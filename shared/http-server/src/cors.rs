@@ -53,7 +53,7 @@ impl Cors<'_> {
         }
     }
 
-    /// Returns the layer that [`Cors::on`] applies, or `None` if no origin is allowed.
+    /// Returns the layer that [`CorsPolicy::apply`] adds, or `None` if no origin is allowed.
     #[must_use]
     pub fn layer(&self) -> Option<CorsLayer> {
         if self.origins.is_empty() {

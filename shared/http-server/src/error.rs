@@ -1,4 +1,4 @@
-//! Errors of listening and serving.
+//! Errors that occur while binding a port or serving connections.
 
 /// The category of an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub enum Error {
     /// A listen address that is not `HOST:PORT` or does not resolve.
     #[error("{flag} {address}: {reason}; give it as HOST:PORT, for instance 127.0.0.1:7300")]
     Address {
-        /// The flag that named the address.
+        /// The flag that specified the address.
         flag: &'static str,
         /// The address as given.
         address: String,
@@ -28,7 +28,7 @@ pub enum Error {
          or choose another port with {flag} HOST:PORT"
     )]
     PortTaken {
-        /// The flag that named the address.
+        /// The flag that specified the address.
         flag: &'static str,
         /// The address as given.
         address: String,
@@ -36,7 +36,7 @@ pub enum Error {
     /// Binding failed for another reason.
     #[error("cannot listen on {address} ({flag}): {source}")]
     Listen {
-        /// The flag that named the address.
+        /// The flag that specified the address.
         flag: &'static str,
         /// The address as given.
         address: String,

@@ -39,7 +39,8 @@ impl Health {
         Self::default()
     }
 
-    /// Adds a check. It runs on every probe, so it must be fast. Its error describes what the process is waiting for.
+    /// Adds a check. It runs on every probe, so it must be fast. Its error describes what the process is
+    /// waiting for.
     pub fn check(
         &self,
         name: impl Into<String>,
@@ -88,7 +89,8 @@ fn exposition(metrics: &Metrics, headers: &HeaderMap) -> Response {
     ([(header::CONTENT_TYPE, content_type)], text).into_response()
 }
 
-/// Converts OpenMetrics to the Prometheus text format, which has fewer types and whose metadata uses the sample names.
+/// Converts OpenMetrics to the Prometheus text format, which has fewer types and whose metadata uses the
+/// sample names.
 fn classic(text: &str) -> String {
     let mut suffixes = HashMap::new();
     for line in text.lines() {

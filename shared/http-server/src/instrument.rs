@@ -1,4 +1,4 @@
-//! One span and one latency observation for each HTTP request.
+//! Records a span and a latency observation for each HTTP request.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -29,8 +29,8 @@ struct RouteLabels {
 
 type Latencies = Family<RouteLabels, Histogram, fn() -> Histogram>;
 
-/// Wraps a router so that each request makes a span (continuing the caller's `traceparent`) and is counted by method,
-/// route and status in `tricord_http_request_duration_seconds`.
+/// Wraps a router so that each request creates a span (continuing the caller's `traceparent`) and is counted
+/// by method, route and status in `tricord_http_request_duration_seconds`.
 pub fn traced(router: Router, metrics: &Metrics) -> Router {
     let help = "How long HTTP requests took until their answer began";
     let latencies: Latencies =

@@ -1,5 +1,13 @@
-//! The HTTP and gRPC server behind every listener, with the parts that all roles share: health endpoints,
+//! The HTTP and gRPC server that every listener uses, and the parts that all roles share: health endpoints,
 //! CORS and request instrumentation. The roles supply the routes.
+//!
+//! A listener serves HTTP/1 and HTTP/2 with hyper, optionally over TLS. gRPC uses the same server, because a
+//! tonic service is an HTTP service. Each request is authenticated before it is routed, and a panic in a
+//! handler becomes an error response.
+//!
+//! [`ServerLimits`] limits the number of connections and sets timeouts for clients that are slow to send or
+//! to read. On shutdown, a listener stops accepting connections and gives requests in flight a limited time
+//! to finish.
 
 mod cors;
 mod error;

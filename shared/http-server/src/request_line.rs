@@ -43,9 +43,9 @@ pub(crate) struct RequestLineFilter<S> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ParserState {
     Head,
-    /// This many body bytes, then a head.
+    /// The given number of body bytes, followed by a head.
     Body(u64),
-    /// Anything. This state is final.
+    /// Arbitrary bytes, which are passed through unchanged. This state is final.
     Passthrough,
 }
 
@@ -55,7 +55,8 @@ impl ParserState {
         match remaining.checked_sub(read as u64) {
             Some(0) => Self::Head,
             Some(remaining) => Self::Body(remaining),
-            // Pipelined requests are not typed by hand.
+            // The read includes a pipelined request. Such requests are not typed by hand, so they need no
+            // escaping.
             None => Self::Passthrough,
         }
     }
@@ -147,8 +148,8 @@ impl<S> RequestLineFilter<S> {
         Self { stream, state: ParserState::Head, partial: vec![], output: Bytes::new(), rejection: None }
     }
 
-    /// Processes the bytes of one read. Returns `true` if hyper can have them as they are, and `false` if the
-    /// filter has buffered them.
+    /// Processes the bytes of one read. Returns `true` if they can be passed to hyper unchanged, and `false`
+    /// if the filter has buffered them.
     fn filter(&mut self, bytes: &[u8]) -> bool {
         match self.state {
             ParserState::Head => return self.filter_head(bytes),
@@ -161,7 +162,7 @@ impl<S> RequestLineFilter<S> {
     }
 
     fn filter_head(&mut self, bytes: &[u8]) -> bool {
-        // The usual head arrives in one read and is not copied.
+        // A head usually arrives in one read, in which case it is not copied.
         let mut input = Cow::Borrowed(bytes);
         if !self.partial.is_empty() {
             self.partial.extend_from_slice(bytes);
@@ -208,7 +209,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for RequestLineFilter<S> {
 }
 
 impl<S: AsyncWrite + Unpin> RequestLineFilter<S> {
-    /// Writes the rest of the rejection. Returns whether there is one, in which case hyper's output is discarded.
+    /// Writes the rest of the rejection. Returns whether there is one, in which case hyper's output is
+    /// discarded.
     fn poll_reject(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         let Some(rejection) = &mut self.rejection else { return Poll::Ready(Ok(false)) };
         while !rejection.is_empty() {

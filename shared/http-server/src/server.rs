@@ -109,7 +109,8 @@ pub async fn serve_http(
     serve_with(listener, router, shutdown, ServerLimits::default(), web).await
 }
 
-/// Like [`serve_http`], but calls `routes` for each request. The returned router should already have its state.
+/// Like [`serve_http`], but calls `routes` for each request. The returned router should already have its
+/// state.
 ///
 /// # Errors
 /// If the listener fails.
@@ -139,7 +140,7 @@ pub async fn serve_grpc(
     serve_with(listener, router, shutdown, limits, web).await
 }
 
-/// Serves a router with the given limits until shutdown, then drains. `web` authenticates the requests.
+/// Serves a router with the given limits until shutdown, then drains. `authenticator` checks every request.
 ///
 /// # Errors
 /// If the listener fails.
@@ -270,7 +271,8 @@ impl ListenerState {
 
 fn connection_builder(limits: ServerLimits) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    // hyper's header timeout also runs on idle connections, so the `idle_timeout` module implements both timeouts.
+    // hyper's header timeout also runs on idle connections, so the `idle_timeout` module implements both
+    // timeouts.
     builder.http1().timer(TokioTimer::new()).header_read_timeout(None);
     builder
         .http2()
@@ -299,7 +301,8 @@ async fn accept(
     let (stream, _) = listener.accept().await?;
     // Small responses must not wait for an ACK. The connection is served even if the option cannot be set.
     let _ = stream.set_nodelay(true);
-    // Keeps the data for a slow client in this process, where it is accounted for, instead of in kernel memory.
+    // Keeps the data for a slow client in this process, where it is accounted for, instead of in kernel
+    // memory.
     #[cfg(target_os = "linux")]
     let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES);
     Ok((stream, permit))

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// A stream whose writes fail after making no progress for `patience`.
+/// A stream whose writes fail after making no progress for `timeout`.
 pub(crate) struct WriteTimeoutStream<S> {
     stream: S,
     patience: Duration,

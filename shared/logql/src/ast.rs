@@ -1,36 +1,36 @@
-//! A LogQL query as a tree. Printing it gives text that parses back to the same tree.
+//! The LogQL syntax tree. A printed tree parses back to the same tree.
 
 use tricord_model::Matcher;
 pub use tricord_series::Comparison;
 
-/// A whole query.
+/// A complete query.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Expr {
-    /// Lines.
+    /// A log query, which returns lines.
     Log(LogExpr),
-    /// Numbers.
+    /// A metric query, which returns series or a scalar.
     Metric(MetricExpr),
 }
 
-/// Streams, and what their lines go through.
+/// A stream selector and its pipeline.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogExpr {
-    /// All must hold for a stream's labels.
+    /// The stream selector. A stream must satisfy all matchers.
     pub matchers: Vec<Matcher>,
-    /// In their order.
+    /// The pipeline stages, in order.
     pub stages: Vec<Stage>,
 }
 
-/// A step of a pipeline.
+/// A pipeline stage.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Stage {
-    /// `|= "x"` and its kin.
+    /// A line filter, such as `|= "x"`.
     Line(LineFilter),
     /// `json`, `logfmt`, …
     Parser(Parser),
     /// `| status >= 500 and method = "GET"`
     Label(LabelFilter),
-    /// `line_format "{{.msg}}"`: the template's text.
+    /// `line_format "{{.msg}}"`, with the template source.
     LineFormat(String),
     /// `label_format a=b, c="{{.d}}"`
     LabelFormat(Vec<LabelFormat>),
@@ -42,16 +42,17 @@ pub enum Stage {
     Keep(Vec<LabelPick>),
 }
 
-/// A test of the line's text.
+/// A filter on the content of a log line.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LineFilter {
-    /// How.
+    /// The operator.
     pub op: LineOp,
-    /// For `|=`, `|~` and `|>` one of them must hold, for the others none may.
+    /// The alternatives, joined by `or`. For `|=`, `|~` and `|>`, at least one must match. For the negated
+    /// operators, none may match.
     pub any: Vec<LineNeedle>,
 }
 
-/// How a line is tested.
+/// A line filter operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LineOp {
     /// `|=`
@@ -68,19 +69,19 @@ pub enum LineOp {
     NotPattern,
 }
 
-/// What a line is tested for.
+/// An operand of a line filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LineNeedle {
-    /// A text, a regular expression or a pattern, by the operator.
+    /// A substring, regex or pattern, depending on the operator.
     Text(String),
     /// `ip("10.0.0.0/8")`, only with `|=` and `!=`.
     Ip(String),
 }
 
-/// What makes labels of a line.
+/// A parser stage, which extracts labels from a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parser {
-    /// `json`, or `json a="b.c[0]", d`: label and path; an empty list takes all fields.
+    /// `json` or `json a="b.c[0]", d`. An empty list extracts all fields.
     Json(Vec<Extraction>),
     /// `logfmt [--strict] [--keep-empty] a="b", c`
     Logfmt {
@@ -88,7 +89,7 @@ pub enum Parser {
         strict: bool,
         /// Whether keys without a value are kept.
         keep_empty: bool,
-        /// Label and key; an empty list takes all pairs.
+        /// The keys to extract. An empty list extracts all pairs.
         fields: Vec<Extraction>,
     },
     /// `regexp "(?P<name>…)"`
@@ -99,16 +100,16 @@ pub enum Parser {
     Unpack,
 }
 
-/// A label that a parser makes of one field.
+/// A field that a parser stage extracts into a label.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Extraction {
-    /// The label.
+    /// The name of the label.
     pub label: String,
-    /// The path of the field; the label's own name where none was given.
+    /// The JSON path or logfmt key. Defaults to the label name.
     pub path: String,
 }
 
-/// A test of labels.
+/// A label filter expression.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LabelFilter {
     /// `a="x"`, `a=~"re"`, …
@@ -121,47 +122,47 @@ pub enum LabelFilter {
     Bytes(String, Comparison, u64),
     /// `a = ip("10.0.0.0/8")`
     Ip {
-        /// The label.
+        /// The label to test.
         label: String,
-        /// `=` rather than `!=`.
+        /// Whether the operator is `=` rather than `!=`.
         is_equal: bool,
-        /// An address, a range or a prefix.
+        /// An IP address, a range or a CIDR prefix.
         pattern: String,
     },
-    /// Both.
+    /// Both filters must match.
     And(Box<LabelFilter>, Box<LabelFilter>),
-    /// Any of both.
+    /// At least one filter must match.
     Or(Box<LabelFilter>, Box<LabelFilter>),
 }
 
-/// One part of `label_format`.
+/// One assignment in a `label_format` stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LabelFormat {
-    /// The label that gets a value.
+    /// The label to set.
     pub label: String,
-    /// Where it comes from.
+    /// The source of its value.
     pub value: LabelValue,
 }
 
-/// Where `label_format` takes a value from.
+/// The source of a label value in `label_format`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LabelValue {
-    /// Another label, which goes: `a=b`.
+    /// `a=b`: takes the value of another label and removes that label.
     Rename(String),
-    /// A template's text: `a="{{.b}}"`.
+    /// `a="{{.b}}"`: renders a template.
     Template(String),
 }
 
-/// A label that is dropped or kept.
+/// An argument of `drop` or `keep`.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LabelPick {
-    /// In any case.
+    /// Selects the label regardless of its value.
     Name(String),
-    /// Where its value matches.
+    /// Selects the label if its value matches.
     Matching(Matcher),
 }
 
-/// An expression with numbers.
+/// A metric expression.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MetricExpr {
     /// `rate({…} | … [5m])`
@@ -178,31 +179,31 @@ pub enum MetricExpr {
     VectorOf(f64),
 }
 
-/// A function of the lines in a range before each step.
+/// An aggregation over the lines in the time range that ends at each step.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RangeAggregation {
     /// The function.
     pub op: RangeOp,
     /// φ of `quantile_over_time`.
     pub param: Option<f64>,
-    /// The lines.
+    /// The stream selector and pipeline.
     pub log: LogExpr,
-    /// What makes numbers of them; without it they are counted.
+    /// The `unwrap` stage. Without it, the function counts lines or bytes.
     pub unwrap: Option<Unwrap>,
-    /// The range's length, in nanoseconds.
+    /// The length of the range, in nanoseconds.
     pub range_ns: i64,
-    /// How much earlier it ends, in nanoseconds.
+    /// How far `offset` shifts the range into the past, in nanoseconds.
     pub offset_ns: i64,
-    /// `by` or `without`, where the function takes it.
+    /// The `by` or `without` clause, for functions that support grouping.
     pub grouping: Option<Grouping>,
 }
 
-/// The functions over a range.
+/// A range aggregation function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RangeOp {
     /// `count_over_time`
     Count,
-    /// `rate`: lines, or with `unwrap` their sum, a second
+    /// `rate`: lines per second, or with `unwrap` the sum of the values per second
     Rate,
     /// `rate_counter`
     RateCounter,
@@ -235,33 +236,33 @@ pub enum RangeOp {
 /// `| unwrap bytes(x) | y = "z"`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Unwrap {
-    /// The label with the number.
+    /// The label that holds the sample value.
     pub label: String,
-    /// How it is written.
+    /// The format of the label value.
     pub conversion: Conversion,
-    /// The label filters behind it.
+    /// The label filters that follow the `unwrap`.
     pub filters: Vec<LabelFilter>,
 }
 
-/// How a number is written in a label.
+/// How `unwrap` converts a label value to a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Conversion {
-    /// As a number.
+    /// Parses a plain number.
     None,
-    /// As a size: `bytes(x)`.
+    /// `bytes(x)`: parses a byte size.
     Bytes,
-    /// As a duration, in seconds: `duration(x)`.
+    /// `duration(x)`: parses a duration and converts it to seconds.
     Duration,
-    /// The same: `duration_seconds(x)`.
+    /// `duration_seconds(x)`: equivalent to `duration(x)`.
     DurationSeconds,
 }
 
 /// `by (a, b)` or `without (a, b)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grouping {
-    /// `without` rather than `by`.
+    /// Whether the clause is `without` rather than `by`.
     pub without: bool,
-    /// The labels, as written.
+    /// The label names, in query order.
     pub labels: Vec<String>,
 }
 
@@ -270,15 +271,15 @@ pub struct Grouping {
 pub struct VectorAggregation {
     /// The operator.
     pub op: VectorOp,
-    /// k of `topk` and its kin.
+    /// The `k` of `topk`, `bottomk` and `approx_topk`.
     pub param: Option<u64>,
-    /// Over what.
+    /// The expression to aggregate.
     pub expr: Box<MetricExpr>,
-    /// The groups; none is one group of all.
+    /// The `by` or `without` clause. `None` puts all series into one group.
     pub grouping: Option<Grouping>,
 }
 
-/// The aggregations over series.
+/// A vector aggregation operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum VectorOp {
     /// `sum`
@@ -307,33 +308,33 @@ pub enum VectorOp {
     SortDesc,
 }
 
-/// An operator between two expressions.
+/// A binary operation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Binary {
     /// The operator.
     pub op: BinaryOp,
-    /// The left side.
+    /// The left operand.
     pub left: MetricExpr,
-    /// The right side.
+    /// The right operand.
     pub right: MetricExpr,
-    /// Whether a comparison answers 0 or 1.
+    /// Whether a comparison has the `bool` modifier, and returns 0 or 1 instead of filtering.
     pub return_bool: bool,
-    /// `on` or `ignoring`; none matches all labels.
+    /// The `on` or `ignoring` clause. `None` matches on all labels.
     pub matching: Option<Matching>,
 }
 
-/// Which series of two sides belong together.
+/// Specifies how a binary operation pairs the series of its operands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Matching {
-    /// `on` rather than `ignoring`.
+    /// Whether the clause is `on` rather than `ignoring`.
     pub on: bool,
-    /// The labels.
+    /// The label names in the clause.
     pub labels: Vec<String>,
-    /// `group_left` or `group_right` with the labels that it takes along.
+    /// `group_left` or `group_right`, with the labels to copy from the "one" side.
     pub group: Option<(Side, Vec<String>)>,
 }
 
-/// The side with many series for one.
+/// The "many" side of a many-to-one match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     /// `group_left`
@@ -342,7 +343,7 @@ pub enum Side {
     Right,
 }
 
-/// The operators between expressions.
+/// A binary operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum BinaryOp {
     /// `or`
@@ -370,14 +371,14 @@ pub enum BinaryOp {
 /// `label_replace(expr, "dst", "replacement", "src", "regex")`
 #[derive(Clone, Debug, PartialEq)]
 pub struct LabelReplace {
-    /// Of these series.
+    /// The input series.
     pub expr: MetricExpr,
-    /// The label that is set.
+    /// The label to set.
     pub dst: String,
-    /// To what; `$1` is the first group.
+    /// The new value, in which `$1` refers to the first capture group.
     pub replacement: String,
-    /// The label that is looked at.
+    /// The label whose value is matched.
     pub src: String,
-    /// With what, anchored.
+    /// The regex, which must match the entire value.
     pub regex: String,
 }

@@ -1,7 +1,11 @@
-//! LogQL as Loki 3 defines it: queries become an [`ast`], the lines of a stream go through a [`pipeline`], and [`metric`]
-//! makes series of what comes out.
+//! LogQL as defined by Loki 3: the parser, printer, log pipelines and metric evaluation.
 //!
-//! Nothing here is asynchronous, reads a clock, or knows where lines are stored.
+//! [`parse`] turns a query into a syntax tree ([`ast`]). A [`pipeline`] runs the filters, parsers and
+//! formatters of the query on each log line, and uses [`template`] for `line_format` and `label_format`. For
+//! metric queries, [`metric`] aggregates the lines into mergeable states on the data nodes and evaluates the
+//! rest of the expression over the merged states.
+//!
+//! The crate is synchronous, reads no clock and is independent of how lines are stored.
 
 pub mod ast;
 pub mod metric;

@@ -1,7 +1,8 @@
-//! Series out of lines: functions over ranges as partial states that merge exactly, and everything around them.
+//! Evaluates LogQL metric queries in two phases.
 //!
-//! A data node folds the lines of its shards into [`Folded`] states, one for each range aggregation of a query. Whoever
-//! asked merges those of all shards and evaluates the rest of the expression over them.
+//! First, each data node aggregates its lines into one [`Folded`] for each range aggregation in the query.
+//! The query engine then merges these partial results from all shards, which is exact, and evaluates the rest
+//! of the expression over them.
 
 mod aggregate;
 mod binary;
@@ -23,46 +24,47 @@ pub use fold::{Folder, Place};
 pub use folded::Folded;
 pub use parts::parts;
 
-/// Labels with their values, sorted by name.
+/// Label names and values, sorted by name.
 type Labels = Vec<(String, String)>;
 
-/// A part of a query for data nodes: a range aggregation, and how far its series may be put together there already.
+/// A range aggregation that is pushed down to the data nodes, with any grouping that they can apply early.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Part {
-    /// The aggregation.
+    /// The range aggregation.
     pub range: RangeAggregation,
-    /// The groups of the aggregation around it, where folding lines into them changes nothing but the series that need
-    /// not be sent: sums of counts and sums, maxima of maxima, minima of minima.
+    /// The grouping of the enclosing aggregation, if applying it early does not change the result. That is
+    /// the case for sums of counts or sums, maxima of maxima and minima of minima. It reduces the number of
+    /// series that data nodes send.
     pub groups: Option<Grouping>,
-    /// Whether lines are told apart by the names of their stream's labels alone. Their values are empty then.
+    /// Whether to group lines only by the names of their stream labels. The resulting label values are empty.
     pub by_names: bool,
 }
 
-/// A series of an answer.
+/// A series in the result of a metric query.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Series {
-    /// Its labels; unlike those of metrics they may have empty values.
+    /// The labels. Unlike Prometheus labels, they may have empty values.
     pub labels: Vec<(String, String)>,
-    /// Times in nanoseconds with values, ascending.
+    /// Timestamps in nanoseconds and their values, in ascending time order.
     pub points: Vec<(i64, f64)>,
 }
 
-/// What a metric query answers.
+/// The result of a metric query.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
     /// Series, sorted by labels unless the query sorts them.
     Series(Vec<Series>),
-    /// A number, at each step.
+    /// A scalar, which is the same at every step.
     Scalar(f64),
 }
 
-/// Why an expression has no value.
+/// An error from evaluating a metric query.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvalError {
-    /// The query is wrong for this data: many series match one, a line has an error.
+    /// The query cannot be evaluated on this data, for example because a line has a pipeline error.
     #[error("{0}")]
     Data(String),
-    /// Matching of a binary operator failed, for which Loki has status 500.
+    /// Vector matching in a binary operation failed. Loki responds to this with status 500.
     #[error("{0}")]
     Matching(String),
 }

@@ -1,6 +1,7 @@
-//! Numbers, durations and sizes as they stand in labels: what Go and its usual library of sizes take for one.
+//! Parses numbers, durations and byte sizes in label values, with the syntax of Go's standard library and
+//! `go-humanize`.
 
-/// The units of durations, in nanoseconds. Days and weeks are known in queries only.
+/// Duration units and their length. Days and weeks are only valid in query text, not in label values.
 const DURATIONS: [(&str, u64); 8] = [
     ("ns", 1),
     ("us", 1_000),
@@ -14,10 +15,10 @@ const DURATIONS: [(&str, u64); 8] = [
 
 const SIZES: &[u8] = b"kmgtpe";
 
-/// A number.
+/// Parses a float.
 pub(crate) fn number(text: &str) -> Result<f64, String> {
     let value: f64 = text.parse().map_err(|_| no_number(text, "invalid syntax"))?;
-    // Infinity may be written, but not reached.
+    // An explicit `Inf` is valid, but overflowing to infinity is an error.
     if value.is_infinite() && text.bytes().any(|byte| byte.is_ascii_digit()) {
         return Err(no_number(text, "value out of range"));
     }
@@ -28,10 +29,10 @@ fn no_number(text: &str, why: &str) -> String {
     format!("strconv.ParseFloat: parsing {text:?}: {why}")
 }
 
-/// A duration in nanoseconds, such as `1h30m`.
+/// Parses a duration such as `1h30m` into nanoseconds.
 ///
 /// # Errors
-/// With Go's words where it is none.
+/// Returns Go's error message if `text` is not a valid duration.
 pub fn duration(text: &str) -> Result<i64, String> {
     let invalid = || format!("time: invalid duration {}", quoted(text));
     let negative = text.starts_with('-');
@@ -56,7 +57,7 @@ pub fn duration(text: &str) -> Result<i64, String> {
         let Some((_, ns)) = DURATIONS.iter().find(|(name, _)| *name == unit) else {
             return Err(format!("time: unknown unit {} in duration {}", quoted(unit), quoted(text)));
         };
-        // More digits than these are below a nanosecond in any unit.
+        // Further digits are below one nanosecond in every unit.
         let part = &part[..part.len().min(18)];
         let whole: i128 = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| invalid())? };
         let fraction: i128 = if part.is_empty() { 0 } else { part.parse().map_err(|_| invalid())? };
@@ -72,7 +73,7 @@ pub fn duration(text: &str) -> Result<i64, String> {
     Ok(if negative { -total } else { total })
 }
 
-/// A text in quotes as Go's errors about durations have it: bytes beyond ASCII are escaped.
+/// Quotes a string as Go does in duration errors, with control and non-ASCII bytes escaped.
 fn quoted(text: &str) -> String {
     let mut out = String::from('"');
     for byte in text.bytes() {
@@ -89,10 +90,10 @@ fn digits(text: &str) -> (&str, &str) {
     text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
 }
 
-/// A size in bytes, such as `1.5MB` or `10 KiB`.
+/// Parses a size such as `1.5MB` or `10 KiB` into bytes.
 ///
 /// # Errors
-/// Where it is none.
+/// Returns an error message if the number or unit is invalid, or if the size overflows 64 bits.
 pub fn bytes(text: &str) -> Result<u64, String> {
     let end = text.bytes().take_while(|byte| byte.is_ascii_digit() || matches!(byte, b'.' | b',')).count();
     let (amount, unit) = text.split_at(end);
@@ -100,7 +101,7 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     let factor =
         factor(unit.trim()).ok_or_else(|| format!("unhandled size name: {}", unit.trim().to_lowercase()))?;
     let size = amount * factor;
-    // The first value that 64 bits cannot hold; the largest they can hold is no float.
+    // Compare with 2^64, because a float cannot represent `u64::MAX`.
     if size >= 2f64.powi(64) { Err(format!("too large: {text}")) } else { Ok(size as u64) }
 }
 

@@ -1,7 +1,7 @@
-//! Reads LogQL: from text to a checked tree, with the error texts and positions of Loki.
+//! Parses LogQL into a validated syntax tree. Error messages and positions match those of Loki.
 //!
-//! It is written by hand and descends recursively, so nesting and height of a tree are bounded here: whatever walks a
-//! tree later may recurse too.
+//! This is a recursive descent parser. It limits the nesting and height of the tree, so later passes can
+//! recurse over it without overflowing the stack.
 
 mod check;
 mod expr;
@@ -18,31 +18,33 @@ use tricord_model::{MatchOp, Matcher, with_regex_budget};
 use crate::ast::Expr;
 use lexer::{Kind, Token};
 
-/// The longest query that is read, in bytes.
+/// Maximum length of a query, in bytes.
 pub(crate) const MAX_QUERY_BYTES: usize = 128 << 10;
 
-/// The most levels that a tree has, and the most brackets in one another; `a + b + c` has one level per operator.
+/// Maximum height of a syntax tree, and maximum nesting of parentheses. `a + b + c` has one level per
+/// operator.
 pub(crate) const MAX_DEPTH: usize = 256;
 
-/// The most regular expressions in one query, as each takes memory.
+/// Maximum number of regexes in a query. It limits the memory for compiled regexes.
 const MAX_REGEXES: usize = 1000;
 
-/// What is wrong with a query, in the words that Loki has for it.
+/// An invalid query. The message is worded as in Loki.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ParseError(pub String);
 
 impl ParseError {
-    /// An error that belongs to no place in the text.
+    /// Creates an error without a line and column.
     fn anywhere(message: impl std::fmt::Display) -> Self {
         Self(format!("parse error : {message}"))
     }
 }
 
-/// Reads a query, and checks all that can be checked without data: regular expressions, templates, patterns.
+/// Parses a query and validates everything that does not depend on data, including regexes, templates and
+/// patterns.
 ///
 /// # Errors
-/// [`ParseError`]
+/// Returns a [`ParseError`] if the query is invalid or exceeds a limit.
 pub fn parse(query: &str) -> Result<Expr, ParseError> {
     within_budget(|| {
         let (expr, regexes) = read(query)?;
@@ -56,16 +58,16 @@ pub(crate) fn within_budget<T>(work: impl FnOnce() -> Result<T, ParseError>) -> 
     with_regex_budget(work).map_err(ParseError::anywhere)?
 }
 
-/// Reads a query that [`parse`] has checked where it came in. Whoever runs it prepares what the check would prepare as well:
-/// regular expressions are compiled once.
+/// Parses a query that [`parse`] already validated when it was received. It skips validation, because
+/// building the pipeline compiles the same regexes and would otherwise repeat that work.
 ///
 /// # Errors
-/// [`ParseError`] where its syntax is wrong.
+/// Returns a [`ParseError`] if the syntax is invalid.
 pub fn parse_checked(query: &str) -> Result<Expr, ParseError> {
     within_budget(|| read(query)).map(|(expr, _)| expr)
 }
 
-/// The tree of a query, and how many regular expressions were compiled for it.
+/// Returns the syntax tree and the number of regexes that were compiled while parsing.
 fn read(query: &str) -> Result<(Expr, usize), ParseError> {
     if query.len() > MAX_QUERY_BYTES {
         let message = format!("input size too long ({} > {MAX_QUERY_BYTES})", query.len());
@@ -79,10 +81,10 @@ fn read(query: &str) -> Result<(Expr, usize), ParseError> {
     Ok((*expr, parser.regexes))
 }
 
-/// Reads a selector alone, as lists of labels and series take it.
+/// Parses a stream selector without a pipeline, as the label and series APIs accept it.
 ///
 /// # Errors
-/// [`ParseError`], also where a pipeline follows.
+/// Returns a [`ParseError`] if the input is invalid or contains more than a selector.
 pub fn parse_selector(selector: &str) -> Result<Vec<Matcher>, ParseError> {
     match parse(selector)? {
         Expr::Log(log) if log.stages.is_empty() => Ok(log.matchers),
@@ -96,9 +98,9 @@ struct Parser<'a> {
     input: &'a str,
     tokens: Vec<Token<'a>>,
     at: usize,
-    /// Recursion at hand.
+    /// The current recursion depth.
     nesting: usize,
-    /// The levels of the tree that was returned last.
+    /// The height of the most recently parsed subtree.
     height: usize,
     regexes: usize,
 }
@@ -112,7 +114,7 @@ impl<'a> Parser<'a> {
         self.ahead(0)
     }
 
-    /// What comes that many tokens behind the one at hand.
+    /// Returns the token `distance` positions after the current token.
     fn ahead(&self, by: usize) -> &Kind<'a> {
         self.tokens.get(self.at + by).map_or(&Kind::End, |token| &token.kind)
     }
@@ -135,7 +137,8 @@ impl<'a> Parser<'a> {
         found
     }
 
-    /// Takes a word, or reports what stands in its place; `expected` is what Loki would have taken there.
+    /// Consumes `word`, or reports the current token as unexpected. `expected` lists the alternatives that
+    /// Loki's message would name.
     fn expect(&mut self, word: &str, expected: &str) -> Parsed<()> {
         if self.eat(word) { Ok(()) } else { Err(self.unexpected(expected)) }
     }
@@ -153,14 +156,14 @@ impl<'a> Parser<'a> {
         Ok(name.to_owned())
     }
 
-    /// An unsigned number, as written.
+    /// Consumes an unsigned number and returns its source text.
     fn number(&mut self, expected: &str) -> Parsed<&'a str> {
         let Kind::Number(text) = *self.peek() else { return Err(self.unexpected(expected)) };
         self.bump();
         Ok(text)
     }
 
-    /// `(a, b)` behind `by`, `on` and their kin.
+    /// Parses the `(a, b)` after a keyword such as `by` or `on`.
     fn labels(&mut self) -> Parsed<Vec<String>> {
         self.expect("(", "(")?;
         let mut labels = Vec::new();
@@ -183,7 +186,7 @@ impl<'a> Parser<'a> {
         Matcher::new(name, op, value).map_err(ParseError::anywhere)
     }
 
-    /// Runs a rule one level deeper in the recursion.
+    /// Runs a grammar rule one recursion level deeper, and enforces [`MAX_DEPTH`].
     fn nested<T>(&mut self, rule: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         if self.nesting >= MAX_DEPTH {
             return Err(too_deep());
@@ -194,15 +197,15 @@ impl<'a> Parser<'a> {
         result
     }
 
-    /// Notes a tree's height, given that of what it is made of.
+    /// Records a new node whose tallest child has `child_height`, and enforces [`MAX_DEPTH`].
     fn grow(&mut self, below: usize) -> Parsed<()> {
         self.height = below + 1;
         if self.height > MAX_DEPTH { Err(too_deep()) } else { Ok(()) }
     }
 
-    /// An error about the token at hand.
+    /// Builds the error for an unexpected current token.
     fn unexpected(&self, expected: &str) -> ParseError {
-        // The stages of a selector end before an `unwrap`, and it is that word which does not belong there.
+        // A pipeline ends before `| unwrap`. The unexpected token is then `unwrap`, not the `|`.
         let ahead = usize::from(self.is_at("|") && *self.ahead(1) == Kind::Word("unwrap"));
         let message = match self.ahead(ahead) {
             Kind::Wrong(message) => message.clone(),
@@ -227,7 +230,7 @@ fn too_deep() -> ParseError {
     ParseError::anywhere(format!("expression is nested too deeply, at most {MAX_DEPTH} levels are allowed"))
 }
 
-/// A token as Loki names it.
+/// Returns the name that Loki's error messages use for a token.
 fn describe(kind: &Kind<'_>) -> String {
     match kind {
         Kind::End | Kind::Wrong(_) => "$end".to_owned(),

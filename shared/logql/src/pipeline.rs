@@ -1,7 +1,7 @@
-//! What lines go through: filters, parsers, formats.
+//! Log pipelines: the filters, parsers and formatters that a query applies to each line.
 //!
-//! A pipeline is made once for a query and run for each line. Its buffers stay from line to line, the labels of a stream
-//! are laid down once, and a line that a filter drops costs no allocation.
+//! A pipeline is compiled once per query and runs once per line. It reuses its buffers between lines and sets
+//! the stream labels once per stream, so a line that a filter drops causes no allocation.
 
 mod address;
 mod amount;
@@ -41,89 +41,91 @@ use probe::Probe;
 pub use shorten::{Short, Shortener};
 use step::{Step, Work};
 
-/// A line as it is stored.
+/// A stored log line, which is the input of a pipeline.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
-    /// Its time, in nanoseconds since 1970.
+    /// The timestamp, in nanoseconds since the Unix epoch.
     pub time_ns: i64,
-    /// Its text.
+    /// The log line.
     pub line: &'a str,
-    /// Its structured metadata, sorted by name.
+    /// The structured metadata, sorted by name.
     pub metadata: &'a [(&'a str, &'a str)],
 }
 
-/// Where a label of a line comes from.
+/// The origin of a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Category {
-    /// Its stream.
+    /// A stream label.
     Stream,
-    /// Its structured metadata.
+    /// Structured metadata.
     Metadata,
-    /// The pipeline.
+    /// A label that a pipeline stage extracted or set.
     Parsed,
 }
 
-/// Which labels whoever reads the output looks at; a parser need not make others, and what it would fail with is not met.
+/// The labels that the consumer of a pipeline needs. Parsers may skip all other labels, and do not report
+/// errors in the input that they skip.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Needs {
-    /// All of them.
+    /// All labels.
     #[default]
     All,
-    /// These alone: those that `sum by (…)` around keeps, none for `sum(…)`.
+    /// Only these labels, such as the grouping labels of an enclosing `sum by (…)`. Empty for `sum(…)`.
     Only(Vec<String>),
 }
 
-/// What a pipeline has made of a line.
+/// The result of running a line through a pipeline.
 #[derive(Clone, Copy, Debug)]
 pub struct Output<'p> {
-    /// The text, as the last format left it.
+    /// The line, after any stages that rewrite it.
     pub line: &'p str,
-    /// The labels.
+    /// The labels after all stages.
     pub labels: &'p LineLabels,
-    /// The unwrapped number; none where nothing is unwrapped. The label that it comes from is still among the labels.
+    /// The unwrapped value, or `None` if the pipeline has no `unwrap`. Its source label remains in `labels`.
     pub value: Option<f64>,
 }
 
-/// What a pipeline looks at of a line.
+/// The parts of a stored line that a pipeline reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reads {
-    /// What of its text matters to the stages, or to whoever reads the output.
+    /// How much of the line's text the stages or the consumer need.
     pub text: Text,
-    /// Which of its metadata do; none is all.
+    /// The names of the required structured metadata. `None` means all.
     pub metadata: Option<Vec<String>>,
-    /// The metadata that [`Pipeline::may_pass`] looks at.
+    /// The names of the metadata that [`Pipeline::may_pass`] reads.
     pub filtered: Vec<String>,
 }
 
 impl Reads {
-    /// Whether metadata of this name is looked at.
+    /// Returns whether the pipeline reads the metadata with this name.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.metadata.as_ref().is_none_or(|names| names.iter().any(|one| one == name))
     }
 }
 
-/// What is looked at of a text.
+/// How much of a line's text is needed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Text {
-    /// All of it.
+    /// The entire text.
     #[default]
     Whole,
-    /// How long it is.
+    /// Only its length.
     Length,
-    /// Nothing.
+    /// Neither the text nor its length.
     Nothing,
 }
 
-/// A pipeline that is ready to run.
+/// A compiled log pipeline.
 #[derive(Clone, Debug)]
 pub struct Pipeline {
     steps: Vec<Step>,
-    /// The line filters before all other steps; they need no labels.
+    /// Number of line filters at the start of `steps`. They need no labels.
     filters: usize,
-    /// The label filters right behind them, before anything is parsed; they need no text.
+    /// Number of label filters that directly follow those line filters. They precede any parser, so they need
+    /// no text.
     label_filters: usize,
-    /// The labels that these look at.
+    /// The labels that these leading label filters read.
     filtered: Wanted,
     text_matters: Text,
     probe: Option<Probe>,
@@ -137,10 +139,11 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
-    /// Prepares the stages of a query, and what unwraps a number behind them. `now_ns` is the query's own time.
+    /// Compiles the stages of `log`, followed by an optional `unwrap`. `now_ns` is the current time as seen
+    /// by the query.
     ///
     /// # Errors
-    /// [`ParseError`] where a regular expression, pattern, path or template is wrong.
+    /// Returns a [`ParseError`] if a regex, pattern, path or template is invalid.
     pub fn new(
         log: &LogExpr,
         unwrap: Option<&Unwrap>,
@@ -150,11 +153,11 @@ impl Pipeline {
         Self::prepare(log, unwrap, needs, now_ns, if unwrap.is_none() { Text::Whole } else { Text::Nothing })
     }
 
-    /// As [`Pipeline::new`], for a range aggregation. Unless it counts bytes, nobody looks at the texts of its lines, and
-    /// a format that fails does no harm.
+    /// Compiles the pipeline of a range aggregation. Unless the aggregation counts bytes, the output text is
+    /// unused, so a failing `line_format` whose result is not needed causes no error.
     ///
     /// # Errors
-    /// As [`Pipeline::new`].
+    /// Same as [`Pipeline::new`].
     pub fn of_range(range: &RangeAggregation, needs: &Needs, now_ns: i64) -> Result<Self, ParseError> {
         let counts_bytes = matches!(range.op, RangeOp::Bytes | RangeOp::BytesRate);
         let text_matters = if counts_bytes { Text::Length } else { Text::Nothing };
@@ -196,7 +199,7 @@ impl Pipeline {
         })
     }
 
-    /// The lines that follow are of this stream.
+    /// Sets the stream labels for the following lines.
     pub fn set_stream(&mut self, labels: &Labels) {
         self.labels.set_stream(labels);
         if let Some(probe) = &mut self.probe {
@@ -204,7 +207,7 @@ impl Pipeline {
         }
     }
 
-    /// What of a line has to be there when it is run.
+    /// Returns the parts of a line that the caller must load for [`Pipeline::run`].
     #[must_use]
     pub fn reads(&self) -> Reads {
         let needs_none = |step: &Step| matches!(step, Step::Label(_) | Step::Drop(_) | Step::Keep(_));
@@ -215,14 +218,15 @@ impl Pipeline {
         }
     }
 
-    /// Takes the line filters before all other stages away, for whoever can tell them without the whole line: [`Pipeline::run`]
-    /// is for lines that pass them.
+    /// Removes and returns the leading line filters, for a caller that can evaluate them without
+    /// reconstructing the line. The caller must then pass only matching lines to [`Pipeline::run`].
     pub fn take_line_tests(&mut self) -> Vec<LineTest> {
         let tests = self.steps.drain(..std::mem::take(&mut self.filters));
         tests.filter_map(|step| if let Step::Line(test) = step { Some(test) } else { None }).collect()
     }
 
-    /// What makes lines shorter for it; none where it looks at more than some of their fields.
+    /// Returns a projector that reduces lines to the fields that this pipeline reads. Returns `None` unless
+    /// the only use of the text is one parser that extracts specific fields.
     #[must_use]
     pub fn shortener(&self) -> Option<Shortener> {
         let mut parser = None;
@@ -246,14 +250,14 @@ impl Pipeline {
         Some(Shortener::new(found, amount))
     }
 
-    /// Whether it makes a number of each line.
+    /// Returns whether the pipeline unwraps a value from each line.
     #[must_use]
     pub fn unwraps(&self) -> bool {
         self.number.is_some()
     }
 
-    /// False where a line with such metadata will be dropped, whatever its text is. Only what [`Reads::filtered`] names is
-    /// looked at.
+    /// Returns `false` if a line with this metadata is dropped regardless of its text. Only reads the names
+    /// in [`RequiredColumns::filter_labels`].
     pub fn may_pass(&mut self, metadata: &[(&str, &str)]) -> bool {
         let filters = &mut self.steps[self.filters..][..self.label_filters];
         if filters.is_empty() {
@@ -264,7 +268,8 @@ impl Pipeline {
         filters.iter().all(|step| !matches!(step, Step::Label(filter) if !filter.passes(labels)))
     }
 
-    /// Runs a line through; none where a filter drops it, or it lacks the label to unwrap.
+    /// Runs the pipeline on a line. Returns `None` if a filter drops the line or the label to unwrap is
+    /// missing.
     pub fn run<'p>(&'p mut self, record: &Record<'p>) -> Option<Output<'p>> {
         let (filters, steps) = self.steps.split_at_mut(self.filters);
         for filter in filters {

@@ -1,5 +1,7 @@
-//! Writes a tree as LogQL: on one line, which parses back to the same tree and is how queries travel, and as
-//! `format_query` does.
+//! Formats syntax trees as LogQL.
+//!
+//! `Display` writes a single line that parses back to the same tree; queries are sent between processes in
+//! this form. `pretty` produces the multi-line output of the `format_query` API.
 
 mod labels;
 mod pretty;
@@ -167,7 +169,7 @@ fn list<T>(
     Ok(())
 }
 
-/// `[5m] offset 1h0m0s`
+/// Formats the range and offset, for example `[5m] offset 1h0m0s`.
 fn range(aggregation: &RangeAggregation) -> String {
     let range = duration(aggregation.range_ns / 1_000_000);
     match aggregation.offset_ns {
@@ -176,13 +178,13 @@ fn range(aggregation: &RangeAggregation) -> String {
     }
 }
 
-/// What an aggregation has before its bracket.
+/// Formats the operator and grouping of an aggregation, for example `sum by (a)`.
 fn vector_name(vector: &VectorAggregation) -> String {
     let name = vector.op.as_str();
     vector.grouping.as_ref().map_or_else(|| name.to_owned(), |grouping| format!("{name} {grouping}"))
 }
 
-/// `/ on (a) group_left (b)`
+/// Formats a binary operator with its modifiers, for example `/ on (a) group_left (b)`.
 fn operator(binary: &Binary) -> String {
     let mut out = binary.op.as_str().to_owned();
     if binary.return_bool {
@@ -193,7 +195,8 @@ fn operator(binary: &Binary) -> String {
         out.push_str(&format!(" {word} ({})", matching.labels.join(",")));
         if let Some((side, labels)) = &matching.group {
             let word = if *side == Side::Left { "group_left" } else { "group_right" };
-            // The brackets stay even if they are empty: one that opens the right side would be taken for them.
+            // Write the parentheses even if they are empty. Otherwise a parenthesized right operand would be
+            // parsed as the label list.
             out.push_str(&format!(" {word} ({})", labels.join(",")));
         }
     }
@@ -201,7 +204,7 @@ fn operator(binary: &Binary) -> String {
 }
 
 impl LineOp {
-    /// The operator's text.
+    /// Returns the operator as written in LogQL.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -216,7 +219,7 @@ impl LineOp {
 }
 
 impl RangeOp {
-    /// The function's name.
+    /// Returns the function name as written in LogQL.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -240,7 +243,7 @@ impl RangeOp {
 }
 
 impl VectorOp {
-    /// The operator's name.
+    /// Returns the aggregation name as written in LogQL.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -261,7 +264,7 @@ impl VectorOp {
 }
 
 impl BinaryOp {
-    /// The operator's text.
+    /// Returns the operator as written in LogQL.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

@@ -1,7 +1,7 @@
 //! The templates of `line_format` and `label_format`: Loki's dialect of the engine in `tricord-template`.
 //!
-//! A template is parsed once and rendered for each line. The engine's limits apply per line, and the result may have
-//! 4 MiB.
+//! A template is parsed once and rendered for each line. The engine's limits apply per line, and the output
+//! is limited to 4 MiB.
 
 mod dates;
 mod decode;
@@ -68,7 +68,8 @@ impl Template {
     /// Renders the template for one line and appends the result to `out`.
     ///
     /// # Errors
-    /// [`TemplateError`] if a function fails or a limit is exceeded. The caller must then discard the appended text.
+    /// [`TemplateError`] if a function fails or a limit is exceeded. The caller must then discard the
+    /// appended text.
     pub fn render(&self, scope: &dyn Scope, out: &mut String) -> Result<(), TemplateError> {
         execute::<Loki>(&self.0, scope, &Value::Labels, out)
     }

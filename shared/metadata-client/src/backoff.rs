@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
 
-/// Returns endless delays for a backoff that doubles from `min` to `max`. Each delay is between half and all
-/// of the backoff, so that callers do not retry together.
+/// Returns an infinite sequence of delays for a backoff that doubles from `min` to `max`. Each delay is
+/// jittered to 50-100% of the backoff, so that callers do not retry in lockstep.
 pub(crate) fn retry_delays(min: Duration, max: Duration) -> impl Iterator<Item = Duration> {
     // backon's jitter adds up to 100% to each delay.
     let builder = ExponentialBuilder::new().with_min_delay(min / 2).with_max_delay(max / 2);

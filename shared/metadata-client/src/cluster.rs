@@ -1,4 +1,4 @@
-//! The handle that roles hold: the map in use, and every call to the metadata service.
+//! The handle through which a role reads the current shard map and calls the metadata service.
 
 mod leases;
 mod propose;
@@ -32,14 +32,17 @@ use crate::watch::{OwnCluster, Watcher};
 pub use leases::RuleLeases;
 pub use propose::Proposal;
 
-/// The cluster as this process sees it. Clones share everything; the watch ends with the last of them.
+/// A process's handle to the cluster: the current shard map and the clients for the metadata service and data
+/// nodes.
+///
+/// Clones share their state. The shard map watch stops when the last clone is dropped.
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
 
 struct Inner {
     map: Arc<watch::Sender<Arc<ShardMap>>>,
     confirmed: Arc<Mutex<Instant>>,
-    /// None for a fixed map.
+    /// `None` if the shard map is fixed.
     members: Option<Members>,
     reach: Arc<Reach>,
     own: Arc<OwnCluster>,
@@ -50,27 +53,28 @@ struct Inner {
 }
 
 impl Cluster {
-    /// Watches the metadata group at these `host:port` addresses over gRPC. Must be called within a tokio runtime.
-    /// Returns at once; [`Cluster::wait_ready`] tells when a map is there.
+    /// Starts watching the metadata group at the given `host:port` addresses over gRPC. Must be called within
+    /// a Tokio runtime. Returns immediately; use [`ClusterHandle::wait_ready`] to wait for a usable shard
+    /// map.
     ///
     /// # Errors
-    /// `Invalid` when there is no address or one is not `host:port`.
+    /// `Invalid` if `addresses` is empty or an address is not `host:port`.
     pub fn connect(addresses: &[String]) -> Result<Self, Error> {
         Self::with_dialer(addresses, Arc::new(Tcp))
     }
 
-    /// Watches the metadata member of this process. Must be called within a tokio runtime.
+    /// Starts watching the metadata member that runs in this process. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// None in practice; the signature is that of the other constructors.
+    /// Never fails in practice. It returns a `Result` for consistency with the other constructors.
     pub fn local(member: Arc<dyn Metadata>) -> Result<Self, Error> {
         Self::with_dialer(&["local".to_owned()], Arc::new(LocalMetadata(member)))
     }
 
-    /// As [`Cluster::connect`], with clients from somewhere else.
+    /// Like [`ClusterHandle::connect`], but creates clients with `dialer`.
     ///
     /// # Errors
-    /// As [`Cluster::connect`].
+    /// Same as [`ClusterHandle::connect`].
     pub fn with_dialer(addresses: &[String], dial: Arc<dyn Dial>) -> Result<Self, Error> {
         if addresses.is_empty() {
             return Err(Error::new(
@@ -97,8 +101,8 @@ impl Cluster {
         Ok(cluster.watched_by(watcher))
     }
 
-    /// A cluster without metadata: the map is what the caller says. Proposals are taken by compare-and-set on the epoch
-    /// as long as `min_insync` holds. For tests of other crates.
+    /// Creates a handle with a fixed shard map and no metadata service, for tests in other crates. A proposal
+    /// is accepted if its epoch matches and it satisfies `min_insync`.
     #[must_use]
     pub fn fixed(map: ShardMap) -> Self {
         Self::new(map, None, Arc::new(Tcp), Metrics::default())
@@ -119,7 +123,7 @@ impl Cluster {
         Self(Arc::new(inner))
     }
 
-    /// Starts the watch; it ends when the last handle is dropped.
+    /// Spawns the watch task, which runs until the last handle is dropped.
     fn watched_by(mut self, watcher: Watcher) -> Self {
         let ended = CancellationToken::new();
         if let Some(inner) = Arc::get_mut(&mut self.0) {
@@ -129,44 +133,45 @@ impl Cluster {
         self
     }
 
-    /// Adds the handle's metrics to a registry.
+    /// Registers the metadata client's metrics in `registry`.
     pub fn register_metrics(&self, registry: &mut Registry) {
         self.0.metrics.register(registry);
     }
 
-    /// The map in use; version 0 and no shards until the first one arrives.
+    /// Returns the current shard map. Until the first map arrives, it has version 0 and no shards.
     #[must_use]
     pub fn map(&self) -> Arc<ShardMap> {
         self.0.map.borrow().clone()
     }
 
-    /// Returns whether the map in use is in the restoring state. Cheaper than [`Cluster::map`].
+    /// Returns whether the current shard map is in the restoring state. Cheaper than [`ClusterHandle::map`].
     #[must_use]
     pub fn is_restoring(&self) -> bool {
         self.0.map.borrow().restore.backup.is_some()
     }
 
-    /// Tells of every newer map.
+    /// Returns a receiver that is notified when the shard map changes.
     #[must_use]
     pub fn changed(&self) -> watch::Receiver<Arc<ShardMap>> {
         self.0.map.subscribe()
     }
 
-    /// How long ago metadata last confirmed the map in use.
+    /// Returns the time since the metadata service last confirmed the current shard map.
     #[must_use]
     pub fn map_age(&self) -> Duration {
         self.0.confirmed.lock().elapsed()
     }
 
-    /// Whether a shard map has ever come; else what was tried, and what came back, for people.
+    /// Checks that a shard map has been received at least once.
     ///
     /// # Errors
-    /// That text.
+    /// A user-facing message with the last error of each metadata address that was tried.
     pub fn reached(&self) -> Result<(), String> {
         if self.0.members.is_none() { Ok(()) } else { self.0.reach.check() }
     }
 
-    /// Puts another map in place. Only for a fixed cluster: a watched one returns false and changes nothing.
+    /// Replaces a fixed shard map. If the map comes from the metadata service, changes nothing and returns
+    /// `false`.
     pub fn set_map(&self, map: ShardMap) -> bool {
         if self.0.members.is_some() {
             return false;
@@ -175,10 +180,10 @@ impl Cluster {
         true
     }
 
-    /// The map in use, once the cluster has shards.
+    /// Waits until the shard map has shards, and returns it.
     ///
     /// # Errors
-    /// `Unavailable` when it has none by the deadline.
+    /// `Unavailable` if it still has no shards at `deadline`.
     pub async fn map_with_shards(&self, deadline: Instant) -> Result<Arc<ShardMap>, Error> {
         let left = deadline.saturating_duration_since(Instant::now());
         let first = self.wait_for(left, |map| map.shard_count() > 0).await;
@@ -188,23 +193,23 @@ impl Cluster {
     /// Waits until every shard has a primary, so that writes and queries can be routed.
     ///
     /// # Errors
-    /// `Timeout` when that takes longer than `limit`.
+    /// `Timeout` if that takes longer than `timeout`.
     pub async fn wait_ready(&self, limit: Duration) -> Result<Arc<ShardMap>, Error> {
         self.wait_for(limit, ShardMap::is_placed).await
     }
 
-    /// Waits for a map newer than a version.
+    /// Waits for a shard map that is newer than `version`.
     ///
     /// # Errors
-    /// `Timeout` when that takes longer than `limit`.
+    /// `Timeout` if that takes longer than `timeout`.
     pub async fn newer_than(&self, version: u64, limit: Duration) -> Result<Arc<ShardMap>, Error> {
         self.wait_for(limit, |map| map.version > version).await
     }
 
-    /// Waits for a map that satisfies a condition.
+    /// Waits for a shard map that satisfies `predicate`.
     ///
     /// # Errors
-    /// `Timeout` when that takes longer than `limit`.
+    /// `Timeout` if that takes longer than `max_wait`.
     pub async fn wait_for(
         &self,
         limit: Duration,
@@ -218,31 +223,34 @@ impl Cluster {
         }
     }
 
-    /// The data node's service: itself where it is in this process, else a client that connects when first used.
+    /// Returns the service of a data node that runs in this process, or a lazily connected client for a
+    /// remote node.
     ///
     /// # Errors
-    /// `NotFound` when the map has no such node.
+    /// `NotFound` if the node is not in the shard map.
     pub fn data_node(&self, node: NodeId) -> Result<Arc<dyn DataNode>, Error> {
         self.0.nodes.get(node, &self.map())
     }
 
-    /// Says that a data node is in this process.
+    /// Registers a data node that runs in this process, so that calls to it bypass the network.
     pub fn set_local(&self, node: NodeId, service: Arc<dyn DataNode>) {
         self.0.nodes.set_local(node, service);
     }
 
-    /// Whether a data node is in this process.
+    /// Returns whether a data node runs in this process.
     #[must_use]
     pub fn is_local(&self, node: NodeId) -> bool {
         self.0.nodes.is_local(node)
     }
 
-    /// Registers this process: takes its identity from the data directory (or mints one there; without a directory it
-    /// lives in memory), gets a node id from metadata, and writes it down. Tries again until `limit`.
+    /// Registers this process with the metadata service, retrying until `timeout`.
+    ///
+    /// Loads the identity from the data directory `dir` or generates a new one, obtains a node ID, and stores
+    /// the result. Without a directory, the identity exists only in memory.
     ///
     /// # Errors
-    /// `Invalid` when the directory belongs to another cluster, `Corrupt` when the identity file cannot be used, or
-    /// the last failure when the time is over.
+    /// `Invalid` if the directory belongs to another cluster, `Corrupt` if the identity file cannot be read
+    /// or written, or the last error on timeout.
     pub async fn register(
         &self,
         dir: Option<&Path>,
@@ -282,7 +290,7 @@ impl Cluster {
         Ok(identity)
     }
 
-    /// With a fixed map, the node is the one with the same address.
+    /// Takes the identity of the node in the fixed shard map that has the same RPC address.
     fn register_fixed(&self, identity: Identity, address: &NodeAddress) -> Result<Identity, Error> {
         let map = self.map();
         let node = map.nodes.iter().find(|node| node.rpc == address.rpc).map(|node| node.id);
@@ -291,11 +299,11 @@ impl Cluster {
         Ok(Identity { node_id, cluster_id: map.cluster_id.clone(), ..identity })
     }
 
-    /// Starts heartbeats for a registered node. `report` is called on the heartbeat thread once per heartbeat and must
-    /// not block.
+    /// Starts heartbeats for a registered node. `report` is called on the heartbeat thread once per heartbeat
+    /// and must not block.
     ///
     /// # Errors
-    /// `Internal` when no thread can be started.
+    /// `Internal` if the thread cannot be started.
     pub fn start_heartbeat(
         &self,
         identity: &Identity,
@@ -312,19 +320,19 @@ impl Cluster {
         sender.start()
     }
 
-    /// Everything that metadata knows, from its leader.
+    /// Fetches the cluster status from the metadata leader.
     ///
     /// # Errors
-    /// The last failure when no leader answered within `limit`.
+    /// The last error if no leader responds within `timeout`.
     pub async fn status(&self, limit: Duration) -> Result<pb::MetadataStatusResponse, Error> {
         self.ask(limit, |member| async move { member.status(pb::MetadataStatusRequest {}).await }).await
     }
 
-    /// Creates the cluster, through the first of the metadata addresses.
+    /// Creates the cluster. The request goes only to the first metadata address.
     ///
     /// # Errors
-    /// `Conflict` when one exists, `Invalid` when the request makes no sense, or the last failure when the time is
-    /// over; that may go on all the same, and asking again then answers `Conflict`.
+    /// `Conflict` if a cluster already exists, `Invalid` for an invalid request, or the last error on
+    /// timeout. Initialization may still complete after a timeout, in which case a retry returns `Conflict`.
     pub async fn init(&self, request: pb::InitRequest, limit: Duration) -> Result<pb::InitResponse, Error> {
         let ask = |member: Arc<dyn Metadata>| {
             let request = request.clone();
@@ -333,12 +341,12 @@ impl Cluster {
         self.members()?.first().call_patiently(limit, limit, ask).await
     }
 
-    /// Marks a node as leaving, or takes the mark back. Asking again tells how far it is.
+    /// Starts or cancels the drain of a node. Repeat the call to poll its progress.
     ///
     /// # Errors
-    /// `NotFound` for an unknown node, `Invalid` where the other nodes would be too few for writes, `Conflict` where
-    /// copies would be given up and the request does not allow that, or the last failure when no leader answered within
-    /// `limit`.
+    /// `NotFound` for an unknown node, `Invalid` if too few nodes would remain to accept writes, `Conflict`
+    /// if shards would lose replicas and the request does not allow that, or the last error if no leader
+    /// responds within `timeout`.
     pub async fn drain(
         &self,
         request: pb::DrainRequest,
@@ -347,20 +355,21 @@ impl Cluster {
         self.ask(limit, |member| async move { member.drain(request).await }).await
     }
 
-    /// Says that a node that does not answer is lost for good, so that its copies are made elsewhere at once.
+    /// Declares an unreachable node permanently lost, so that its replicas are recreated on other nodes
+    /// immediately.
     ///
     /// # Errors
-    /// `NotFound` for an unknown node, `Conflict` for one that lives, or the last failure when no leader answered within
-    /// `limit`.
+    /// `NotFound` for an unknown node, `Conflict` if the node is alive, or the last error if no leader
+    /// responds within `timeout`.
     pub async fn gone(&self, node: NodeId, limit: Duration) -> Result<pb::GoneResponse, Error> {
         self.ask(limit, |member| async move { member.gone(pb::GoneRequest { node: node.0 }).await }).await
     }
 
-    /// Changes what one tenant may send.
+    /// Changes the limit overrides of a tenant.
     ///
     /// # Errors
-    /// `Invalid` for a tenant that cannot be, `Limit` when too many have limits of their own, else as
-    /// [`Cluster::propose`].
+    /// `Invalid` for an invalid tenant name, `Limit` if too many tenants have overrides, or the errors of
+    /// [`ClusterHandle::propose`].
     pub async fn set_limits(
         &self,
         request: pb::SetLimitsRequest,
@@ -373,11 +382,11 @@ impl Cluster {
         self.ask(limit, ask).await
     }
 
-    /// Makes, changes or withdraws a token; answers what holds then.
+    /// Creates, updates or revokes a token, and returns its resulting state.
     ///
     /// # Errors
-    /// `Invalid` for one that cannot be, `NotFound` for one that is not there, `Conflict` while builds are mixed, else as
-    /// [`Cluster::propose`].
+    /// `Invalid` for an invalid token, `NotFound` if the token does not exist, `Conflict` while the cluster
+    /// runs mixed versions, or the errors of [`ClusterHandle::propose`].
     pub async fn set_credential(
         &self,
         request: pb::SetCredentialRequest,
@@ -390,8 +399,8 @@ impl Cluster {
         Ok(self.ask(limit, ask).await?.credential)
     }
 
-    /// Tells metadata every few seconds that a process is there, which may store nothing, until `stopped`. `report` says what
-    /// it knows of tenants and tokens.
+    /// Sends heartbeats for a process that need not be a node in the shard map, every few seconds until
+    /// `shutdown` completes. `report` supplies the process's tenant and token usage.
     pub async fn visit(
         &self,
         address: NodeAddress,
@@ -403,10 +412,10 @@ impl Cluster {
         visitor.run(|| self.map().cluster_id.clone(), report, stopped).await;
     }
 
-    /// Adds a member to the metadata group, or removes one.
+    /// Adds a member to the metadata group or removes a member.
     ///
     /// # Errors
-    /// `Invalid` when the request makes no sense, or the last failure when no leader answered within `limit`.
+    /// `Invalid` for an invalid request, or the last error if no leader responds within `timeout`.
     pub async fn change_member(
         &self,
         request: pb::ChangeMemberRequest,

@@ -1,11 +1,11 @@
-//! The shard map as messages and back.
+//! Conversions between the shard map and its protobuf messages.
 
 use tricord_model::{Credential, Epoch, LimitOverrides, NodeId, Right, ShardId};
 use tricord_routing::{NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
-/// A shard's configuration as a message.
+/// Converts a shard configuration to protobuf.
 #[must_use]
 pub fn config_to_proto(config: &ShardConfig) -> pb::ShardConfig {
     pb::ShardConfig {
@@ -17,7 +17,7 @@ pub fn config_to_proto(config: &ShardConfig) -> pb::ShardConfig {
     }
 }
 
-/// A shard's configuration from a message; primary 0 stands for none.
+/// Converts a shard configuration from protobuf, in which primary 0 means that there is no primary.
 #[must_use]
 pub fn config_from_proto(config: &pb::ShardConfig) -> ShardConfig {
     ShardConfig {
@@ -29,7 +29,7 @@ pub fn config_from_proto(config: &pb::ShardConfig) -> ShardConfig {
     }
 }
 
-/// The map as a message.
+/// Converts a shard map to protobuf.
 #[must_use]
 pub fn map_to_proto(map: &ShardMap) -> pb::ShardMap {
     pb::ShardMap {
@@ -42,17 +42,18 @@ pub fn map_to_proto(map: &ShardMap) -> pb::ShardMap {
         limits: map.limits.iter().map(tenant_to_proto).collect(),
         format_level: map.format_level,
         credentials: map.credentials.iter().map(|(name, of)| credential_to_proto(name, of)).collect(),
-        // What is watched tells it.
+        // Not part of the map. The metadata service sets it in watch responses.
         rules_revision: 0,
         restoring: map.restore.backup.clone(),
         restored_epochs: map.restore.epochs.iter().map(|(shard, epoch)| (shard.0, epoch.0)).collect(),
     }
 }
 
-/// The map from a message.
+/// Converts a shard map from protobuf.
 ///
 /// # Errors
-/// `Invalid` when shards are not numbered from 0 without a gap, or a node has a role that this build does not know.
+/// `Invalid` if the shards are not numbered consecutively from 0, or a node has a role that this version does
+/// not recognize.
 pub fn map_from_proto(map: pb::ShardMap) -> Result<ShardMap, Error> {
     let shards: Vec<ShardConfig> = map.shards.iter().map(config_from_proto).collect();
     if shards.iter().enumerate().any(|(index, config)| config.shard.0 as usize != index) {
@@ -90,16 +91,16 @@ fn tenant_from_proto(of: pb::TenantLimits) -> (String, LimitOverrides) {
     (of.tenant, limits_from_proto(&of.limits.unwrap_or_default()))
 }
 
-/// Writes both ways between a tenant's own limits and their message, which have the same fields.
+/// Generates the conversions between `LimitOverrides` and its protobuf message, which have the same fields.
 macro_rules! limits {
     ($($name:ident,)*) => {
-        /// A tenant's own limits as a message.
+        /// Converts a tenant's limit overrides to protobuf.
         #[must_use]
         pub fn limits_to_proto(limits: &LimitOverrides) -> pb::LimitOverrides {
             pb::LimitOverrides { $($name: limits.$name),* }
         }
 
-        /// A tenant's own limits from a message.
+        /// Converts a tenant's limit overrides from protobuf.
         #[must_use]
         pub fn limits_from_proto(limits: &pb::LimitOverrides) -> LimitOverrides {
             LimitOverrides { $($name: limits.$name),* }
@@ -112,7 +113,7 @@ limits! {
     max_concurrent_queries, max_query_samples, max_query_bytes, max_query_ms,
 }
 
-/// A token as a message.
+/// Converts a token to protobuf.
 #[must_use]
 pub fn credential_to_proto(name: &str, of: &Credential) -> pb::Credential {
     let secrets = of.secrets.iter();
@@ -126,7 +127,8 @@ pub fn credential_to_proto(name: &str, of: &Credential) -> pb::Credential {
     }
 }
 
-/// A token from a message, with its name. Rights that this build does not know are left out: they allow nothing.
+/// Converts a token from protobuf and returns it with its name. Permissions that this version does not
+/// recognize are dropped, so they grant nothing.
 #[must_use]
 pub fn credential_from_proto(of: pb::Credential) -> (String, Credential) {
     let credential = Credential {
@@ -162,10 +164,10 @@ fn node_from_proto(node: pb::NodeInfo) -> Result<NodeInfo, Error> {
     })
 }
 
-/// The role of that name.
+/// Parses a node role.
 ///
 /// # Errors
-/// `Invalid` for a name that this build does not know.
+/// `Invalid` if this version does not recognize the name.
 pub fn role_from_name(name: &str) -> Result<NodeRole, Error> {
     NodeRole::from_name(name)
         .ok_or_else(|| Error::new(ErrorKind::Invalid, format!("unknown node role {name:?}")))

@@ -1,4 +1,4 @@
-//! How an address becomes a client. Production dials TCP; tests may hand out services of their own process.
+//! Creates clients from addresses. Production uses gRPC over TCP; tests can substitute in-process services.
 
 use std::io;
 use std::sync::Arc;
@@ -11,29 +11,28 @@ use tower::service_fn;
 use tricord_auth::PeerTls;
 use tricord_wire::{DataNode, Error, ErrorKind, Metadata, RemoteDataNode, RemoteMetadata};
 
-/// How long a connection may take to open.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// An idle connection is checked this often, and given up when no answer comes within [`KEEPALIVE_TIMEOUT`].
+/// Interval between HTTP/2 pings. The connection is closed if a ping is not acknowledged within
+/// [`KEEPALIVE_TIMEOUT`].
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a check of an idle connection may take.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Gives clients for `host:port` addresses. Neither call connects; the first request does.
+/// Factory of clients for `host:port` addresses. A client connects lazily, on its first request.
 pub trait Dial: Send + Sync + 'static {
-    /// A client for the metadata member at an address.
+    /// Creates a client for the metadata member at `address`.
     ///
     /// # Errors
-    /// `Invalid` when the address is not `host:port`.
+    /// `Invalid` if the address is not `host:port`.
     fn metadata(&self, address: &str) -> Result<Arc<dyn Metadata>, Error>;
 
-    /// A client for the data node at an address.
+    /// Creates a client for the data node at `address`.
     ///
     /// # Errors
-    /// `Invalid` when the address is not `host:port`.
+    /// `Invalid` if the address is not `host:port`.
     fn data_node(&self, address: &str) -> Result<Arc<dyn DataNode>, Error>;
 }
 
-/// gRPC over TCP.
+/// Dialer for gRPC over TCP.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tcp;
 
@@ -47,11 +46,11 @@ impl Dial for Tcp {
     }
 }
 
-/// A lazily connected gRPC channel with timeouts and keepalive. Must be called within a tokio runtime, which then
-/// drives the connection.
+/// Creates a lazily connected gRPC channel with timeouts and keepalive. Must be called within a Tokio
+/// runtime, which then drives the connection.
 ///
 /// # Errors
-/// `Invalid` when the address is not `host:port`, `Internal` outside of a runtime.
+/// `Invalid` if the address is not `host:port`, or `Internal` if called outside a runtime.
 pub fn channel(address: &str) -> Result<Channel, Error> {
     let invalid =
         |why: String| Error::new(ErrorKind::Invalid, format!("address {address:?} is not host:port: {why}"));
@@ -76,7 +75,7 @@ pub fn channel(address: &str) -> Result<Channel, Error> {
         return Ok(endpoint.connect_lazy());
     }
     Ok(endpoint.connect_with_connector_lazy(service_fn(move |_| {
-        // That of now: certificates are renewed.
+        // Read the configuration for each connection, because certificates are rotated.
         let (own, host) = (OWN.read().clone(), Arc::clone(&host));
         async move {
             let own = own.ok_or_else(|| io::Error::other("there is no certificate any more"))?;
@@ -85,15 +84,16 @@ pub fn channel(address: &str) -> Result<Channel, Error> {
     })))
 }
 
-/// How this process calls others; nothing where that is not encrypted.
+/// TLS configuration for outgoing internal RPC, or `None` if RPC is unencrypted.
 static OWN: RwLock<Option<PeerTls>> = RwLock::new(None);
 
-/// From now on this process calls others with its certificate. The first time must be before the first call.
+/// Sets the TLS configuration for new internal RPC connections. Call it before creating the first channel,
+/// because earlier channels stay unencrypted, and again when certificates are rotated.
 pub fn call_with(own: PeerTls) {
     *OWN.write() = Some(own);
 }
 
-/// Metadata in this process, everything else over TCP.
+/// Dialer that calls the metadata member in this process directly and data nodes over TCP.
 pub(crate) struct LocalMetadata(pub(crate) Arc<dyn Metadata>);
 
 impl Dial for LocalMetadata {

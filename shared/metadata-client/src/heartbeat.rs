@@ -1,4 +1,5 @@
-//! Heartbeats, from a thread with a runtime of its own: a process whose workers are all busy is slow, not dead.
+//! Sends node heartbeats from a dedicated thread and runtime, so that a process whose workers are all busy is
+//! not mistaken for dead.
 
 use std::sync::Arc;
 use std::thread;
@@ -15,51 +16,56 @@ use crate::members::Members;
 use crate::metrics::Metrics;
 use crate::{CredentialUse, NodeAddress, ReplicaReport, TenantUse};
 
-/// How long one member may take for a heartbeat; well below the lease, so that another member is asked in time.
+/// Timeout for a heartbeat to one member. It is much shorter than the lease, which leaves time to try another
+/// member.
 pub(crate) const TRY_TIMEOUT: Duration = Duration::from_millis(700);
-/// Until metadata says how long the lease is.
+/// Heartbeat interval until the first response specifies the lease duration.
 const FIRST_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a process that ends waits for its goodbye to be taken.
+/// Timeout for the final heartbeat, which announces that the node is shutting down.
 const GOODBYE: Duration = Duration::from_secs(1);
 
-/// What a node tells with each heartbeat. Stateless roles send the default.
+/// The state that a process reports in each heartbeat. Stateless roles leave the storage fields at their
+/// defaults.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// One for each replica that the node holds.
+    /// The status of each replica on the node.
     pub replicas: Vec<ReplicaReport>,
     /// Bytes used by the data directory.
     pub disk_used_bytes: u64,
-    /// Bytes free on its file system.
+    /// Free bytes on the data directory's file system.
     pub disk_free_bytes: u64,
-    /// Size of its file system, 0 where that is not known.
+    /// Size of that file system in bytes, or 0 if unknown.
     pub disk_total_bytes: u64,
-    /// A version of the shard map that this process or an earlier one on its disk has followed, 0 where none is noted.
+    /// A shard map version that this process, or an earlier process on the same disk, has applied. 0 if none
+    /// is recorded.
     pub followed_version: u64,
-    /// What tenants have and send here.
+    /// Per-tenant usage on this process.
     pub tenants: Vec<TenantUse>,
-    /// When tokens were last used here.
+    /// The last use of each token on this process.
     pub credentials: Vec<CredentialUse>,
 }
 
-/// Running heartbeats. They end when this is dropped, without a goodbye: the node counts as dead when its lease ends.
+/// Handle to the heartbeat thread. Dropping it stops the heartbeats without deregistering, so the node is
+/// considered dead only when its lease expires.
 pub struct Heartbeat {
     stop: oneshot::Sender<Stop>,
     done: oneshot::Receiver<()>,
 }
 
-/// Whether to say goodbye.
+/// Signal to deregister before stopping. If the sender is dropped instead, the lease is left to expire.
 struct Stop;
 
 impl Heartbeat {
-    /// Ends the heartbeats with a goodbye, so that nobody waits for the lease. Takes at most a second.
+    /// Stops the heartbeats and deregisters, so that the cluster does not wait for the lease to expire. Takes
+    /// at most one second.
     pub async fn stop(self) {
-        // Both fail only when the thread has ended already.
+        // These fail only if the thread has already exited.
         let _ = self.stop.send(Stop);
         let _ = self.done.await;
     }
 }
 
-/// Everything the thread needs.
+/// The state of the heartbeat thread.
 pub(crate) struct Sender {
     pub(crate) members: Option<Members>,
     pub(crate) identity: Identity,
@@ -69,7 +75,7 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    /// Starts the thread.
+    /// Spawns the heartbeat thread.
     pub(crate) fn start(self) -> Result<Heartbeat, Error> {
         let (stop, stopped) = oneshot::channel();
         let (ended, done) = oneshot::channel();
@@ -89,7 +95,7 @@ impl Sender {
     }
 
     async fn run(self, mut stopped: oneshot::Receiver<Stop>) {
-        // A fixed map has nobody to tell.
+        // A fixed shard map has no metadata service to send heartbeats to.
         let Some(members) = &self.members else {
             let _ = stopped.await;
             return;
@@ -97,7 +103,7 @@ impl Sender {
         let mut interval = FIRST_INTERVAL;
         let mut failing = false;
         let goodbye = loop {
-            // The call's own limit keeps heartbeats coming while no member answers.
+            // The timeout keeps the loop running while no member responds.
             let beat = members.call(interval * 2, |member| self.beat(member, false));
             let result = tokio::select! {
                 end = &mut stopped => break end.is_ok(),
@@ -155,7 +161,7 @@ impl Sender {
             session: 0,
         };
         match member.heartbeat(request).await {
-            // Forgotten while it was away: the same identity is let in again.
+            // The node was removed while it was unreachable. Register again with the same identity.
             Err(error) if error.kind == ErrorKind::NotFound && !leaving => {
                 member.register(self.identity.register_request(&self.address)).await?;
                 Err(Error::new(ErrorKind::Unavailable, "registered again, the next heartbeat counts"))

@@ -1,7 +1,8 @@
-//! Who a process is: its node id, its cluster and a random token, kept in one file of its data directory.
+//! A node's identity: its node ID, cluster ID and a random token, stored in one file in its data directory.
 //!
-//! Identity lives on the disk and nowhere else: a lost disk is a new node, a moved disk is the same node. The token is
-//! written before the first registration, so that a crash in between does not allocate a second id.
+//! The identity is stored only on disk, so a node that loses its disk becomes a new node, and a disk that is
+//! moved keeps its node. The token is written before the first registration, so that a crash during
+//! registration does not allocate a second ID.
 
 use std::fs;
 use std::io;
@@ -13,54 +14,54 @@ use tricord_wire::proto::metadata::{NodeAddress, RegisterRequest};
 
 const FILE: &str = "identity.json";
 
-/// Why an identity could not be read or written.
+/// An error reading or writing the identity file.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("identity file {path}: {source}")]
     Io {
-        /// Which file.
+        /// Path of the identity file.
         path: PathBuf,
-        /// What it said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The file is not an identity.
+    /// The file cannot be parsed.
     #[error(
         "identity file {path} is damaged ({reason}); restore it, or empty the data directory to join as a new node"
     )]
     Damaged {
-        /// Which file.
+        /// Path of the identity file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The parse error.
         reason: String,
     },
 }
 
-/// Who a process is.
+/// The persistent identity of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// Allocated once by metadata; 0 until registered.
+    /// The ID that the metadata service assigned, or 0 before registration.
     pub node_id: NodeId,
-    /// The cluster that it belongs to; empty until registered.
+    /// The cluster that the node belongs to. Empty before registration.
     pub cluster_id: String,
-    /// Random, minted with the identity: makes a repeated registration harmless.
+    /// Random value generated with the identity. It makes registration idempotent.
     pub token: String,
 }
 
 impl Identity {
-    /// A new identity that has not been registered yet.
+    /// Generates a new, unregistered identity.
     #[must_use]
     pub fn mint() -> Self {
         Self { node_id: NodeId(0), cluster_id: String::new(), token: uuid::Uuid::new_v4().to_string() }
     }
 
-    /// Whether metadata has given it a node id.
+    /// Returns whether the metadata service has assigned a node ID.
     #[must_use]
     pub fn is_registered(&self) -> bool {
         self.node_id.0 != 0
     }
 
-    /// The registration of a process at an address.
+    /// Builds the request that registers this node at `address`.
     pub(crate) fn register_request(&self, address: &NodeAddress) -> RegisterRequest {
         RegisterRequest {
             node: self.node_id.0,
@@ -70,10 +71,10 @@ impl Identity {
         }
     }
 
-    /// Reads the identity of a data directory; `None` when it has none yet.
+    /// Reads the identity from a data directory. Returns `None` if there is no identity file.
     ///
     /// # Errors
-    /// When the file cannot be read, or is not an identity.
+    /// Fails if the file cannot be read or parsed.
     pub fn load(dir: &Path) -> Result<Option<Self>, IdentityError> {
         let path = dir.join(FILE);
         let bytes = match fs::read(&path) {
@@ -86,10 +87,10 @@ impl Identity {
             .map_err(|error| IdentityError::Damaged { path, reason: error.to_string() })
     }
 
-    /// Reads the identity of a data directory, or mints one and writes it there.
+    /// Reads the identity from a data directory, or generates and stores a new identity if there is none.
     ///
     /// # Errors
-    /// As [`Identity::load`] and [`Identity::store`].
+    /// Same as [`NodeIdentity::load`] and [`NodeIdentity::store`].
     pub fn load_or_mint(dir: &Path) -> Result<Self, IdentityError> {
         if let Some(identity) = Self::load(dir)? {
             return Ok(identity);
@@ -99,10 +100,11 @@ impl Identity {
         Ok(identity)
     }
 
-    /// Writes the identity durably and at once: after a crash the file is the old one or the new one.
+    /// Writes the identity durably and atomically. After a crash, the file has either the old or the new
+    /// contents.
     ///
     /// # Errors
-    /// When the file system refuses.
+    /// Fails if the directory or file cannot be written.
     pub fn store(&self, dir: &Path) -> Result<(), IdentityError> {
         let path = dir.join(FILE);
         let write = || {

@@ -1,9 +1,13 @@
-//! How every role meets the metadata service: the watched shard map, registration and the identity on disk,
-//! heartbeats from a thread of their own, proposals, and the clients for data nodes.
+//! The metadata service client that every role uses.
 //!
-//! [`Cluster`] is the one handle. When metadata is away the last map stays in use: metadata is not on the data path.
-//! What the map says is decided by the metadata service; this crate only carries it. What people
-//! see of a cluster is worked out by [`view`].
+//! [`ClusterHandle`] is the entry point. It watches the shard map in the background, registers the node with
+//! the identity stored on disk, and sends heartbeats from a dedicated thread. It also forwards proposals and
+//! administrative calls to the metadata leader, renews rule leases, and provides clients for data nodes and
+//! shard primaries.
+//!
+//! The metadata service is not on the data path: while it is unavailable, the last shard map stays in use.
+//! This crate only distributes the map; the metadata service makes all placement decisions. [`view`] derives
+//! the cluster status that users see.
 
 mod backoff;
 mod cluster;

@@ -1,4 +1,4 @@
-//! The members of the metadata group as one callee: finds the leader, follows its hints, retries with backoff.
+//! A client for the metadata group that finds the leader, follows leader hints and retries with backoff.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -13,13 +13,13 @@ use crate::backoff::retry_delays;
 use crate::dial::Dial;
 use crate::metrics::Metrics;
 
-/// How long one member may take for one call of a role's ordinary work.
+/// Default timeout for a call to one member.
 pub(crate) const TRY_TIMEOUT: Duration = Duration::from_secs(3);
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// The members of the metadata group, as one runtime talks to them: connections belong to the runtime that opened
-/// them, so that the heartbeat thread has its own set.
+/// Client for the members of the metadata group. A connection is driven by the runtime that opened it, so
+/// each runtime, such as the heartbeat thread's, needs a separate client.
 pub(crate) struct Members {
     dial: Arc<dyn Dial>,
     addresses: Vec<String>,
@@ -30,9 +30,9 @@ pub(crate) struct Members {
 
 #[derive(Default)]
 struct State {
-    /// Who answered last, or whom a member named as leader.
+    /// The member that responded last, or the leader that another member named.
     preferred: Option<String>,
-    /// Where to go on when nobody is preferred.
+    /// Round-robin position in the address list, used if no member is preferred.
     next: usize,
     clients: HashMap<String, Arc<dyn Metadata>>,
 }
@@ -42,18 +42,18 @@ impl Members {
         Self { dial, addresses, try_timeout: TRY_TIMEOUT, metrics, state: Mutex::default() }
     }
 
-    /// Only the first of them: whoever creates a cluster must not be two.
+    /// Returns a client for the first address only, so that two members cannot each create a cluster.
     pub(crate) fn first(&self) -> Self {
         let first = self.addresses.first().cloned().into_iter().collect();
         Self::new(self.dial.clone(), first, self.metrics.clone())
     }
 
-    /// The same members for another task or runtime, with another limit for one try.
+    /// Returns a client for the same members with separate connections, for use by another task or runtime.
     pub(crate) fn separate(&self, try_timeout: Duration) -> Self {
         Self { try_timeout, ..Self::new(self.dial.clone(), self.addresses.clone(), self.metrics.clone()) }
     }
 
-    /// Whom to ask next.
+    /// Returns the address and client of the member to call next.
     pub(crate) fn pick(&self) -> Result<(String, Arc<dyn Metadata>), Error> {
         let mut state = self.state.lock();
         let address = match &state.preferred {
@@ -73,12 +73,13 @@ impl Members {
         Ok((address, client))
     }
 
-    /// Notes that a member answered.
+    /// Makes a member that responded the preferred member.
     pub(crate) fn answered(&self, address: &str) {
         self.state.lock().preferred = Some(address.to_owned());
     }
 
-    /// Notes that a member failed. Returns whether it named another one, which is then asked at once.
+    /// Records a failed call. Returns whether the error names another member as the leader, which is then
+    /// tried next.
     pub(crate) fn failed(&self, address: &str, error: &Error) -> bool {
         let mut state = self.state.lock();
         let hint = leader_hint(error).filter(|hint| *hint != address);
@@ -87,7 +88,7 @@ impl Members {
         hint.is_some()
     }
 
-    /// Passes over a member that refuses this process: it may be one of another cluster among the right ones.
+    /// Skips a member that rejected this process, because its address may belong to another cluster.
     fn refused(&self, address: &str) {
         let mut state = self.state.lock();
         if state.preferred.as_deref().is_none_or(|preferred| preferred == address) {
@@ -96,7 +97,7 @@ impl Members {
         }
     }
 
-    /// As [`Members::call`], but a refusal is final only once every address was asked.
+    /// Like [`MemberClient::call`], but returns an `Invalid` error only after every address has been tried.
     pub(crate) async fn call_any<T, F, Answer>(&self, limit: Duration, ask: F) -> Result<T, Error>
     where
         F: Fn(Arc<dyn Metadata>) -> Answer,
@@ -112,7 +113,7 @@ impl Members {
         }
     }
 
-    /// Asks members until one answers, the error is final or the time is over.
+    /// Calls members until a call succeeds, fails with a non-retryable error, or `total_timeout` elapses.
     pub(crate) async fn call<T, F, Answer>(&self, limit: Duration, ask: F) -> Result<T, Error>
     where
         F: Fn(Arc<dyn Metadata>) -> Answer,
@@ -121,7 +122,7 @@ impl Members {
         self.call_patiently(limit, self.try_timeout, ask).await
     }
 
-    /// As [`Members::call`], for calls that may take their time.
+    /// Like [`MemberClient::call`], but with a custom timeout per attempt, for slow operations.
     pub(crate) async fn call_patiently<T, F, Answer>(
         &self,
         limit: Duration,
@@ -156,11 +157,12 @@ impl Members {
                 ),
             };
             self.metrics.retries.inc();
-            // During an election two members may name each other; after a few hints the backoff applies again.
+            // During an election, two members may name each other as leader, so only a few hints skip the
+            // backoff.
             let hinted = self.failed(&address, &error) && hints < self.addresses.len();
             hints += usize::from(hinted);
             let wait = if hinted { Duration::ZERO } else { delays.next().unwrap_or(MAX_BACKOFF) };
-            // Who the leader is says less than why the leader cannot be asked.
+            // Prefer the previous error to a leader hint, because it explains why the leader is unreachable.
             let error = cause.take().filter(|_| leader_hint(&error).is_some()).unwrap_or(error);
             if Instant::now() + wait >= deadline {
                 return Err(error);
@@ -178,7 +180,8 @@ fn tries_again(kind: ErrorKind) -> bool {
     )
 }
 
-/// The leader's address, which a member that is not the leader puts last in its message.
+/// Extracts the leader's address from a follower's error. The address is the last word of the message in all
+/// versions.
 fn leader_hint(error: &Error) -> Option<&str> {
     let last = error.message.rsplit(' ').next()?;
     let (host, port) = last.rsplit_once(':')?;

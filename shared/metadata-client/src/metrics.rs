@@ -1,4 +1,4 @@
-//! What the handle tells about itself.
+//! Metrics of the metadata client.
 
 use std::sync::atomic::AtomicU64;
 
@@ -6,7 +6,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Shared by the watch loop, the callers and the heartbeat thread.
+/// Metrics shared by the shard map watch, the RPC callers and the heartbeat thread.
 #[derive(Clone, Default)]
 pub(crate) struct Metrics {
     pub(crate) map_age_seconds: Gauge<f64, AtomicU64>,

@@ -1,4 +1,5 @@
-//! Clients for data nodes: the service itself where it is in this process, else a cached connection.
+//! Clients for data nodes: direct calls to a node in this process, and a cached connection to each remote
+//! node.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,10 +12,10 @@ use tricord_wire::{DataNode, Error, ErrorKind};
 
 use crate::dial::Dial;
 
-/// The clients that were handed out so far.
+/// Cache of data node clients by node ID.
 pub(crate) struct Nodes {
     dial: Arc<dyn Dial>,
-    /// Connections live here, whichever thread asks for them first.
+    /// The runtime that drives the connections, regardless of which thread first requests a client.
     runtime: Option<Handle>,
     state: Mutex<State>,
 }
@@ -43,7 +44,7 @@ impl Nodes {
         self.state.lock().local.contains_key(&node)
     }
 
-    /// The client for a node at the address that the map gives now.
+    /// Returns the client for `node`. Creates a new client if the node's address in `map` has changed.
     pub(crate) fn get(&self, node: NodeId, map: &ShardMap) -> Result<Arc<dyn DataNode>, Error> {
         let mut state = self.state.lock();
         if let Some(service) = state.local.get(&node) {

@@ -1,8 +1,8 @@
-//! Requests to the primaries of shards: writes and deletes.
+//! Sends writes and deletes to the primaries of shards.
 //!
-//! Each node gets one message with the parts of all its shards, and all nodes are asked at once. What fails because the
-//! map moved on, a node is away or a primary does not serve yet is sent again under the newest map until the deadline. So
-//! only requests that change nothing when they are repeated may be sent this way.
+//! The parts of a request are batched by node, and all nodes are called concurrently. If a shard fails
+//! because the shard map changed, its node is unreachable or its primary is not serving yet, it is retried
+//! with the newest map until the deadline. Requests must therefore be idempotent.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -20,94 +20,97 @@ use tricord_wire::{DataNode, Error, ErrorKind};
 use crate::Cluster;
 use crate::backoff::retry_delays;
 
-/// The first wait before trying again; it doubles up to [`MAX_BACKOFF`].
+/// Initial retry backoff. It doubles up to [`MAX_BACKOFF`].
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
-/// About how many bytes one message to a node carries.
+/// Approximate size limit of one message to a node. A larger part is sent in a message of its own.
 const MESSAGE_BYTES: usize = 16 << 20;
 
-/// A kind of request to primaries: how a node is asked, and what follows from a failure.
+/// A type of request to primaries. It defines the RPC to send and how to handle failures.
 pub trait PrimaryRequest: Sync {
-    /// Asks one node, by [`PrimaryMessage::answer`] so that the deadline holds.
+    /// Sends `message` to its node. Wrap the call in [`PrimaryMessage::with_deadline`] to enforce the
+    /// deadline.
     fn send(&self, message: &PrimaryMessage)
     -> impl Future<Output = Result<pb::WriteResponse, Error>> + Send;
 
-    /// Decides what follows from the failure of a shard.
+    /// Decides how to handle the failure of a shard.
     fn on_failure(&self, error: &Error) -> OnFailure {
         if may_pass(error) { OnFailure::Retry } else { OnFailure::GiveUp }
     }
 
-    /// Learns that a shard is about to be tried again after this failure.
+    /// Called before a shard is retried after the given error.
     fn retrying(&self, _error: &Error) {}
 }
 
-/// What follows from the failure of a shard.
+/// The action to take when a shard's part of a request fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnFailure {
-    /// The shard is tried again.
+    /// Retry the shard.
     Retry,
-    /// The shard has failed; others are still tried again.
+    /// Fail this shard, but keep retrying the other shards.
     GiveUp,
-    /// The shard has failed, and with it the request: no other shard is tried again either.
+    /// Fail this shard and stop retrying all other shards.
     Stop,
 }
 
-/// Whether the same request may succeed a moment later.
+/// Returns whether a retry of the same request may succeed.
 #[must_use]
 pub fn may_pass(error: &Error) -> bool {
-    // A node that the map no longer has (`NotFound`) has been replaced by the next map.
+    // `NotFound` means that the node is no longer in the shard map, and the next map names its replacement.
     error.retryable() || error.kind == ErrorKind::NotFound
 }
 
-/// What one node is sent.
+/// A batch of shard parts for one node.
 pub struct PrimaryMessage {
-    /// The node.
+    /// The destination node.
     pub node: NodeId,
-    /// Its service.
+    /// The client for that node.
     pub service: Arc<dyn DataNode>,
-    /// The map by which it is the primary of the shards.
+    /// The shard map in which the node is the primary of these shards.
     pub map: Arc<ShardMap>,
-    /// The parts of its shards.
+    /// One part per shard.
     pub parts: Vec<ShardPart>,
-    /// When the whole request is given up.
+    /// The deadline of the entire request.
     pub deadline: Instant,
 }
 
-/// A shard's part of a request.
+/// The part of a request that goes to one shard.
 #[derive(Clone, Debug)]
 pub struct ShardPart {
-    /// The shard.
+    /// The destination shard.
     pub shard: ShardId,
-    /// Its epoch in the map.
+    /// The shard's epoch in the shard map.
     pub epoch: Epoch,
-    /// What is for this shard alone; may be empty.
+    /// The shard-specific payload, which may be empty.
     pub body: Bytes,
 }
 
 impl PrimaryMessage {
-    /// The time that is left, for the request to carry; at least 1, as 0 stands for the node's own limit.
+    /// Returns the remaining time, to be sent with the request. It is at least 1, because 0 selects the
+    /// node's default timeout.
     #[must_use]
     pub fn timeout_ms(&self) -> u64 {
         let left = self.deadline.saturating_duration_since(Instant::now());
         (left.as_millis() as u64).max(1)
     }
 
-    /// Waits for the node's answer until the deadline.
+    /// Awaits `call` until the deadline.
     ///
     /// # Errors
-    /// The call's, or `Timeout`.
+    /// The error of `call`, or `Timeout`.
     pub async fn answer<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         let answer = timeout_at(self.deadline, call).await;
         answer.unwrap_or_else(|_| Err(Error::new(ErrorKind::Timeout, "no answer in time")))
     }
 }
 
-/// A shard that was not acknowledged, with what it is sent.
+/// A shard that was not acknowledged, with its payload and error.
 type Failed = (ShardId, Bytes, Error);
 
 impl Cluster {
-    /// Sends each shard's primary its part of a request, and answers what each shard acknowledged or why it did not. Every
-    /// shard may have one part. A shard that is still failing when the time is over has its last failure.
+    /// Sends each part to the primary of its shard, and returns the counts or the error for each shard.
+    /// `parts` must contain at most one part per shard. A shard that is still failing at the deadline reports
+    /// its last error.
     pub async fn call_primaries(
         &self,
         request: &impl PrimaryRequest,
@@ -136,14 +139,14 @@ impl Cluster {
                 return answers;
             }
             again.iter().for_each(|(_, _, error)| request.retrying(error));
-            // A newer map is a reason to try at once, but not in a tight loop.
+            // A new shard map ends the backoff early. The minimum delay prevents a busy loop.
             sleep(wait / 4).await;
             let _ = timeout(wait - wait / 4, changed.changed()).await;
             pending = again.into_iter().map(|(shard, body, _)| (shard, body)).collect();
         }
     }
 
-    /// Asks every primary once; notes what is acknowledged and returns the rest.
+    /// Makes one attempt. Adds the acknowledged shards to `outcomes` and returns the failed shards.
     async fn try_primaries(
         &self,
         request: &impl PrimaryRequest,
@@ -193,7 +196,7 @@ fn no_answer() -> Error {
     Error::internal("the data node did not answer for it")
 }
 
-/// Parts by the node that is their shard's primary, in messages of a bounded size, and those whose shard has none.
+/// Batches parts by primary into messages of limited size. Also returns the parts whose shard has no primary.
 fn by_node(map: &ShardMap, parts: Vec<(ShardId, Bytes)>) -> (Vec<(NodeId, Vec<ShardPart>)>, Vec<Failed>) {
     let mut messages: BTreeMap<NodeId, Vec<(usize, Vec<ShardPart>)>> = BTreeMap::new();
     let mut unplaced = Vec::new();

@@ -1,5 +1,6 @@
-//! What came of asking each metadata address, for people: a wrong address must not be silent. While metadata is only away
-//! the last map stays in use, and a process is as ready as before.
+//! Tracks the errors of each metadata address for logs and readiness checks, so that a misconfigured address
+//! is visible. Once a shard map has been received, a metadata outage does not affect readiness, because the
+//! last map stays in use.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,21 +10,21 @@ use tokio::time::Instant;
 use tricord_routing::ShardMap;
 use tricord_wire::Error;
 
-/// Without a word for so long, the log says what was tried; a leader's election takes less.
+/// Time without a response before the first warning is logged. A leader election takes less time.
 const TELL_AFTER: Duration = Duration::from_secs(4);
-/// And so often again.
+/// Interval between repeated warnings.
 const TELL_AGAIN: Duration = Duration::from_secs(60);
 
-/// What is known of the metadata addresses.
+/// Tracks whether the metadata service is reachable and logs changes.
 pub(crate) struct Reach(Mutex<State>);
 
 struct State {
-    /// The last failure of each address that was asked since one answered.
+    /// The last error of each address since the last successful response.
     failed: BTreeMap<String, String>,
-    /// Since when nobody has answered.
+    /// Time of the last successful response, or of startup if there was none.
     since: Instant,
     told: Option<Instant>,
-    /// The cluster that is followed.
+    /// The cluster ID of the current shard map. Empty until the first map arrives.
     cluster_id: String,
 }
 
@@ -36,7 +37,7 @@ impl Default for Reach {
 }
 
 impl Reach {
-    /// A member gave the map, or said that it still holds.
+    /// Records that a member sent or confirmed the shard map.
     pub(crate) fn answered(&self, address: &str, map: &ShardMap) {
         let mut state = self.0.lock();
         if state.cluster_id != map.cluster_id {
@@ -50,7 +51,7 @@ impl Reach {
         state.told = None;
     }
 
-    /// An address did not give the map.
+    /// Records a failure to get the shard map from `address`, and logs a rate-limited warning.
     pub(crate) fn failed(&self, address: &str, error: &Error) {
         let mut state = self.0.lock();
         state.failed.insert(address.to_owned(), error.message.clone());
@@ -67,7 +68,7 @@ impl Reach {
         }
     }
 
-    /// What is wrong, as long as no map has ever come.
+    /// Fails with a user-facing message if no shard map has been received yet.
     pub(crate) fn check(&self) -> Result<(), String> {
         let state = self.0.lock();
         match state.cluster_id.is_empty() {
@@ -87,7 +88,7 @@ impl State {
 fn no_map(tried: &str) -> String {
     match tried {
         "" => "no shard map yet: the metadata members are being asked".to_owned(),
-        // Itself, and not an address that somebody gave.
+        // The member runs in this process, so there is no configured address to check.
         _ if tried.starts_with("local: ") => format!("no shard map yet: {}", &tried["local: ".len()..]),
         _ => format!(
             "no shard map yet, see that --metadata names the --rpc-listen of metadata members: {tried}"

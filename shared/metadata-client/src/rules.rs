@@ -1,5 +1,6 @@
-//! Groups of rules as the metadata group keeps them, and the buckets by which processes share their evaluation. Plain values;
-//! `cluster/rules.rs` has the calls, `cluster/leases.rs` the running leases.
+//! Data types for the rule groups that the metadata service stores, and for the buckets that divide their
+//! evaluation among processes. The RPCs are in `cluster/rules.rs`, and lease renewal is in
+//! `cluster/leases.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,36 +12,37 @@ use tricord_model::{Labels, Tenant};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
-/// Groups of rules are evaluated by bucket. Another number would give every group another ruler, and old and new processes
-/// would evaluate the same groups.
+/// Number of buckets that rule groups are hashed into. Changing it would reassign the groups, so that old and
+/// new processes would evaluate the same groups during an upgrade.
 pub const RULE_BUCKETS: u32 = 256;
 
-/// What names a group of rules.
+/// The unique name of a rule group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RuleKey {
-    /// Whose it is.
+    /// The tenant that owns the group.
     pub tenant: Tenant,
-    /// Groups that belong together, as those of a file do.
+    /// A collection of related groups, comparable to a rule file.
     pub namespace: Arc<str>,
-    /// Its name, unique in the namespace.
+    /// The group name, which is unique within the namespace.
     pub group: Arc<str>,
 }
 
 impl RuleKey {
-    /// The key of that name.
+    /// Creates a key.
     #[must_use]
     pub fn new(tenant: Tenant, namespace: &str, group: &str) -> Self {
         Self { tenant, namespace: namespace.into(), group: group.into() }
     }
 
-    /// The group's bucket, below [`RULE_BUCKETS`]: as the sharding rule has it for a series with these two labels.
+    /// Returns the group's bucket, which is less than [`RULE_BUCKETS`]. It uses the sharding hash of a series
+    /// with the labels `group` and `namespace`.
     #[must_use]
     pub fn bucket(&self) -> u32 {
         let names = [("group", &*self.group), ("namespace", &*self.namespace)];
         tricord_routing::series_shard(&self.tenant, &Labels::from_pairs(names), RULE_BUCKETS).0
     }
 
-    /// The key as a message.
+    /// Converts the key to protobuf.
     #[must_use]
     pub fn to_proto(&self) -> pb::RuleKey {
         pb::RuleKey {
@@ -50,10 +52,10 @@ impl RuleKey {
         }
     }
 
-    /// The key from a message.
+    /// Converts a key from protobuf.
     ///
     /// # Errors
-    /// `Invalid` where there is none, or its tenant cannot be.
+    /// `Invalid` if the key is missing or its tenant name is invalid.
     pub fn from_proto(key: Option<pb::RuleKey>) -> Result<Self, Error> {
         let key = key.ok_or_else(|| Error::new(ErrorKind::Invalid, "a group of rules without a name"))?;
         Ok(Self::new(Tenant::new(&key.tenant)?, &key.namespace, &key.group))
@@ -66,38 +68,39 @@ impl fmt::Display for RuleKey {
     }
 }
 
-/// A group of rules.
+/// A stored rule group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleGroup {
-    /// Raised by each change of the group. Never the same for two changes, also of different groups.
+    /// Increases with each change to the group. Revisions are unique across all groups.
     pub revision: u64,
-    /// YAML of one group.
+    /// The group's definition in YAML.
     pub text: Arc<str>,
 }
 
-/// All groups of rules of all tenants, and who evaluates them.
+/// The rule groups of all tenants, and the assignment of buckets to rulers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleGroups {
-    /// Raised by every change of anything here.
+    /// Increases whenever a group or the assignment changes.
     pub revision: u64,
-    /// The groups.
+    /// The groups by key.
     pub groups: BTreeMap<RuleKey, RuleGroup>,
-    /// The processes that evaluate them, by the address that each gave.
+    /// The buckets of each ruler, by its advertised address.
     pub rulers: BTreeMap<String, BTreeSet<u32>>,
 }
 
 impl RuleGroups {
-    /// The address of the process that evaluates a group, or is about to; none while there is no ruler.
+    /// Returns the address of the ruler that a group is assigned to, if any. That ruler may not hold the
+    /// lease yet.
     #[must_use]
     pub fn ruler(&self, key: &RuleKey) -> Option<&str> {
         let bucket = key.bucket();
         self.rulers.iter().find(|(_, buckets)| buckets.contains(&bucket)).map(|(address, _)| address.as_str())
     }
 
-    /// These with what metadata says has changed since.
+    /// Returns a copy with the changes in `response` applied.
     ///
     /// # Errors
-    /// `Invalid` for a key that cannot be.
+    /// `Invalid` if the response contains an invalid key.
     pub(crate) fn with(&self, news: pb::RuleGroupsResponse) -> Result<Self, Error> {
         let mut groups = if news.whole { BTreeMap::new() } else { self.groups.clone() };
         for key in news.removed {
@@ -115,32 +118,33 @@ impl RuleGroups {
     }
 }
 
-/// That a process alone may evaluate the groups of a bucket.
+/// The exclusive, time-limited permission to evaluate the rule groups in a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RuleLease {
-    /// Raised whenever the bucket changes hands.
+    /// Increases whenever the bucket changes owner.
     pub epoch: u64,
-    /// Until when, if it is not renewed.
+    /// The time at which the lease expires unless it is renewed.
     pub until: Instant,
 }
 
-/// The buckets that a process was lent.
+/// The buckets that are leased to a process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleBuckets(BTreeMap<u32, RuleLease>);
 
 impl RuleBuckets {
-    /// The lease of a bucket, where it runs at that time.
+    /// Returns the lease on `bucket` if it is valid at `now`.
     #[must_use]
     pub fn lease(&self, bucket: u32, now: Instant) -> Option<RuleLease> {
         self.0.get(&bucket).copied().filter(|lease| now < lease.until)
     }
 
-    /// All buckets with a lease that runs at that time.
+    /// Returns all buckets whose lease is valid at `now`.
     pub fn running(&self, now: Instant) -> impl Iterator<Item = (u32, RuleLease)> {
         self.0.iter().map(|(bucket, lease)| (*bucket, *lease)).filter(move |(_, lease)| now < lease.until)
     }
 
-    /// What metadata is told of them. Leases that are over count too: they show that those before them are.
+    /// Lists the buckets for a lease request. Expired leases are included, because they prove that the leases
+    /// of earlier owners have expired too.
     #[must_use]
     pub fn held(&self) -> Vec<pb::RuleBucket> {
         let held =
@@ -148,7 +152,8 @@ impl RuleBuckets {
         self.0.iter().map(held).collect()
     }
 
-    /// These after metadata's answer to a request that was sent then. What it does not lend again ends when it was to end.
+    /// Returns the leases after applying `response`, whose request was sent at `sent_at`. A lease that is not
+    /// renewed keeps its original expiry.
     #[must_use]
     pub fn renewed(&self, answer: &pb::LeaseRulesResponse, sent: Instant) -> Self {
         let until = sent + Duration::from_millis(answer.lease_ms);
@@ -158,7 +163,7 @@ impl RuleBuckets {
         Self(leases)
     }
 
-    /// Whether both have the same buckets under the same epochs.
+    /// Returns whether both sets have the same buckets and epochs, ignoring expiry times.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.held() == other.held()
     }

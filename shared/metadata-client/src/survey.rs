@@ -1,4 +1,5 @@
-//! What data nodes know of their cluster, for work without metadata: each is asked, also those that only the others name.
+//! Reconstructs the cluster state from the data nodes when the metadata service is unavailable. Queries the
+//! given nodes first, then every other data node in their shard maps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,32 +15,36 @@ use tricord_wire::{Error, ErrorKind};
 use crate::convert;
 use crate::dial::Dial;
 
-/// How long a node may take to answer.
+/// Timeout for the status request to one node.
 const NODE_LIMIT: Duration = Duration::from_secs(5);
-/// Metadata confirms the shard map every second. Whoever has not been told for so long has lost it.
+/// The metadata service confirms the shard map every second. It is considered lost if no node has received a
+/// confirmation for this long.
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// What the nodes said together.
+/// The merged reports of all reachable data nodes.
 #[derive(Clone, Debug)]
 pub struct Survey {
-    /// The newest map that any has, with the newest configuration of each shard. Nodes that answered are alive in it.
+    /// The newest reported shard map, updated with the newest configuration of each shard. Only the nodes
+    /// that responded are marked alive.
     pub map: ShardMap,
-    /// How long ago metadata was last heard by any of them.
+    /// Time since the metadata service last confirmed the shard map to any of the nodes.
     pub metadata_heard: Duration,
-    /// Data nodes that did not answer, with the reasons.
+    /// The data nodes that did not respond, with their errors.
     pub silent: BTreeMap<NodeId, String>,
-    /// Shards that a replica holds under a later epoch than any whose configuration is known.
+    /// Shards for which a replica has stored an epoch that is newer than every known configuration.
     pub unknown: Vec<ShardId>,
 }
 
 impl Survey {
-    /// Whether a new metadata group could be formed by this without losing anything, and without being a second one.
+    /// Checks that a new metadata group can be formed from these reports without losing data and without
+    /// competing with a live group.
     ///
-    /// A configuration of which no node that answers has heard could only have been used by replicas that are all away: with
-    /// fewer of them than `min_insync` there is none. What counts is then the newest configuration that anybody has.
+    /// If no reachable node knows a configuration, then all replicas that used it are unreachable. That is
+    /// impossible while fewer than `min_insync` nodes are unreachable, so the newest reported configuration
+    /// is authoritative.
     ///
     /// # Errors
-    /// `Conflict` with what stands against it, for people.
+    /// `Conflict` with a user-facing explanation of why recovery is unsafe.
     pub fn check_lost(&self) -> Result<(), Error> {
         let conflict = |text: String| Err(Error::new(ErrorKind::Conflict, text));
         if self.metadata_heard < SILENCE {
@@ -73,17 +78,21 @@ impl Survey {
     }
 }
 
-/// One node's answer.
+/// The status and shard map that one data node returned.
 struct Witness {
     status: pb::NodeStatusResponse,
     map: ShardMap,
 }
 
-/// Asks the nodes at these addresses and all others that they know. `claim` is the random text of whoever is about to form
-/// the metadata group anew, else empty. Within a tokio runtime.
+/// Queries the data nodes at `addresses` and all other data nodes in their shard maps. Must be called within
+/// a Tokio runtime.
+///
+/// `claim` is a random ID if the caller is about to form a new metadata group, and empty otherwise. A node
+/// rejects the claim while another recovery is in progress.
 ///
 /// # Errors
-/// `Unavailable` where nobody answers, `Conflict` where they are of different clusters.
+/// `Unavailable` if no node responds, or `Conflict` if the nodes belong to different clusters or a node
+/// rejects the claim.
 pub async fn survey(dial: &dyn Dial, addresses: &[String], claim: &str) -> Result<Survey, Error> {
     let (mut witnesses, mut unheard) = (BTreeMap::new(), Vec::new());
     for (address, answer) in ask_all(dial, addresses.to_vec(), claim).await {
@@ -159,7 +168,7 @@ fn newest(witnesses: &BTreeMap<u64, Witness>) -> Option<&ShardMap> {
     witnesses.values().map(|witness| &witness.map).max_by_key(|map| map.version)
 }
 
-/// The newest of everything.
+/// Combines the newest shard map with the newest configuration of each shard.
 fn summed_up(witnesses: &BTreeMap<u64, Witness>, silent: BTreeMap<NodeId, String>) -> Result<Survey, Error> {
     let clusters: BTreeSet<&str> =
         witnesses.values().map(|witness| witness.status.cluster_id.as_str()).collect();
@@ -243,7 +252,7 @@ mod tests {
 
     #[test]
     fn the_newest_configuration_counts_wherever_it_is_known() {
-        // A primary adopts the answer to its proposal before the map tells the others.
+        // A primary adopts its accepted proposal before the new shard map reaches the other nodes.
         let witnesses = BTreeMap::from([witness(1, 7, 3, 3, &[1, 2]), witness(2, 9, 2, 2, &[1, 2, 3])]);
         let survey = summed_up(&witnesses, BTreeMap::new()).unwrap();
         assert_eq!((survey.map.version, survey.map.shards[0].epoch), (9, Epoch(3)));
@@ -269,7 +278,7 @@ mod tests {
         assert!(survey.check_lost().unwrap_err().message.contains("the old group lives"));
         survey.metadata_heard = SILENCE;
         survey.check_lost().unwrap();
-        // Two that are away could have gone on together.
+        // Two unreachable nodes could have acknowledged writes without the others.
         survey.silent.insert(NodeId(4), "refused".into());
         assert!(survey.check_lost().unwrap_err().message.contains("start them first"));
     }

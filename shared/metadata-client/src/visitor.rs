@@ -1,5 +1,5 @@
-//! Processes that store nothing are no nodes of the shard map. They tell the leader all the same that they are there, so that
-//! the status shows them.
+//! Heartbeats for stateless processes. These processes are not nodes in the shard map, but they report to the
+//! metadata leader so that they appear in the cluster status.
 
 use std::future::Future;
 use std::pin::pin;
@@ -11,9 +11,9 @@ use tricord_wire::proto::metadata as pb;
 use crate::members::Members;
 use crate::{NodeAddress, Report};
 
-/// How often; the leader forgets them after some of these.
+/// The leader removes a process after it has missed several heartbeats.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// How long it is tried each time.
+/// Total timeout for one heartbeat, including retries.
 const LIMIT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Visitor {
@@ -41,7 +41,7 @@ impl Visitor {
     }
 
     async fn tell(&self, session: u64, cluster_id: String, report: Report, leaving: bool) {
-        // Until there is a map there may be no cluster.
+        // The cluster may not exist until the first shard map arrives.
         if cluster_id.is_empty() {
             return;
         }
@@ -60,7 +60,7 @@ impl Visitor {
             async move { member.visit(request).await }
         });
         if let Err(error) = told.await {
-            // Members of older builds know nodes alone.
+            // Expected with older metadata members, which accept heartbeats only from registered nodes.
             tracing::debug!(%error, "metadata was not told that this process is there");
         }
     }

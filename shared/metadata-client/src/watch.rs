@@ -1,4 +1,5 @@
-//! Follows the shard map: one stream to one member at a time, another member when it breaks or falls silent.
+//! Watches the shard map through a stream from one metadata member, and fails over to another member if the
+//! stream breaks or times out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +19,12 @@ use crate::members::{Members, TRY_TIMEOUT};
 use crate::metrics::Metrics;
 use crate::reach::Reach;
 
-/// Members confirm the map every second; a stream without a word for this long is given up.
+/// Members confirm the shard map every second. A stream that is idle for this long is closed.
 const SILENCE: Duration = Duration::from_secs(5);
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Keeps the last map current.
+/// Background task that keeps the shard map up to date.
 pub(crate) struct Watcher {
     pub(crate) members: Members,
     pub(crate) map: Arc<watch::Sender<Arc<ShardMap>>>,
@@ -34,15 +35,15 @@ pub(crate) struct Watcher {
     pub(crate) rules_revision: Arc<watch::Sender<u64>>,
 }
 
-/// The cluster that this process is registered in, once it is: a map of any other one is not for it. An address of another
-/// cluster may stand among the right ones.
+/// The ID of the cluster that this process is registered in, or empty before registration. Shard maps with
+/// another ID are rejected, because the configured addresses may include a member of another cluster.
 #[derive(Default)]
 pub(crate) struct OwnCluster(Mutex<String>);
 
 impl OwnCluster {
-    /// Notes the cluster, and lets go of a map that is not its.
+    /// Sets the cluster ID, and discards the current shard map if it belongs to another cluster.
     pub(crate) fn set(&self, cluster_id: &str, map: &watch::Sender<Arc<ShardMap>>) {
-        // Held meanwhile, so that no other map comes in between.
+        // Hold the lock until the map is reset, so that the watcher cannot install another map concurrently.
         let mut own = self.0.lock();
         cluster_id.clone_into(&mut own);
         map.send_if_modified(|map| {
@@ -93,7 +94,7 @@ impl Watcher {
         }
     }
 
-    /// Follows one member until it fails.
+    /// Applies updates from one member until the stream fails, and returns the error.
     async fn follow(&self, address: &str, member: Arc<dyn Metadata>) -> Error {
         let known = self.map.borrow().clone();
         let request = pb::WatchRequest { version: known.version, cluster_id: known.cluster_id.clone() };
@@ -119,7 +120,7 @@ impl Watcher {
         }
     }
 
-    /// Takes a map, or a confirmation of the one in use (which has no shards).
+    /// Applies a new shard map or a confirmation of the current map. A confirmation contains no shards.
     fn take(&self, map: pb::ShardMap) -> Result<(), Error> {
         let own = self.own.0.lock();
         let current = self.map.borrow().clone();
@@ -138,7 +139,7 @@ impl Watcher {
             self.map.send_replace(Arc::new(map));
         }
         *self.confirmed.lock() = Instant::now();
-        // Members may be behind each other.
+        // A lagging member may report an older revision.
         self.rules_revision.send_if_modified(|known| {
             let is_newer = rules > *known;
             *known = rules.max(*known);

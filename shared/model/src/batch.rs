@@ -1,8 +1,10 @@
-//! What an ingester hands to the primary of one shard: a tenant's series, metadata, spans and log records.
+//! Write batches: the series, metadata, spans and log records of one tenant that an ingester sends to a
+//! shard's primary.
 //!
-//! In transit a batch is a row of items, written one after another by [`BatchWriter`] and read in place by
-//! [`BatchView`]. A series goes with its fingerprint, and without its labels where the data node was sent them before. A
-//! data node that does not know such a series after all says so, and is sent the same once more with labels.
+//! An encoded batch is a sequence of tagged items. [`BatchWriter`] writes them and [`BatchView`] reads them
+//! in place. Every series carries its fingerprint, but omits its labels if the data node has received them
+//! before. If the data node does not recognize a fingerprint, it rejects the batch and the ingester resends
+//! it with labels.
 
 mod view;
 mod writer;
@@ -19,46 +21,50 @@ pub use writer::{BatchWriter, SeriesData};
 /// The samples of one series in a request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SeriesBatch {
-    /// The series.
+    /// The labels that identify the series.
     pub labels: Labels,
-    /// Its samples, in the order of the request.
+    /// Samples in request order.
     pub samples: Vec<Sample>,
-    /// Its exemplars.
+    /// Exemplars of the series.
     pub exemplars: Vec<Exemplar>,
-    /// Whether the samples are increments (OTLP delta temporality) that the primary adds up.
+    /// Whether the samples are increments (OTLP delta temporality) that the primary accumulates.
     pub delta: bool,
 }
 
-/// A tenant's data for one shard, but for log records, which nobody needs in this form.
+/// One tenant's decoded data for one shard. It has no log records, because those are only ever read in
+/// encoded form.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Batch {
     /// Series with their samples.
     pub series: Vec<SeriesBatch>,
     /// Metadata by metric family.
     pub metadata: Vec<(String, MetricMetadata)>,
-    /// Spans.
+    /// Decoded spans.
     pub spans: Vec<SpanRecord>,
 }
 
-/// What a batch is put together of, where each part counts once although it may come again with other ones beside it.
+/// Identifies the parts of a batch of increments, so that each part is counted once even if it is resent in a
+/// different batch.
 ///
-/// The series of such a batch are increments, and the time of each sample is the place of its part here. When the
-/// increments are added, and to which of them that is new, is for the data node to say.
+/// In such a batch, a sample's timestamp field holds the index of its part in `hashes`. The data node skips
+/// the parts that it has already seen and assigns the actual timestamp.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parts {
-    /// What tells each part from all others.
+    /// A unique hash for each part.
     pub hashes: Vec<u64>,
-    /// How long the increments took to come about, in milliseconds: a series that is new began at 0 so long ago.
+    /// The interval that the increments cover, in milliseconds. A new series is treated as starting from 0
+    /// one interval ago.
     pub over_ms: u64,
 }
 
-/// The layout's version, the first byte of an encoded batch. It is of one build and its neighbours: batches are sent,
-/// not stored.
+/// Format version, the first byte of an encoded batch. Batches are only sent between processes, so the format
+/// must be compatible only with adjacent releases.
 const VERSION: u8 = 3;
-/// The one before, which is the same without [`IS_KNOWN`]: ingesters may be older than data nodes while they are renewed.
+/// The previous version, which differs only in not having [`OMITS_LABELS`]. It is accepted because ingesters
+/// may be older than data nodes during a rolling upgrade.
 const OLD_VERSION: u8 = 2;
 
-/// What comes next. Without the end, a batch that is cut off between two items would pass for a whole one.
+/// Item tags. Without the end tag, a batch truncated between two items would look complete.
 const END: u8 = 0;
 const SERIES: u8 = 1;
 const METADATA: u8 = 2;
@@ -70,35 +76,35 @@ const PARTS: u8 = 5;
 const IS_DELTA: u8 = 1;
 /// Exemplars follow the samples.
 const HAS_EXEMPLARS: u8 = 2;
-/// The labels are as the sender wrote them.
+/// The labels are in the remote write 1.0 encoding.
 const IS_SENT: u8 = 8;
-/// All samples are floats without a start: 8 bytes of time and 8 bytes of value each.
+/// All samples are plain: floats without a start timestamp, encoded as an 8-byte timestamp and an 8-byte
+/// value.
 const IS_PLAIN: u8 = 4;
 
-/// There are no labels: the fingerprint has to do.
+/// The labels are omitted; only the fingerprint identifies the series.
 const IS_KNOWN: u8 = 16;
 
-/// Bytes of a fingerprint and of the labels' length.
+/// Size of the fingerprint plus the length prefix of the labels.
 const HEAD_BYTES: usize = 20;
-/// Bytes of a plain sample.
 const PLAIN_BYTES: usize = 16;
-/// What a series without labels takes that has one plain sample.
+/// Encoded size of a series with omitted labels and one plain sample.
 const SERIES_BYTES: usize = 2 + 16 + 1 + PLAIN_BYTES;
 
 impl Batch {
-    /// Whether there is nothing in it.
+    /// Returns whether the batch has no series, metadata or spans.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.series.is_empty() && self.metadata.is_empty() && self.spans.is_empty()
     }
 
-    /// How many samples (floats and histograms) it holds.
+    /// Returns the number of float and histogram samples.
     #[must_use]
     pub fn samples(&self) -> usize {
         self.series.iter().map(|series| series.samples.len()).sum()
     }
 
-    /// The batch as bytes.
+    /// Encodes the batch.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = BatchWriter::default();
@@ -112,11 +118,11 @@ impl Batch {
         out.finish()
     }
 
-    /// Reads what [`Batch::encode`] or a [`BatchWriter`] wrote.
+    /// Decodes the output of [`Batch::encode`] or a [`BatchWriter`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early, are malformed, or carry another version, for a series that goes without
-    /// labels, and for log records.
+    /// [`CodecError`] if the input is truncated, malformed or of an unsupported version, or if it contains
+    /// log records or a series without labels.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let view = BatchView::read(bytes)?;
         if !view.logs.is_empty() {
@@ -134,8 +140,8 @@ impl Batch {
     }
 }
 
-/// Appends a batch that has nothing but spans, behind its length: as [`Writer::bytes`] of what [`Batch::encode`] gives,
-/// without a copy of it in between.
+/// Appends a length-prefixed batch that contains only spans. Equivalent to passing the output of
+/// [`Batch::encode`] to [`Writer::bytes`], but without the intermediate copy.
 pub fn write_spans_batch(spans: &[SpanRecord], out: &mut Writer<'_>) {
     if spans.is_empty() {
         return out.bytes(&[VERSION, END]);
@@ -149,11 +155,11 @@ pub fn write_spans_batch(spans: &[SpanRecord], out: &mut Writer<'_>) {
     out.u8(END);
 }
 
-/// The spans of an encoded batch that lies in `whole`. Their messages are parts of `whole`, not copies, so they keep all of
-/// it: this is for those who want all spans.
+/// Decodes the spans of `batch`, which must be a slice of `buffer`. The spans' messages share `buffer` and
+/// keep all of it alive, so use this only if all spans are needed.
 ///
 /// # Errors
-/// As [`Batch::decode`].
+/// Same as [`Batch::decode`].
 pub fn spans_of_batch(batch: &[u8], whole: &Bytes) -> Result<Vec<SpanRecord>, CodecError> {
     BatchView::read(batch)?.decode_spans_with(&|part| whole.slice_ref(part))
 }

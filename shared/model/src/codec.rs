@@ -1,15 +1,16 @@
-//! A small binary encoding: LEB128 integers, zigzag for signed ones, little-endian floats, length-prefixed bytes.
+//! A compact binary encoding: LEB128 varints, zigzag varints for signed integers, little-endian floats and
+//! length-prefixed bytes.
 //!
-//! It is what log entries, partial results and stored blocks are made of. A reader never trusts a length: every
-//! count is checked against the bytes that are left before anything is allocated.
+//! WAL entries, partial results and stored blocks use this encoding. The reader does not trust lengths: it
+//! checks every count against the remaining input before anything is allocated.
 
-/// Why bytes could not be read.
+/// A decoding error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The input ended inside a value.
     #[error("unexpected end of input")]
     Truncated,
-    /// The input breaks a rule of its format.
+    /// The input violates its format.
     #[error("invalid encoding: {0}")]
     Invalid(&'static str),
 }
@@ -20,19 +21,19 @@ pub struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// A writer that appends to `out`.
+    /// Creates a writer that appends to `out`.
     #[inline]
     pub fn new(out: &'a mut Vec<u8>) -> Self {
         Self { out }
     }
 
-    /// One byte.
+    /// Writes one byte.
     #[inline]
     pub fn u8(&mut self, value: u8) {
         self.out.push(value);
     }
 
-    /// An unsigned integer in 1 to 10 bytes.
+    /// Writes a varint of 1 to 10 bytes.
     #[inline]
     pub fn u64(&mut self, mut value: u64) {
         while value >= 0x80 {
@@ -42,19 +43,19 @@ impl<'a> Writer<'a> {
         self.out.push(value as u8);
     }
 
-    /// A signed integer, small magnitudes in few bytes.
+    /// Writes a zigzag varint, which is short for values near zero.
     #[inline]
     pub fn i64(&mut self, value: i64) {
         self.u64(((value << 1) ^ (value >> 63)) as u64);
     }
 
-    /// A float by its 8 bytes, so that NaN payloads and the sign of zero stay.
+    /// Writes the 8 bytes of a float, preserving NaN payloads and the sign of zero.
     #[inline]
     pub fn f64(&mut self, value: f64) {
         self.out.extend_from_slice(&value.to_bits().to_le_bytes());
     }
 
-    /// Floats as [`Writer::f64`] writes each.
+    /// Writes each value like [`Writer::f64`].
     #[inline]
     pub fn f64s(&mut self, values: &[f64]) {
         let at = self.out.len();
@@ -63,38 +64,38 @@ impl<'a> Writer<'a> {
         chunks.iter_mut().zip(values).for_each(|(chunk, value)| *chunk = value.to_bits().to_le_bytes());
     }
 
-    /// A fingerprint by its 16 bytes.
+    /// Writes 16 little-endian bytes, such as a fingerprint.
     pub fn u128(&mut self, value: u128) {
         self.out.extend_from_slice(&value.to_le_bytes());
     }
 
-    /// Bytes behind their length.
+    /// Writes length-prefixed bytes.
     #[inline]
     pub fn bytes(&mut self, value: &[u8]) {
         self.u64(value.len() as u64);
         self.out.extend_from_slice(value);
     }
 
-    /// Text behind its length in bytes.
+    /// Writes a string prefixed with its length in bytes.
     #[inline]
     pub fn str(&mut self, value: &str) {
         self.bytes(value.as_bytes());
     }
 
-    /// Bytes as they are, without a length.
+    /// Writes bytes without a length prefix.
     #[inline]
     pub fn raw(&mut self, value: &[u8]) {
         self.out.extend_from_slice(value);
     }
 
-    /// How many bytes [`Writer::u64`] takes for a value.
+    /// Returns the number of bytes that [`Writer::u64`] writes for `value`.
     #[must_use]
     #[inline]
     pub fn u64_len(value: u64) -> usize {
         (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
     }
 
-    /// How many bytes [`Writer::bytes`] takes for so many.
+    /// Returns the number of bytes that [`Writer::bytes`] writes for a slice of length `len`.
     #[must_use]
     #[inline]
     pub fn bytes_len(len: usize) -> usize {
@@ -102,10 +103,10 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Splits a LEB128 integer off the start of some bytes.
+/// Decodes the LEB128 varint at the start of `bytes` and returns it with the remaining bytes.
 ///
 /// # Errors
-/// [`CodecError`] when the bytes end or the integer does not fit 64 bits.
+/// [`CodecError`] if the input is truncated or the integer exceeds 64 bits.
 #[inline]
 pub fn split_varint(bytes: &[u8]) -> Result<(u64, &[u8]), CodecError> {
     match bytes {
@@ -115,8 +116,8 @@ pub fn split_varint(bytes: &[u8]) -> Result<(u64, &[u8]), CodecError> {
 }
 
 fn split_long_varint(bytes: &[u8]) -> Result<(u64, &[u8]), CodecError> {
-    // Up to 56 bits, as times in milliseconds, are put together without a loop: the bytes' upper bits are taken out in
-    // three steps, each of which joins pairs of groups.
+    // Values of up to 56 bits, such as millisecond timestamps, are decoded without a loop: the continuation
+    // bits are masked out, and three steps each join adjacent groups of bits.
     if let Some(eight) = bytes.first_chunk::<8>() {
         let word = u64::from_le_bytes(*eight);
         let ends = !word & 0x8080_8080_8080_8080;
@@ -152,31 +153,31 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// A reader over the whole of `input`.
+    /// Creates a reader at the start of `input`.
     #[must_use]
     #[inline]
     pub fn new(input: &'a [u8]) -> Self {
         Self { rest: input }
     }
 
-    /// Whether everything has been read.
+    /// Returns whether all input has been read.
     #[must_use]
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
-    /// The bytes not read yet.
+    /// Returns the unread bytes.
     #[must_use]
     #[inline]
     pub fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
-    /// `n` bytes as they are.
+    /// Reads `n` bytes without a length prefix.
     ///
     /// # Errors
-    /// [`CodecError::Truncated`] when fewer are left.
+    /// [`CodecError::Truncated`] if fewer bytes remain.
     #[inline]
     pub fn raw(&mut self, n: usize) -> Result<&'a [u8], CodecError> {
         let (head, tail) = self.rest.split_at_checked(n).ok_or(CodecError::Truncated)?;
@@ -191,7 +192,7 @@ impl<'a> Reader<'a> {
         Ok(*head)
     }
 
-    /// One byte.
+    /// Reads one byte.
     ///
     /// # Errors
     /// [`CodecError::Truncated`] at the end of the input.
@@ -200,10 +201,10 @@ impl<'a> Reader<'a> {
         self.array::<1>().map(|[byte]| byte)
     }
 
-    /// An unsigned integer.
+    /// Reads a varint.
     ///
     /// # Errors
-    /// [`CodecError`] when the input ends or the integer does not fit 64 bits.
+    /// [`CodecError`] if the input is truncated or the integer exceeds 64 bits.
     #[inline]
     pub fn u64(&mut self) -> Result<u64, CodecError> {
         let (value, rest) = split_varint(self.rest)?;
@@ -211,27 +212,28 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    /// A signed integer.
+    /// Reads a zigzag varint.
     ///
     /// # Errors
-    /// As [`Reader::u64`].
+    /// Same as [`Reader::u64`].
     #[inline]
     pub fn i64(&mut self) -> Result<i64, CodecError> {
         let raw = self.u64()?;
         Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
     }
 
-    /// `count` signed integers, one after the other: much faster than asking for each, as most of them are short.
+    /// Reads `count` zigzag varints and calls `visit` with each. This is much faster than separate reads,
+    /// because most values are short.
     ///
     /// # Errors
-    /// As [`Reader::u64`].
+    /// Same as [`Reader::u64`].
     #[inline]
     pub fn i64s(&mut self, count: usize, mut each: impl FnMut(i64)) -> Result<(), CodecError> {
         let bytes = self.rest;
         let zigzag = |raw: u64| (raw >> 1) as i64 ^ -((raw & 1) as i64);
         let (mut at, mut left) = (0, count);
         while left > 0 {
-            // Runs of small differences: eight bytes without a continuation bit are eight integers.
+            // Fast path for runs of small deltas: eight bytes without a continuation bit are eight integers.
             if left >= 8
                 && let Some(eight) = bytes.get(at..).and_then(|rest| rest.first_chunk::<8>())
                 && u64::from_le_bytes(*eight) & 0x8080_8080_8080_8080 == 0
@@ -241,7 +243,7 @@ impl<'a> Reader<'a> {
                 continue;
             }
             left -= 1;
-            // One or two bytes hold nearly all differences between neighbours.
+            // Nearly all deltas between adjacent values fit in one or two bytes.
             let raw = match bytes.get(at..) {
                 Some([first, ..]) if *first < 0x80 => {
                     at += 1;
@@ -264,10 +266,10 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// `count` floats, to the bit.
+    /// Reads `count` floats with their exact bits.
     ///
     /// # Errors
-    /// [`CodecError::Truncated`] when fewer are left.
+    /// [`CodecError::Truncated`] if fewer floats remain.
     #[inline]
     pub fn f64s(&mut self, count: usize) -> Result<Vec<f64>, CodecError> {
         let bytes = self.raw(count.checked_mul(8).ok_or(CodecError::Truncated)?)?;
@@ -275,16 +277,16 @@ impl<'a> Reader<'a> {
         Ok(floats.iter().map(|bytes| f64::from_bits(u64::from_le_bytes(*bytes))).collect())
     }
 
-    /// An unsigned integer that must fit 32 bits.
+    /// Reads a varint that must fit in 32 bits.
     ///
     /// # Errors
-    /// As [`Reader::u64`], and when the value is too large.
+    /// Same as [`Reader::u64`], or if the value is too large.
     #[inline]
     pub fn u32(&mut self) -> Result<u32, CodecError> {
         u32::try_from(self.u64()?).map_err(|_| CodecError::Invalid("integer is longer than 32 bits"))
     }
 
-    /// An unsigned integer in 4 little-endian bytes.
+    /// Reads a 4-byte little-endian integer.
     ///
     /// # Errors
     /// [`CodecError::Truncated`] at the end of the input.
@@ -293,7 +295,7 @@ impl<'a> Reader<'a> {
         Ok(u32::from_le_bytes(self.array()?))
     }
 
-    /// A float.
+    /// Reads a float.
     ///
     /// # Errors
     /// [`CodecError::Truncated`] at the end of the input.
@@ -302,7 +304,7 @@ impl<'a> Reader<'a> {
         Ok(f64::from_bits(u64::from_le_bytes(self.array()?)))
     }
 
-    /// A fingerprint.
+    /// Reads 16 little-endian bytes, such as a fingerprint.
     ///
     /// # Errors
     /// [`CodecError::Truncated`] at the end of the input.
@@ -310,30 +312,30 @@ impl<'a> Reader<'a> {
         Ok(u128::from_le_bytes(self.array()?))
     }
 
-    /// Bytes behind their length.
+    /// Reads length-prefixed bytes.
     ///
     /// # Errors
-    /// [`CodecError`] when the length is malformed or larger than what is left.
+    /// [`CodecError`] if the length is malformed or exceeds the remaining input.
     #[inline]
     pub fn bytes(&mut self) -> Result<&'a [u8], CodecError> {
         let len = usize::try_from(self.u64()?).map_err(|_| CodecError::Truncated)?;
         self.raw(len)
     }
 
-    /// Text behind its length.
+    /// Reads a length-prefixed string.
     ///
     /// # Errors
-    /// As [`Reader::bytes`], and when the bytes are not UTF-8.
+    /// Same as [`Reader::bytes`], or if the bytes are not valid UTF-8.
     #[inline]
     pub fn str(&mut self) -> Result<&'a str, CodecError> {
         std::str::from_utf8(self.bytes()?).map_err(|_| CodecError::Invalid("text is not UTF-8"))
     }
 
-    /// A count of items of which each takes at least `min_bytes`, so that a count never allocates more than the
-    /// input could fill.
+    /// Reads the length of a list whose items use at least `min_bytes` each. The count is checked against the
+    /// remaining input, so it is safe to use as an allocation size.
     ///
     /// # Errors
-    /// [`CodecError::Truncated`] when the input is too short for that many items.
+    /// [`CodecError::Truncated`] if the input is too short for that many items.
     #[inline]
     pub fn count(&mut self, min_bytes: usize) -> Result<usize, CodecError> {
         let count = usize::try_from(self.u64()?).map_err(|_| CodecError::Truncated)?;
@@ -397,7 +399,7 @@ mod tests {
             for cut in 0..len {
                 prop_assert_eq!(split_varint(&bytes[..cut]), Err(CodecError::Truncated));
             }
-            // Longer than it need be, but not too long.
+            // A padded, non-minimal encoding is accepted.
             bytes.truncate(len);
             if len < 9 {
                 bytes[len - 1] |= 0x80;

@@ -1,23 +1,23 @@
-//! Tokens that the metadata group keeps, and what those may do who have them.
+//! API tokens and their permissions, as stored by the metadata group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// What somebody may do.
+/// A permission that a token or user can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Right {
-    /// Ask.
+    /// Query data.
     Read,
-    /// Send.
+    /// Ingest data.
     Write,
-    /// Delete and keep data; with all tenants also look at the whole cluster.
+    /// Delete data and pin traces. With access to all tenants, also inspect the cluster.
     Admin,
 }
 
 impl Right {
-    /// Its name in files and on the command line.
+    /// Returns the name used in files and on the command line.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -27,26 +27,26 @@ impl Right {
         }
     }
 
-    /// The right of that name.
+    /// Parses a permission name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Read, Self::Write, Self::Admin].into_iter().find(|right| right.as_str() == name)
     }
 }
 
-/// A token by its name. The same name may have several secrets, so that senders can change one after another.
+/// A named API token. It can have several secrets, so that clients can rotate secrets without downtime.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credential {
-    /// Whose data; `*` stands for all.
+    /// The tenants that the token can access; `*` matches all tenants.
     pub tenants: BTreeSet<String>,
-    /// What may be done with it.
+    /// The permissions that the token has for those tenants.
     pub rights: BTreeSet<Right>,
-    /// The SHA-256 of each secret in hex digits, and when it was made, in seconds since 1970.
+    /// Maps the hex SHA-256 of each secret to its creation time in Unix seconds.
     pub secrets: BTreeMap<String, i64>,
 }
 
 impl Credential {
-    /// How many digits of a secret's hash tell people which one is meant.
+    /// Number of leading hash digits that identify a secret to users.
     pub const ID_DIGITS: usize = 8;
 }
 

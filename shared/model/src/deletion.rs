@@ -1,44 +1,46 @@
-//! What a request to delete says: of which series or log records, and over what time.
+//! The selectors and time range of a delete request, and their encoding.
 
 use crate::codec::{CodecError, Reader, Writer};
 use crate::{Labels, MatchOp, Matcher};
 
-/// Samples to delete: those of series that satisfy all matchers of any selector, within a range of time. Or log records
-/// instead: those of streams that do so.
+/// Selects the samples or log records to delete, by series or stream selectors and a time range. Requests to
+/// pin traces use the same type.
 #[derive(Clone, Debug, Default)]
 pub struct Deletion {
-    /// Alternatives; within one, all matchers must hold.
+    /// A series or stream is selected if it satisfies all matchers of at least one selector.
     pub selectors: Vec<Vec<Matcher>>,
-    /// From, in milliseconds (inclusive).
+    /// Start of the time range in milliseconds, inclusive.
     pub start_ms: i64,
-    /// To, in milliseconds (inclusive).
+    /// End of the time range in milliseconds, inclusive.
     pub end_ms: i64,
-    /// For log records a query in LogQL, which those to delete pass; none for samples.
+    /// If set, the log records that match this LogQL query are deleted instead of samples.
     pub logs: Option<String>,
-    /// For traces a query in TraceQL: those that it finds are not deleted, but kept from sampling.
+    /// If set, nothing is deleted: the traces that match this TraceQL query are pinned, which exempts them
+    /// from sampling.
     pub pins: Option<String>,
 }
 
-/// The layout's version.
+/// Format version of a sample deletion.
 const VERSION: u8 = 1;
-/// That of deletions of log records, with their query at the end.
+/// Format version of a log deletion, which ends with the LogQL query.
 const OF_LOGS: u8 = 2;
-/// That of pins, with their query at the end. Between them is one that data nodes alone write.
+/// Format version of a trace pin, which ends with the TraceQL query. Version 3 is written only by data nodes,
+/// for trace sampling.
 const OF_PINS: u8 = 4;
 const OPS: [MatchOp; 4] = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
 
 impl Deletion {
-    /// The most bytes that one takes when it is encoded.
+    /// Maximum encoded size.
     pub const MAX_BYTES: usize = 64 << 10;
 
-    /// Whether a series is meant.
+    /// Returns whether `labels` match any selector.
     #[must_use]
     pub fn matches(&self, labels: &Labels) -> bool {
         let holds = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).unwrap_or(""));
         self.selectors.iter().any(|selector| selector.iter().all(holds))
     }
 
-    /// Appends it.
+    /// Appends the encoded deletion to `out`.
     pub fn encode(&self, out: &mut Writer<'_>) {
         out.u8(match (&self.logs, &self.pins) {
             (Some(_), _) => OF_LOGS,
@@ -61,10 +63,11 @@ impl Deletion {
         }
     }
 
-    /// Reads what [`Deletion::encode`] wrote.
+    /// Decodes the output of [`DeletionSpec::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes are malformed, of a newer version, or name a regular expression that is none.
+    /// [`CodecError`] if the input is malformed, has a newer version, or contains an invalid regular
+    /// expression.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let version = input.u8()?;
         if ![VERSION, OF_LOGS, OF_PINS].contains(&version) {

@@ -1,4 +1,4 @@
-//! Native histograms as samples hold them: exponential buckets in spans, or custom bounds.
+//! Native histograms, with exponential buckets or custom bucket bounds.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,11 +7,11 @@ use crate::codec::{CodecError, Reader, Writer};
 /// The schema number of histograms with custom bounds (classic buckets stored natively).
 pub const CUSTOM_BUCKETS_SCHEMA: i32 = -53;
 
-/// What is known about a counter reset between a histogram and the one before it.
+/// Whether a counter reset occurred between a histogram sample and the previous one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum CounterResetHint {
-    /// Nothing is known: compare the buckets.
+    /// Unknown; compare the buckets to detect a reset.
     #[default]
     Unknown = 0,
     /// A reset happened.
@@ -23,7 +23,7 @@ pub enum CounterResetHint {
 }
 
 impl CounterResetHint {
-    /// The hint with this number; an unknown number tells nothing.
+    /// Converts an encoded number to a hint. Unrecognized numbers become `Unknown`.
     #[must_use]
     pub fn from_number(number: u8) -> Self {
         match number {
@@ -35,80 +35,81 @@ impl CounterResetHint {
     }
 }
 
-/// A run of neighbouring buckets.
+/// A run of consecutive buckets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
-    /// Gap to the previous span's end; for the first span the index of its first bucket.
+    /// Gap after the previous span. For the first span, the index of its first bucket.
     pub offset: i32,
-    /// How many buckets follow one another.
+    /// Number of buckets in the span.
     pub length: u32,
 }
 
-/// A native histogram with absolute bucket populations as floats.
+/// A native histogram with absolute bucket counts stored as floats.
 ///
-/// Integer histograms are stored as floats too: populations are exact up to 2^53.
+/// Integer histograms are also stored as floats, which represent counts exactly up to 2^53.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct FloatHistogram {
     /// Whether the counter was reset before this sample.
     pub counter_reset_hint: CounterResetHint,
-    /// Resolution: bucket `i` ends at `2^(i * 2^-schema)`, for -4 to 8; [`CUSTOM_BUCKETS_SCHEMA`] for custom bounds.
+    /// Resolution: bucket `i` ends at `2^(i * 2^-schema)`, for -4 to 8; [`CUSTOM_BUCKETS_SCHEMA`] for custom
+    /// bounds.
     pub schema: i32,
     /// Half the width of the zero bucket.
     pub zero_threshold: f64,
-    /// Population of the zero bucket.
+    /// Number of observations in the zero bucket.
     pub zero_count: f64,
-    /// All observations.
+    /// Total number of observations.
     pub count: f64,
     /// Sum of all observations.
     pub sum: f64,
-    /// Runs of positive buckets.
+    /// Layout of the positive buckets.
     pub positive_spans: Vec<Span>,
-    /// Runs of negative buckets.
+    /// Layout of the negative buckets.
     pub negative_spans: Vec<Span>,
-    /// Population of each positive bucket in the spans.
+    /// Count of each bucket in `positive_spans`.
     pub positive_buckets: Vec<f64>,
-    /// Population of each negative bucket in the spans.
+    /// Count of each bucket in `negative_spans`.
     pub negative_buckets: Vec<f64>,
     /// Upper bounds, ascending, without +Inf; only with [`CUSTOM_BUCKETS_SCHEMA`].
     pub custom_values: Vec<f64>,
 }
 
-/// Why a histogram is refused.
+/// The reason why a histogram is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HistogramError {
-    /// The schema is neither -4 to 8 nor the custom one.
+    /// The schema is neither in the range -4 to 8 nor the custom buckets schema.
     #[error("histogram schema {0} is not supported: use -4 to 8, or -53 for custom buckets")]
     Schema(i32),
-    /// The spans name another number of buckets than are given.
+    /// The total length of the spans differs from the number of buckets.
     #[error("histogram spans need {spans} buckets, got {buckets}")]
     SpanMismatch {
         /// Sum of the spans' lengths.
         spans: u64,
-        /// Buckets given.
+        /// Actual number of buckets.
         buckets: usize,
     },
-    /// A span after the first goes backwards.
+    /// A span other than the first has a negative offset.
     #[error("histogram span number {0} has a negative offset")]
     NegativeOffset(usize),
-    /// A population is negative.
+    /// A count is negative.
     #[error("histogram bucket population {0} is negative")]
     NegativePopulation(String),
-    /// Custom bounds are not ascending, infinite, or too few.
+    /// The custom bounds are unsorted, infinite or too few, or conflict with other fields.
     #[error("histogram custom bounds are invalid: {0}")]
     CustomBounds(&'static str),
 }
 
 impl FloatHistogram {
-    /// Whether the buckets have custom bounds.
+    /// Returns whether the buckets have custom bounds.
     #[must_use]
     pub fn uses_custom_buckets(&self) -> bool {
         self.schema == CUSTOM_BUCKETS_SCHEMA
     }
 
-    /// Checks what Prometheus checks before it stores a histogram.
+    /// Validates the histogram like Prometheus does before storing it.
     ///
     /// # Errors
-    /// [`HistogramError`] with the first rule that is broken.
+    /// [`HistogramError`] for the first violated rule.
     pub fn validate(&self) -> Result<(), HistogramError> {
         if self.uses_custom_buckets() {
             self.validate_custom()?;
@@ -151,7 +152,7 @@ impl FloatHistogram {
         Ok(())
     }
 
-    /// Appends the histogram to a buffer, to the bit.
+    /// Appends the histogram to `out`, losslessly.
     pub fn encode(&self, out: &mut Writer<'_>) {
         out.u8(self.counter_reset_hint as u8);
         out.i64(i64::from(self.schema));
@@ -171,10 +172,10 @@ impl FloatHistogram {
         }
     }
 
-    /// Reads what [`FloatHistogram::encode`] wrote.
+    /// Decodes the output of [`FloatHistogram::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early or a number is out of range.
+    /// [`CodecError`] if the input is truncated or a number is out of range.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let signed = |value: i64| {
             i32::try_from(value).map_err(|_| CodecError::Invalid("number is longer than 32 bits"))

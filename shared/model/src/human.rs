@@ -1,5 +1,6 @@
-//! Durations and sizes as people write them in settings and flags: read in every usual spelling, shown in one. And
-//! times as they are shown.
+//! Human-readable durations, sizes and timestamps for settings, flags and messages.
+//!
+//! Parsing accepts all common notations; formatting uses one canonical notation.
 
 use std::fmt::{self, Display, Formatter};
 use std::marker::PhantomData;
@@ -10,7 +11,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{Deserializer, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 
-/// Units of time in milliseconds, the longest first.
+/// Duration units with their lengths in milliseconds, longest first.
 const TIMES: [(&str, u64); 7] = [
     ("y", 365 * 86_400_000),
     ("w", 7 * 86_400_000),
@@ -20,51 +21,52 @@ const TIMES: [(&str, u64); 7] = [
     ("s", 1_000),
     ("ms", 1),
 ];
-/// Units of size in bytes, the largest first.
+/// Size units with their sizes in bytes, largest first.
 const SIZES: [(&str, u64); 5] =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-/// A duration in milliseconds: `30d`, `1h30m`, `250ms`. A number needs a unit, unless it is 0.
+/// A duration with millisecond precision, such as `30d`, `1h30m` or `250ms`. Every value except 0 needs a
+/// unit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HumanDuration {
-    /// At most `i64::MAX`, so that it can be taken from a timestamp.
+    /// At most `i64::MAX`, so that it can be subtracted from a timestamp.
     ms: u64,
 }
 
-/// What is not a duration.
+/// The error for a string that is not a valid duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a duration; write it as 30s, 15m, 12h or 30d")]
 pub struct DurationError(String);
 
 impl HumanDuration {
-    /// No time at all.
+    /// The zero duration.
     pub const ZERO: Self = Self { ms: 0 };
 
-    /// So many milliseconds.
+    /// Creates a duration from milliseconds, saturating at `i64::MAX`.
     #[must_use]
     pub const fn from_millis(ms: u64) -> Self {
         Self { ms: if ms > i64::MAX as u64 { i64::MAX as u64 } else { ms } }
     }
 
-    /// So many seconds.
+    /// Creates a duration from seconds.
     #[must_use]
     pub const fn from_secs(seconds: u64) -> Self {
         Self::from_millis(seconds.saturating_mul(1_000))
     }
 
-    /// So many days.
+    /// Creates a duration from days.
     #[must_use]
     pub const fn from_days(days: u64) -> Self {
         Self::from_millis(days.saturating_mul(86_400_000))
     }
 
-    /// In milliseconds.
+    /// Returns the duration in milliseconds.
     #[must_use]
     pub const fn as_millis(self) -> u64 {
         self.ms
     }
 
-    /// Whether it is no time at all, which often stands for "never".
+    /// Returns whether the duration is zero, which many settings use to mean "never".
     #[must_use]
     pub const fn is_zero(self) -> bool {
         self.ms == 0
@@ -90,7 +92,8 @@ impl FromStr for HumanDuration {
     }
 }
 
-/// The milliseconds of `1d2h3m4s5ms`: units descend, each at most once.
+/// Parses a duration such as `1d2h3m4s5ms` into milliseconds. Units must be in descending order and must not
+/// repeat.
 #[must_use]
 pub fn units_ms(text: &str) -> Option<u64> {
     let (mut rest, mut units, mut sum) = (text, &TIMES[..], 0_u64);
@@ -108,7 +111,8 @@ pub fn units_ms(text: &str) -> Option<u64> {
     Some(sum)
 }
 
-/// One number with the longest unit that divides it, up to days: `30d`, `90m`, `1250ms`.
+/// Formats a single number with the longest unit, up to days, that divides the duration evenly: `30d`, `90m`,
+/// `1250ms`.
 impl Display for HumanDuration {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         let usual = TIMES.iter().filter(|(name, _)| !matches!(*name, "y" | "w"));
@@ -118,43 +122,43 @@ impl Display for HumanDuration {
     }
 }
 
-/// A number of bytes: `64MiB`, `1.5GB`, `1024`.
+/// A size in bytes, such as `64MiB`, `1.5GB` or `1024`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteSize {
     bytes: u64,
 }
 
-/// What is not a size.
+/// The error for a string that is not a valid size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a size; write it as 4GiB, 500MiB or a number of bytes")]
 pub struct SizeError(String);
 
 impl ByteSize {
-    /// So many bytes.
+    /// Creates a size from bytes.
     #[must_use]
     pub const fn new(bytes: u64) -> Self {
         Self { bytes }
     }
 
-    /// So many KiB.
+    /// Creates a size from KiB.
     #[must_use]
     pub const fn kib(count: u64) -> Self {
         Self::new(count << 10)
     }
 
-    /// So many MiB.
+    /// Creates a size from MiB.
     #[must_use]
     pub const fn mib(count: u64) -> Self {
         Self::new(count << 20)
     }
 
-    /// The number of bytes.
+    /// Returns the size in bytes.
     #[must_use]
     pub const fn as_u64(self) -> u64 {
         self.bytes
     }
 
-    /// The number of bytes as a length in memory.
+    /// Returns the size in bytes, saturating at `usize::MAX`.
     #[must_use]
     pub fn as_usize(self) -> usize {
         usize::try_from(self.bytes).unwrap_or(usize::MAX)
@@ -189,7 +193,7 @@ impl FromStr for ByteSize {
     }
 }
 
-/// One number with the largest unit that divides it: `64MiB`, `1000B`.
+/// Formats a single number with the largest unit that divides the size evenly: `64MiB`, `1000B`.
 impl Display for ByteSize {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         let unit = SIZES.iter().find(|(_, bytes)| self.bytes > 0 && self.bytes.is_multiple_of(*bytes));
@@ -198,17 +202,17 @@ impl Display for ByteSize {
     }
 }
 
-/// A time in milliseconds for people: RFC 3339 in UTC, with as many digits as it needs.
+/// Formats a millisecond timestamp as RFC 3339 in UTC, with fractional digits only as needed.
 #[must_use]
 pub fn moment(time_ms: i64) -> String {
     jiff::Timestamp::from_millisecond(time_ms)
         .map_or_else(|_| format!("{time_ms} ms"), |time| time.to_string())
 }
 
-/// Reads a value that a file may hold as text or as a number.
+/// Deserializes a string or an integer by parsing it with `T`'s `FromStr` implementation.
 ///
 /// # Errors
-/// What the value's own reading says.
+/// The parse error of `T`, or a type error for any other kind of value.
 pub fn read_scalar<'de, T, D>(deserializer: D) -> Result<T, D::Error>
 where
     T: FromStr<Err: Display>,
@@ -239,7 +243,8 @@ where
     deserializer.deserialize_any(Scalar(PhantomData))
 }
 
-/// Both are read and written alike; `x-value` is what help calls such a value.
+/// Implements serde and `JsonSchema` through `Display` and `FromStr`. `x-value` is the value placeholder
+/// shown in `--help`.
 macro_rules! as_text {
     ($name:ident, $value:literal) => {
         impl Serialize for $name {

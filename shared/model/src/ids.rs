@@ -1,32 +1,33 @@
-//! Identifiers that every role passes around.
+//! Identifiers that all roles share.
 
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// A shard: one of the `N` parts of the key space, counted from 0.
+/// The zero-based number of a shard, one of the fixed partitions of the key space.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ShardId(pub u32);
 
-/// A process of the cluster. Allocated once by metadata, kept on the node's disk, never reused.
+/// The ID of a process in the cluster. The metadata service allocates it once and never reuses it; the node
+/// stores it on disk.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub u64);
 
-/// The version of one shard's place in the shard map. A request under an older epoch is refused.
+/// The version of one shard's configuration in the shard map. Requests with an older epoch are rejected.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);
 
-/// The place of an entry in its shard's log. The first entry has 1; 0 stands for "nothing yet".
+/// The sequence number of an entry in its shard's WAL. Entries start at 1; 0 means no entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Seq(pub u64);
 
 impl Seq {
-    /// The sequence number that follows this one.
+    /// Returns the next sequence number.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)
@@ -44,31 +45,32 @@ macro_rules! display_as_number {
 }
 display_as_number!(ShardId, NodeId, Epoch, Seq);
 
-/// A hard wall between users' data, as named by the header `X-Scope-OrgID`.
+/// A tenant name, taken from the `X-Scope-OrgID` header. The data of different tenants is fully isolated.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Tenant(Arc<str>);
 
-/// Why a tenant's name was refused.
+/// The error for an invalid tenant name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("tenant {name:?} is not valid: use 1 to 150 letters, digits or any of !-_.*'() and not . or ..")]
 pub struct TenantError {
-    /// The refused name, cut to 150 characters.
+    /// The rejected name, truncated to 150 characters.
     pub name: String,
 }
 
 impl Tenant {
     /// The header that names the tenant of a request.
     pub const HEADER: &'static str = "x-scope-orgid";
-    /// Who a request without the header belongs to.
+    /// The tenant of requests without the header.
     pub const DEFAULT: &'static str = "default";
-    /// Under which tenant Tricord stores its own metrics, traces and logs.
+    /// The tenant that stores Tricord's self-monitoring metrics, traces and logs.
     pub const OWN: &'static str = "tricord";
 
-    /// Checks a name by Mimir's rules, which Grafana users already follow.
+    /// Validates a name by Mimir's rules, which Grafana users already follow.
     ///
     /// # Errors
-    /// [`TenantError`] when the name is empty, longer than 150 bytes, or holds other characters.
+    /// [`TenantError`] if the name is empty, `.` or `..`, is longer than 150 bytes, or contains an
+    /// unsupported character.
     pub fn new(name: &str) -> Result<Self, TenantError> {
         let allowed = |c: char| c.is_ascii_alphanumeric() || "!-_.*'()".contains(c);
         let fits = !name.is_empty() && name.len() <= 150 && name.chars().all(allowed);
@@ -79,19 +81,20 @@ impl Tenant {
         }
     }
 
-    /// The name as text.
+    /// Returns the tenant name.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether nobody chose this name: what the settings say of unnamed tenants holds.
+    /// Returns whether this is the default or the self-monitoring tenant, to which the `unnamed` limits
+    /// apply.
     #[must_use]
     pub fn is_unnamed(&self) -> bool {
         matches!(self.as_str(), Self::DEFAULT | Self::OWN)
     }
 
-    /// Tricord's own tenant.
+    /// Returns the self-monitoring tenant.
     #[must_use]
     pub fn own() -> Self {
         Self(Self::OWN.into())

@@ -13,28 +13,28 @@ use crate::codec::{CodecError, Reader, Writer};
 /// The label that holds a metric's name.
 pub const METRIC_NAME: &str = "__name__";
 
-/// A label set, sorted by name, without empty values and without two labels of one name.
+/// A label set, sorted by name, with no empty values and no duplicate names.
 ///
-/// The text of all names and values lies in one allocation; a clone is a reference count.
+/// All names and values share one string allocation, and cloning only increments a reference count.
 #[derive(Clone)]
 pub struct Labels(Arc<Packed>);
 
 struct Packed {
-    /// Names and values in turn, without separators.
+    /// Alternating names and values, without separators.
     text: Box<str>,
-    /// Where each name and each value ends in `text`.
+    /// End offset of each name and value in `text`.
     ends: Box<[u32]>,
 }
 
 impl Labels {
-    /// The empty label set.
+    /// Returns the empty label set.
     #[must_use]
     pub fn empty() -> Self {
         LabelsBuilder::new().finish()
     }
 
-    /// Builds a label set from pairs in any order; of two pairs with one name the later one stays, and a pair with
-    /// an empty value is left out.
+    /// Builds a label set from pairs in any order. If a name repeats, the last value wins. Labels with empty
+    /// values are dropped.
     pub fn from_pairs<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let mut builder = LabelsBuilder::new();
         for (name, value) in pairs {
@@ -43,9 +43,11 @@ impl Labels {
         builder.finish()
     }
 
-    /// Builds a label set from pairs that ascend strictly by name and have no empty value; `None` where they do not.
+    /// Builds a label set from pairs that are sorted by name. Returns `None` if they are unsorted, repeat a
+    /// name or have an empty value.
     ///
-    /// Unlike [`Labels::from_pairs`] it copies the text once, which matters where every sample brings its labels.
+    /// Unlike [`Labels::from_pairs`], this copies the strings only once, which matters when every sample
+    /// arrives with its labels.
     #[must_use]
     pub fn from_ascending(pairs: &[(&str, &str)]) -> Option<Self> {
         let ascending = pairs.windows(2).all(|two| two[0].0 < two[1].0);
@@ -53,7 +55,8 @@ impl Labels {
         (ascending && filled).then(|| Self::from_sorted(pairs))
     }
 
-    /// As [`Labels::from_ascending`] without its checks, for the pairs of another label set in their order.
+    /// Like [`Labels::from_ascending`], but without validation. Use it for pairs taken in order from another
+    /// label set.
     #[must_use]
     pub fn from_sorted<N: AsRef<str>, V: AsRef<str>>(pairs: &[(N, V)]) -> Self {
         let size = pairs.iter().map(|(n, v)| n.as_ref().len() + v.as_ref().len()).sum();
@@ -68,14 +71,14 @@ impl Labels {
         Self(Arc::new(Packed { text: text.into_boxed_str(), ends: ends.into_boxed_slice() }))
     }
 
-    /// How many labels there are.
+    /// Returns the number of labels.
     #[must_use]
     #[inline]
     pub fn len(&self) -> usize {
         self.0.ends.len() / 2
     }
 
-    /// Whether there is no label at all.
+    /// Returns whether the set has no labels.
     #[must_use]
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -88,45 +91,46 @@ impl Labels {
         &self.0.text[start..self.0.ends[at] as usize]
     }
 
-    /// The pairs of name and value, sorted by name.
+    /// Iterates over the `(name, value)` pairs in name order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &str)> + '_ {
         (0..self.len()).map(|i| (self.piece(2 * i), self.piece(2 * i + 1)))
     }
 
-    /// The value of a label, or `None` where the set lacks it.
+    /// Returns the value of a label, or `None` if the label is missing.
     #[must_use]
     #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
-        // Label sets are small: a scan beats a binary search over variable-length pieces.
+        // Label sets are small, so a linear scan is faster than a binary search over variable-length strings.
         self.iter().find(|(n, _)| *n == name).map(|(_, v)| v)
     }
 
-    /// The metric's name, or an empty string.
+    /// Returns the metric name, or an empty string if there is none.
     #[must_use]
     pub fn name(&self) -> &str {
         self.get(METRIC_NAME).unwrap_or("")
     }
 
-    /// A builder that starts from these labels.
+    /// Returns a builder initialized with these labels.
     #[must_use]
     pub fn to_builder(&self) -> LabelsBuilder {
         LabelsBuilder { pairs: self.iter().map(|(n, v)| (n.to_owned(), v.to_owned())).collect() }
     }
 
-    /// The labels whose names satisfy `keep`.
+    /// Returns the labels whose names satisfy `keep`.
     #[must_use]
     pub fn filtered(&self, mut keep: impl FnMut(&str) -> bool) -> Self {
         let kept: Vec<_> = self.iter().filter(|(n, _)| keep(n)).collect();
         if kept.len() == self.len() { self.clone() } else { Self::from_sorted(&kept) }
     }
 
-    /// These labels without `__name__`.
+    /// Returns these labels without `__name__`.
     #[must_use]
     pub fn without_name(&self) -> Self {
         self.filtered(|n| n != METRIC_NAME)
     }
 
-    /// A 128-bit fingerprint (xxh3) of the encoded labels; equal sets have equal fingerprints on every machine.
+    /// Returns the 128-bit XXH3 hash of the encoded labels. Equal sets have the same fingerprint on every
+    /// machine.
     #[must_use]
     pub fn fingerprint(&self) -> u128 {
         let mut bytes = Vec::with_capacity(self.0.text.len() + self.0.ends.len() * 2 + 2);
@@ -134,7 +138,7 @@ impl Labels {
         Self::fingerprint_of_encoded(&bytes)
     }
 
-    /// The fingerprint of labels from what [`Labels::encode`] wrote of them, without reading them.
+    /// Computes the fingerprint from the output of [`Labels::encode`] without decoding it.
     #[must_use]
     pub fn fingerprint_of_encoded(encoded: &[u8]) -> u128 {
         xxh3_128(encoded)
@@ -145,7 +149,7 @@ impl Labels {
         Self::encode_pairs(self.iter(), out);
     }
 
-    /// Writes pairs that are sorted by name as [`Labels::encode`] does.
+    /// Writes pairs, which must be sorted by name, in the format of [`Labels::encode`].
     pub fn encode_pairs<'a>(pairs: impl ExactSizeIterator<Item = (&'a str, &'a str)>, out: &mut Writer<'_>) {
         out.u64(pairs.len() as u64);
         for (name, value) in pairs {
@@ -154,10 +158,10 @@ impl Labels {
         }
     }
 
-    /// Reads what [`Labels::encode`] wrote.
+    /// Decodes the output of [`Labels::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early, are not UTF-8, or are not sorted by name.
+    /// [`CodecError`] if the input is truncated, is not valid UTF-8, or is not sorted by name.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let count = input.count(2)?;
         let mut pairs: Vec<(&str, &str)> = Vec::with_capacity(count);
@@ -171,10 +175,10 @@ impl Labels {
         Ok(Self::from_sorted(&pairs))
     }
 
-    /// Goes past what [`Labels::encode`] wrote, without reading it; answers its bytes.
+    /// Skips one encoded label set without decoding it and returns its bytes.
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early.
+    /// [`CodecError`] if the input is truncated.
     pub fn skip<'a>(input: &mut Reader<'a>) -> Result<&'a [u8], CodecError> {
         let bytes = input.rest();
         for _ in 0..input.count(2)? {
@@ -184,10 +188,10 @@ impl Labels {
         Ok(&bytes[..bytes.len() - input.rest().len()])
     }
 
-    /// Reads what [`Labels::encode`] wrote, and nothing may follow.
+    /// Decodes a label set that must span all of `bytes`.
     ///
     /// # Errors
-    /// As [`Labels::decode`], and when bytes are left.
+    /// Same as [`Labels::decode`], or if there are trailing bytes.
     pub fn decode_all(bytes: &[u8]) -> Result<Self, CodecError> {
         let input = &mut Reader::new(bytes);
         let labels = Self::decode(input)?;
@@ -217,11 +221,13 @@ impl Hash for Labels {
 }
 
 impl Ord for Labels {
-    /// By name, then value, pair by pair; a prefix sorts before what extends it, as in Prometheus.
+    /// Compares pair by pair, first by name and then by value. As in Prometheus, a set that is a prefix of
+    /// another sorts first.
     fn cmp(&self, other: &Self) -> Ordering {
         let (own, theirs) = (&*self.0, &*other.0);
         let common = common_prefix(own.text.as_bytes(), theirs.text.as_bytes());
-        // Pieces that end alike within what is common are equal; the next one decides.
+        // Strings that end at the same offset within the common prefix are equal, so the next string decides
+        // the order.
         let ends = own.ends.iter().zip(&theirs.ends);
         let equal = ends.take_while(|(a, b)| a == b && **a as usize <= common).count();
         if equal == own.ends.len().min(theirs.ends.len()) {
@@ -231,7 +237,6 @@ impl Ord for Labels {
     }
 }
 
-/// How many bytes two texts have in common at their begin.
 fn common_prefix(a: &[u8], b: &[u8]) -> usize {
     let len = a.len().min(b.len());
     let ((a_words, _), (b_words, _)) = (a[..len].as_chunks::<8>(), b[..len].as_chunks::<8>());
@@ -277,7 +282,7 @@ impl<'de> Deserialize<'de> for Labels {
     }
 }
 
-/// Puts a label set together.
+/// A mutable builder for [`Labels`].
 #[derive(Clone, Debug, Default)]
 pub struct LabelsBuilder {
     /// Sorted by name at all times.
@@ -285,7 +290,7 @@ pub struct LabelsBuilder {
 }
 
 impl LabelsBuilder {
-    /// A builder without labels.
+    /// Creates an empty builder.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -302,19 +307,19 @@ impl LabelsBuilder {
         self
     }
 
-    /// Removes a label where it is there.
+    /// Removes a label if it is present.
     pub fn remove(&mut self, name: &str) -> &mut Self {
         self.set(name, "")
     }
 
-    /// The value set so far for a label.
+    /// Returns the current value of a label.
     #[must_use]
     #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.pairs.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())
     }
 
-    /// The finished label set.
+    /// Builds the label set.
     #[must_use]
     pub fn finish(&self) -> Labels {
         Labels::from_sorted(&self.pairs)

@@ -1,8 +1,16 @@
-//! The data that Tricord stores and moves: labels, samples, native histograms, spans, and the identifiers of
+//! Tricord's data model: labels, samples, native histograms, spans, log records, and the identifiers of
 //! shards, nodes and epochs.
 //!
-//! Everything here is plain data without clocks, I/O or async. Every other crate may depend on this one; it depends
-//! on none of them.
+//! The crate also defines the binary encodings that roles share. [`codec`] has the primitives, on which write
+//! batches, log chunks and encoded spans are built. The `View` types and [`protobuf`] read encoded data in
+//! place, so that the write path does not allocate for each series or span. All decoders check lengths
+//! against their input and return an error for malformed data.
+//!
+//! Label matchers use Go's regular expression syntax and error messages, for compatibility with Prometheus
+//! and Loki.
+//!
+//! Nothing here reads a clock, performs I/O or is async. Every other Tricord crate may depend on this one,
+//! and it depends on none of them.
 
 mod batch;
 pub mod codec;

@@ -1,13 +1,14 @@
-//! Limits of single tenants that the metadata service keeps, beside those of the settings.
+//! Per-tenant limit overrides, which the metadata service stores and which take precedence over the
+//! configuration.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Writes the limits that a tenant may have of its own, with what goes over all of them.
+/// Defines [`LimitOverrides`] and the methods that iterate over all of its fields.
 macro_rules! limits {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// What differs for one tenant from what the settings say; nothing where it does not.
+        /// One tenant's overrides of the configured limits. `None` means that the configured value applies.
         #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
         pub struct LimitOverrides {
             $(
@@ -18,16 +19,16 @@ macro_rules! limits {
         }
 
         impl LimitOverrides {
-            /// The names of all limits, in their order.
+            /// The names of all limits, in declaration order.
             pub const NAMES: &[&str] = &[$(stringify!($name)),*];
 
-            /// What is said of each limit, in the order of [`Self::NAMES`].
+            /// Returns the override of each limit, in the order of [`Self::NAMES`].
             #[must_use]
             pub fn values(&self) -> Vec<Option<u64>> {
                 vec![$(self.$name),*]
             }
 
-            /// Takes over what another one says, and keeps the rest.
+            /// Applies the overrides that are set in `other` and leaves the rest unchanged.
             pub fn overlay(&mut self, other: &Self) {
                 $(self.$name = other.$name.or(self.$name);)*
             }
@@ -36,40 +37,41 @@ macro_rules! limits {
 }
 
 limits! {
-    /// Samples, spans and log records per second over time; 0 for no bound.
+    /// Sustained rate of samples, spans and log records per second; 0 for unlimited.
     rate,
-    /// Samples, spans and log records that may come at once on top.
+    /// Number of samples, spans and log records that may arrive in a burst above `rate`.
     burst,
-    /// Labels of a series, its name included.
+    /// Maximum number of labels per series, including the metric name.
     max_labels,
-    /// Length of a label's name in bytes.
+    /// Maximum length of a label name in bytes.
     max_label_name_bytes,
-    /// Length of a label's value in bytes.
+    /// Maximum length of a label value in bytes.
     max_label_value_bytes,
-    /// Series in use; 0 for no bound.
+    /// Maximum number of active series; 0 for unlimited.
     max_series,
-    /// Spans per second over time; 0 for no bound beside `rate`.
+    /// Sustained rate of spans per second; 0 to apply only `rate`.
     span_rate,
-    /// Log records per second over time; 0 for no bound beside `rate`.
+    /// Sustained rate of log records per second; 0 to apply only `rate`.
     log_rate,
-    /// Queries that run at once on one proxy; more wait.
+    /// Maximum number of concurrent queries per proxy. Further queries wait.
     max_concurrent_queries,
-    /// Raw samples that one query may read and hold.
+    /// Maximum number of raw samples that one query may read and hold in memory.
     max_query_samples,
-    /// Bytes that one data node may answer to one query fragment.
+    /// Maximum size in bytes of one data node's response to a query fragment.
     max_query_bytes,
-    /// The longest time for a query, in milliseconds.
+    /// Query timeout in milliseconds.
     max_query_ms,
 }
 
 impl LimitOverrides {
-    /// Whether nothing differs.
+    /// Returns whether no limit is overridden.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Whether builds of the first format level know all that is said: they drop the rest.
+    /// Returns whether only the limits of format level 1 are overridden. Releases at that level drop all
+    /// other overrides.
     #[must_use]
     pub fn is_of_first_level(&self) -> bool {
         let Self { rate, burst, max_labels, max_label_name_bytes, max_label_value_bytes, .. } = *self;
@@ -85,5 +87,5 @@ impl LimitOverrides {
     }
 }
 
-/// The overrides of all tenants that have some, by name.
+/// Limit overrides by tenant name.
 pub type TenantOverrides = BTreeMap<String, LimitOverrides>;

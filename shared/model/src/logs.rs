@@ -1,5 +1,5 @@
-//! Log records as senders' protocols are decoded to them, and the chunk in which they travel to the data nodes, lie in
-//! their log and wait in memory.
+//! Decoded log records and their chunk encoding. The same chunk is sent to a data node, appended to its WAL
+//! and held in its memory.
 
 mod chunk;
 pub mod frame;
@@ -13,27 +13,29 @@ pub use chunk::{ChunkStream, LogsChunk};
 pub use rows::LogRows;
 pub use writer::LogsWriter;
 
-/// The metadata that has a record's level, as the ingester found it.
+/// Name of the structured metadata entry that holds the log level detected by the ingester.
 pub const DETECTED_LEVEL: &str = "detected_level";
-/// What queries by name get as metadata of each record: its line with `<_>` for each word that varies.
+/// Name of a virtual metadata entry that exists only if a query refers to it. Its value is the log line with
+/// each variable token replaced by `<_>`.
 pub const PATTERN: &str = "__pattern__";
-/// Names under which senders say the level, in any case; the first one counts before the others.
+/// Names under which clients send the log level, in order of precedence. They are matched case-insensitively.
 pub const LEVEL_NAMES: [&str; 7] =
     ["level", "severity", "lvl", "severity_text", "SeverityText", "log.level", "log_level"];
 
-/// One record of a stream.
+/// One log record of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogRow<'a> {
-    /// Its time, in nanoseconds since 1970.
+    /// Timestamp in nanoseconds since the Unix epoch.
     pub time_ns: i64,
-    /// Its text.
+    /// The log line.
     pub line: &'a str,
-    /// Its structured metadata, sorted by name, each name once.
+    /// Structured metadata, sorted by name and without duplicate names.
     pub metadata: &'a [(&'a str, &'a str)],
 }
 
 impl LogRow<'_> {
-    /// Bytes of its text and of its metadata's names and values, but for the level, which no sender has sent so.
+    /// Returns the size of the line plus the metadata names and values. [`DETECTED_LEVEL`] is excluded
+    /// because the ingester adds it.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         let sent = self.metadata.iter().filter(|(name, _)| *name != DETECTED_LEVEL);

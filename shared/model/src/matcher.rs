@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::regexp::{MatcherError, compile_anchored_shared};
 
-/// How a matcher compares.
+/// The comparison operator of a matcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MatchOp {
     /// `=`
@@ -26,7 +26,7 @@ pub enum MatchOp {
 }
 
 impl MatchOp {
-    /// The operator's text.
+    /// Returns the operator as written in a selector.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -38,13 +38,13 @@ impl MatchOp {
     }
 }
 
-/// A condition on one label; a label that a series lacks counts as empty.
+/// A condition on one label. A missing label is treated as having an empty value.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "RawMatcher", into = "RawMatcher")]
 pub struct Matcher {
-    /// The label's name.
+    /// The label name.
     pub name: String,
-    /// The comparison.
+    /// The comparison operator.
     pub op: MatchOp,
     /// The value, or the regular expression as written.
     pub value: String,
@@ -59,10 +59,11 @@ struct RawMatcher {
 }
 
 impl Matcher {
-    /// A matcher; regular expressions are anchored at both ends, and `.` matches newlines, as in Prometheus.
+    /// Creates a matcher. As in Prometheus, regular expressions are anchored at both ends and `.` matches
+    /// newlines.
     ///
     /// # Errors
-    /// [`MatcherError`] when the regular expression does not parse or compiles to more than 4 MiB.
+    /// [`MatcherError`] if the regular expression is invalid or compiles to more than 4 MiB.
     pub fn new(name: &str, op: MatchOp, value: &str) -> Result<Self, MatcherError> {
         let regex = match op {
             MatchOp::Equal | MatchOp::NotEqual => None,
@@ -71,13 +72,13 @@ impl Matcher {
         Ok(Self { name: name.to_owned(), op, value: value.to_owned(), regex })
     }
 
-    /// An equality matcher, which cannot fail.
+    /// Creates an equality matcher, which cannot fail.
     #[must_use]
     pub fn equal(name: &str, value: &str) -> Self {
         Self { name: name.to_owned(), op: MatchOp::Equal, value: value.to_owned(), regex: None }
     }
 
-    /// Whether a label's value (empty where the series lacks the label) satisfies the matcher.
+    /// Returns whether a label value satisfies the matcher. Pass an empty string for a missing label.
     #[must_use]
     pub fn matches(&self, value: &str) -> bool {
         let found = self.regex.as_ref().is_some_and(|regex| regex.is_match(value));
@@ -89,7 +90,7 @@ impl Matcher {
         }
     }
 
-    /// Whether series without the label satisfy the matcher.
+    /// Returns whether series without the label satisfy the matcher.
     #[must_use]
     pub fn matches_empty(&self) -> bool {
         self.matches("")

@@ -1,10 +1,12 @@
 //! Zero-copy protobuf reader.
 //!
-//! Generated decoders build a struct for every nested message before a request can be validated, so two bytes of input
-//! can take hundreds of bytes of memory. [`Fields`] reads fields in place, allocates nothing and checks every length.
+//! Generated decoders build a struct for every nested message before a request can be validated, so two bytes
+//! of input can take hundreds of bytes of memory. [`Fields`] reads fields in place, allocates nothing and
+//! checks every length.
 //!
-//! Use the `try_` methods for untrusted input: they report malformed bytes as a [`WireError`]. The iterator and the lookup
-//! functions are for messages that ingestion has already validated: they stop at malformed bytes and return defaults.
+//! Use the `try_` methods for untrusted input: they report malformed bytes as a [`WireError`]. The iterator
+//! and the lookup functions are for messages that ingestion has already validated: they stop at malformed
+//! bytes and return defaults.
 
 use std::borrow::Cow;
 
@@ -32,7 +34,8 @@ pub enum WireError {
 
 /// A field's value, borrowed from its message.
 ///
-/// The `try_` methods fail with [`WireError::WrongType`] for any other wire type. Their `number` is the field number to report.
+/// The `try_` methods fail with [`WireError::WrongType`] for any other wire type. Their `number` is the field
+/// number to report.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Wire<'a> {
     /// Wire type 0.
@@ -119,8 +122,8 @@ impl<'a> Fields<'a> {
     /// Returns the next field with its number, or `None` at the end of the message.
     ///
     /// # Errors
-    /// [`WireError::Truncated`] or [`WireError::Malformed`]. Unlike the iterator, it also rejects field numbers outside
-    /// protobuf's range.
+    /// [`WireError::Truncated`] or [`WireError::Malformed`]. Unlike the iterator, it also rejects field
+    /// numbers outside protobuf's range.
     #[inline]
     pub fn try_next(&mut self) -> Result<Option<(u32, Wire<'a>)>, WireError> {
         if self.0.is_empty() {
@@ -164,7 +167,8 @@ impl<'a> Fields<'a> {
         Ok(u64::from_le_bytes(self.array()?))
     }
 
-    /// Reads the value that follows `tag`. It is the body of both `next` and `try_next`, so it must not become a call.
+    /// Reads the value that follows `tag`. It is the body of both `next` and `try_next`, so it must not
+    /// become a call.
     #[inline(always)]
     fn value(&mut self, tag: u64) -> Result<Wire<'a>, WireError> {
         Ok(match tag & 7 {
@@ -204,32 +208,32 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// A repeated or nested message's bytes.
+/// Iterates over the bytes of every occurrence of field `number`, such as a repeated message.
 pub fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8]> {
     Fields(message).filter(move |(found, _)| *found == number).map(|(_, wire)| wire.bytes())
 }
 
-/// A text; empty where it is not there.
+/// Returns string field `number`, or an empty string if it is missing or not valid UTF-8.
 #[must_use]
 pub fn text(message: &[u8], number: u32) -> &str {
     std::str::from_utf8(bytes(message, number)).unwrap_or_default()
 }
 
-/// Bytes; empty where they are not there.
+/// Returns length-delimited field `number`, or an empty slice if it is missing.
 #[must_use]
 pub fn bytes(message: &[u8], number: u32) -> &[u8] {
-    // Of a field that is there twice, the last one counts.
+    // As in protobuf, the last occurrence of a field wins.
     messages(message, number).last().unwrap_or_default()
 }
 
-/// A number; 0 where it is not there.
+/// Returns numeric field `number`, or 0 if it is missing.
 #[must_use]
 pub fn number(message: &[u8], number: u32) -> u64 {
     Fields(message).filter(|(found, _)| *found == number).last().map_or(0, |(_, wire)| wire.number())
 }
 
-/// An attribute of a message as text; `None` where it is not there or empty, or has no text. `number` is that of the message's
-/// attributes.
+/// Returns the OTLP attribute `key` as a string, or `None` if it is missing, empty or not a scalar. `number`
+/// is the field number of the message's attribute list.
 #[must_use]
 pub fn attribute_text<'a>(message: &'a [u8], number: u32, key: &str) -> Option<Cow<'a, str>> {
     value_text(messages(message, number).find(|pair| {
@@ -238,7 +242,9 @@ pub fn attribute_text<'a>(message: &'a [u8], number: u32, key: &str) -> Option<C
     })?)
 }
 
-/// Key and value of a `KeyValue` where these are all that it has, in this order and short. Nearly all are so.
+/// Fast path that splits an OTLP `KeyValue` into its key and encoded value. It returns `None` unless the
+/// message has exactly these two fields, in this order and each shorter than 128 bytes, which is nearly
+/// always the case.
 #[must_use]
 #[inline]
 pub fn short_pair(pair: &[u8]) -> Option<(&[u8], &[u8])> {
@@ -250,7 +256,8 @@ pub fn short_pair(pair: &[u8]) -> Option<(&[u8], &[u8])> {
     (value.len() == usize::from(*len)).then_some((key, value))
 }
 
-/// The value of a `KeyValue` as text; `None` where it is empty or has none.
+/// Returns the value of an OTLP `KeyValue` as a string, or `None` if it is empty or not a string, boolean or
+/// number.
 #[must_use]
 pub fn value_text(pair: &[u8]) -> Option<Cow<'_, str>> {
     let (number, value) = Fields(messages(pair, 2).last()?).last()?;

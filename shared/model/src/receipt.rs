@@ -1,5 +1,9 @@
-//! What a span that took a message tells the shard of the trace in which that was sent: the service graph has an edge from the
-//! one to the other, and each shard knows only its own traces.
+//! Span link receipts, which notify a producer span's shard that a span in another trace consumed its
+//! message.
+//!
+//! The service graph needs an edge from the producer to the consumer, but each shard stores only its own
+//! traces. The ingester therefore sends a receipt for each link of a consumer span to the shard of the linked
+//! trace.
 
 use std::borrow::Cow;
 
@@ -7,40 +11,41 @@ use crate::codec::{CodecError, Reader, Writer};
 use crate::protobuf::{Fields, attribute_text, bytes};
 use crate::{SpanRecord, TraceId, span_weight};
 
-/// That of `SPAN_KIND_CONSUMER`, and of `STATUS_CODE_ERROR`.
+/// Values of OTLP's `SpanKind` and `StatusCode` enums.
 const CONSUMER: u64 = 5;
 const ERROR: u64 = 2;
-/// Messages that one span may have taken; it has no more links than that, or further ones are not looked at.
+/// Maximum number of links per span that produce receipts. Further links are ignored.
 const MAX_MESSAGES: usize = 1000;
 
-/// Longer service names are left out, because the name is copied for every link.
+/// Longer service names are omitted, because the name is copied for every link.
 const MAX_SERVICE_BYTES: usize = 2048;
 
-/// A message that a span took, and that a span of another trace had sent.
+/// Records that a consumer span received a message from a producer span in another trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt<'a> {
-    /// The trace in which it was sent; it decides the shard.
+    /// The producer's trace ID, which determines the receipt's shard.
     pub sender_trace: TraceId,
-    /// The span that sent it.
+    /// The producer's span ID.
     pub sender: [u8; 8],
-    /// The trace in which it was taken.
+    /// The consumer's trace ID.
     pub trace_id: TraceId,
-    /// The span that took it.
+    /// The consumer's span ID.
     pub span_id: [u8; 8],
-    /// When that began, in nanoseconds since the Unix epoch.
+    /// Start of the consumer span, in nanoseconds since the Unix epoch.
     pub start_ns: u64,
-    /// When that ended.
+    /// End of the consumer span, in nanoseconds since the Unix epoch.
     pub end_ns: u64,
-    /// For how many spans it stands.
+    /// Number of spans that the consumer span represents after sampling.
     pub weight: u64,
-    /// Whether it failed.
+    /// Whether the consumer span has an error status.
     pub failed: bool,
-    /// The service that took the message; empty where it has no name.
+    /// The consumer's service name, or empty if it has none.
     pub service: Cow<'a, str>,
 }
 
 impl<'a> Receipt<'a> {
-    /// The receipts of a span. Those for messages of its own trace are left out: its shard knows both spans.
+    /// Returns a receipt for each link of a consumer span. Links within the span's own trace are skipped,
+    /// because its shard already has both spans.
     #[must_use]
     pub fn of(span: &'a SpanRecord) -> Vec<Self> {
         const LINK: u32 = 13;
@@ -49,7 +54,8 @@ impl<'a> Receipt<'a> {
             match number {
                 3 => state = field.bytes(),
                 6 => kind = field.number(),
-                // Nearly all spans say what they are before they have links.
+                // The kind nearly always precedes the attributes and links, so other kinds of spans exit
+                // early.
                 9 | LINK if kind != CONSUMER && kind != 0 => return Vec::new(),
                 LINK if senders.len() < MAX_MESSAGES => {
                     let (trace, sender) = (bytes(field.bytes(), 1), bytes(field.bytes(), 2));
@@ -84,14 +90,14 @@ impl<'a> Receipt<'a> {
         senders.into_iter().map(receipt).collect()
     }
 
-    /// Its start in milliseconds since the Unix epoch.
+    /// Returns the start of the consumer span in milliseconds since the Unix epoch.
     #[must_use]
     pub fn start_ms(&self) -> i64 {
         (self.start_ns / 1_000_000) as i64
     }
 }
 
-/// Receipts as bytes. A service is written where it is another one than before.
+/// Encodes receipts. The service name is written only if it differs from that of the previous receipt.
 #[derive(Clone, Debug, Default)]
 pub struct ReceiptsWriter {
     bytes: Vec<u8>,
@@ -99,7 +105,7 @@ pub struct ReceiptsWriter {
 }
 
 impl ReceiptsWriter {
-    /// Appends one.
+    /// Appends a receipt.
     pub fn push(&mut self, receipt: &Receipt<'_>) {
         let mut one = Vec::with_capacity(96);
         let out = &mut Writer::new(&mut one);
@@ -119,14 +125,14 @@ impl ReceiptsWriter {
         Writer::new(&mut self.bytes).bytes(&one);
     }
 
-    /// What was written.
+    /// Returns the encoded receipts.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 }
 
-/// Reads what a [`ReceiptsWriter`] wrote, one by one.
+/// An iterator that decodes the output of a [`ReceiptWriter`].
 #[derive(Clone, Debug)]
 pub struct Receipts<'a> {
     input: Reader<'a>,
@@ -134,14 +140,14 @@ pub struct Receipts<'a> {
 }
 
 impl<'a> Receipts<'a> {
-    /// Reads these bytes.
+    /// Creates a reader over encoded receipts.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { input: Reader::new(bytes), service: "" }
     }
 
     fn read(&mut self) -> Result<Receipt<'a>, CodecError> {
-        // Newer builds may write more of each.
+        // Each receipt is length-prefixed, so that newer releases can append fields.
         let one = &mut Reader::new(self.input.bytes()?);
         let flags = one.u8()?;
         let (mut ids, mut spans) = ([TraceId::default(); 2], [[0; 8]; 2]);

@@ -1,7 +1,9 @@
-//! Regular expressions as PromQL means them: the syntax and the error texts of Go's `regexp`, matched in linear time.
+//! Regular expressions with the syntax and error messages of Go's `regexp` package, as PromQL uses them.
+//! Matching takes linear time.
 //!
-//! A pattern is translated, not passed on: `\d` and its kin mean ASCII, `x{` and `[a--b]` are literal where Go takes
-//! them so, and what Go refuses (`a**`, `\1`, a repeat count above 1000) is refused in its words.
+//! Patterns are translated to the syntax of `regex-syntax`, because the two dialects differ. Classes such as
+//! `\d` match only ASCII, `x{` and `[a--b]` are literal wherever Go treats them as literal, and patterns that
+//! Go rejects (`a**`, `\1`, a repeat count above 1000) fail with Go's error message.
 
 mod budget;
 mod class;
@@ -17,10 +19,11 @@ use regex_automata::util::syntax;
 
 pub use budget::with_regex_budget;
 
-/// The memory that one compiled expression may take; beyond it the expression is refused.
+/// Maximum size of one compiled expression. Larger expressions are rejected.
 const SIZE_LIMIT_BYTES: usize = 4 << 20;
 
-/// Dashboards and rules bring the same patterns over and over, and compiling one takes longer than a small query.
+/// Dashboards and rules repeat the same patterns, and compiling a pattern takes longer than running a small
+/// query.
 static COMPILED: LazyLock<Cache<String, Regex, Memory>> =
     LazyLock::new(|| Cache::with_weighter(1024, 16 << 20, Memory));
 
@@ -28,7 +31,7 @@ static COMPILED: LazyLock<Cache<String, Regex, Memory>> =
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("error parsing regexp: {message}")]
 pub struct MatcherError {
-    /// What is wrong, in the words of Go's `regexp`.
+    /// The reason, worded as in Go's `regexp`.
     pub message: String,
 }
 
@@ -37,7 +40,7 @@ struct Memory;
 
 impl Weighter<String, Regex> for Memory {
     fn weight(&self, pattern: &String, regex: &Regex) -> u64 {
-        // What a search needs is not in it: each clone has that for itself.
+        // Search state is not counted, because each clone has its own.
         (pattern.len() + regex.memory_usage() + 4096) as u64
     }
 }
@@ -48,24 +51,25 @@ impl Weighter<String, Regex> for Memory {
 /// [`MatcherError`] when the pattern does not parse, compiles to more than 4 MiB, or exceeds the budget of
 /// [`with_regex_budget`].
 pub fn compile_anchored(pattern: &str) -> Result<Regex, MatcherError> {
-    // Translated alone, so that an unbalanced parenthesis cannot close the anchoring group.
+    // Translate before wrapping, so that an unbalanced parenthesis cannot close the anchoring group.
     compile(&format!("^(?:{})$", translate::translate(pattern)?))
 }
 
-/// As [`compile_anchored`], but equal patterns of one request share the expression and its search state.
+/// Like [`compile_anchored`], but equal patterns in one request share the expression and its search state.
 pub(crate) fn compile_anchored_shared(pattern: &str) -> Result<Arc<Regex>, MatcherError> {
     budget::share(pattern, || compile_anchored(pattern))
 }
 
-/// As [`compile_anchored`], for a match anywhere in a text. `.` does not match newlines unless the pattern asks for that.
+/// Like [`compile_anchored`], but matches anywhere in a string. `.` does not match newlines unless the
+/// pattern sets the `s` flag.
 ///
 /// # Errors
-/// As [`compile_anchored`].
+/// Same as [`compile_anchored`].
 pub fn compile_search(pattern: &str) -> Result<Regex, MatcherError> {
     compile(&format!("(?-s){}", translate::translate(pattern)?))
 }
 
-/// A text as a pattern that matches it alone.
+/// Escapes all metacharacters, so that the result matches `text` literally.
 #[must_use]
 pub fn escape_regexp(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
@@ -78,7 +82,8 @@ pub fn escape_regexp(text: &str) -> String {
     escaped
 }
 
-/// Compiles within the current budget. A cache hit costs the same as a miss, so that every node accepts the same queries.
+/// Compiles within the current budget. A cache hit costs the same as a miss, so that every node accepts the
+/// same queries.
 fn compile(translated: &str) -> Result<Regex, MatcherError> {
     budget::check_compilation(translated)?;
     let cache_bytes = budget::search_cache_limit(translated);
@@ -87,7 +92,8 @@ fn compile(translated: &str) -> Result<Regex, MatcherError> {
     Ok(regex)
 }
 
-/// `cache_bytes` replaces the default capacity of the lazy DFA's cache. Such expressions are not shared between requests.
+/// `cache_bytes` replaces the default capacity of the lazy DFA's cache. Such expressions are not shared
+/// between requests.
 fn compile_cached(translated: &str, cache_bytes: Option<usize>) -> Result<Regex, MatcherError> {
     let mut config = Regex::config().nfa_size_limit(Some(SIZE_LIMIT_BYTES));
     if let Some(bytes) = cache_bytes {
@@ -106,7 +112,8 @@ fn compile_cached(translated: &str, cache_bytes: Option<usize>) -> Result<Regex,
     };
     Regex::builder()
         .configure(config)
-        // `\B` in ASCII's sense may hold within a character; texts are whole ones, so nothing else is matched by that.
+        // An ASCII `\B` can match inside a multibyte character, which UTF-8 mode forbids. Inputs are valid
+        // strings, so disabling the mode does not affect other matches.
         .syntax(syntax::Config::new().dot_matches_new_line(true).utf8(false))
         .build(translated)
         .inspect(|regex| {

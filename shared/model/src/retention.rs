@@ -1,4 +1,5 @@
-//! How long data is kept: classes by name, which tenant is in which, and which log records go sooner.
+//! Retention policy: named retention classes, the class of each tenant, and rules that expire log records
+//! early.
 
 use std::collections::BTreeMap;
 
@@ -7,67 +8,68 @@ use serde::{Deserialize, Serialize};
 
 use crate::{HumanDuration, Tenant};
 
-/// A way to keep data.
+/// A named retention period.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetentionClass {
-    /// What settings call it; [`RetentionClass::DEFAULT`] for the one of tenants that are in no other.
+    /// The name used in the configuration. Tenants without an assigned class use [`RetentionClass::DEFAULT`].
     pub name: String,
-    /// For how long, in milliseconds; `None` keeps everything.
+    /// Retention period in milliseconds; `None` keeps data forever.
     pub keep_ms: Option<i64>,
 }
 
 impl RetentionClass {
-    /// The name of the class that is always there.
+    /// Name of the default class, which always exists.
     pub const DEFAULT: &'static str = "default";
 
-    /// Data before this is past, in milliseconds; `i64::MIN` where everything is kept.
+    /// Returns the timestamp in milliseconds before which data has expired, or `i64::MIN` if data is kept
+    /// forever.
     #[must_use]
     pub fn horizon_ms(&self, now_ms: i64) -> i64 {
         self.keep_ms.map_or(i64::MIN, |keep_ms| now_ms.saturating_sub(keep_ms))
     }
 }
 
-/// Keeps some log records for a shorter time than the rest of their tenant's data.
+/// Retains matching log records for a shorter time than the rest of the tenant's data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LogRetention {
-    /// Whose records; those of every tenant where none is named.
+    /// Tenant that the rule applies to. If unset, the rule applies to all tenants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// The query in LogQL that they pass.
+    /// LogQL query that selects the log records.
     pub selector: String,
-    /// How long they are kept.
+    /// How long to retain the matching log records.
     pub period: HumanDuration,
 }
 
-/// Log records of a tenant that are past, though the rest of its data is not.
+/// Selects a tenant's log records that have expired earlier than the rest of its data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastLogs {
-    /// The query in LogQL that they pass.
+    /// The LogQL query that selects the records.
     pub selector: String,
-    /// Those before this are past, in milliseconds.
+    /// Matching records older than this millisecond timestamp have expired.
     pub before_ms: i64,
 }
 
-/// What settings say of classes and of log records.
+/// The unvalidated settings for retention classes and log retention rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetentionSettings {
-    /// How long each class keeps data, beside the default one; 0 keeps everything.
+    /// Retention period of each class other than the default class; 0 keeps data forever.
     pub classes: BTreeMap<String, HumanDuration>,
-    /// The class of the tenants `default` and `tricord`; empty for the default one.
+    /// Class of the tenants `default` and `tricord`; empty for the default class.
     pub unnamed: String,
-    /// The class of every tenant that names itself; empty for the default one.
+    /// Class of all other tenants that `tenants` does not list; empty for the default class.
     pub named: String,
-    /// The classes of single tenants; empty for the default one.
+    /// Classes of individual tenants; empty for the default class.
     pub tenants: BTreeMap<String, String>,
-    /// Which log records go sooner.
+    /// Rules that expire log records early.
     pub logs: Vec<LogRetention>,
 }
 
-/// How long the data of every tenant is kept.
+/// The validated retention policy for all tenants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// The default one first.
+    /// The default class is at index 0.
     classes: Vec<RetentionClass>,
     unnamed: usize,
     named: usize,
@@ -75,26 +77,27 @@ pub struct Retention {
     logs: Vec<LogRetention>,
 }
 
-/// More classes than this are of no use: each has files of its own.
+/// Each class has its own files, so the number of classes is kept small.
 const MAX_CLASSES: usize = 16;
 const MAX_NAME_BYTES: usize = 32;
-/// Every query for logs looks at the rules of its tenant.
+/// Every log query evaluates its tenant's rules, so their number is limited.
 const MAX_LOG_RULES: usize = 256;
-/// What is newer is mostly still in memory, where each query would have to look for what is past.
+/// Newer records are mostly still in memory, where every query would have to filter out the expired ones.
 const MIN_LOG_PERIOD: HumanDuration = HumanDuration::from_secs(3_600);
 
 impl Retention {
-    /// One class alone, in milliseconds; `None` keeps everything.
+    /// Creates a policy with only the default class. `None` keeps data forever.
     #[must_use]
     pub fn keeping(keep_ms: Option<i64>) -> Self {
         let classes = vec![RetentionClass { name: RetentionClass::DEFAULT.to_owned(), keep_ms }];
         Self { classes, unnamed: 0, named: 0, tenants: BTreeMap::new(), logs: Vec::new() }
     }
 
-    /// Reads settings: how long the default class keeps data, where 0 keeps everything, and what is said of others.
+    /// Builds a policy from the settings. `retention` is the period of the default class; 0 keeps data
+    /// forever.
     ///
     /// # Errors
-    /// The setting that makes no sense.
+    /// A message that describes the first invalid setting.
     pub fn read(retention: HumanDuration, settings: &RetentionSettings) -> Result<Self, String> {
         let mut read = Self::keeping(keep_ms(retention));
         if settings.classes.len() > MAX_CLASSES {
@@ -133,7 +136,7 @@ impl Retention {
         Ok(Self { unnamed, named, tenants, logs: settings.logs.clone(), ..read })
     }
 
-    /// The class of a tenant.
+    /// Returns the retention class of a tenant.
     #[must_use]
     pub fn of(&self, tenant: &Tenant) -> &RetentionClass {
         let shared = if tenant.is_unnamed() { self.unnamed } else { self.named };
@@ -141,19 +144,19 @@ impl Retention {
         self.classes.get(place).unwrap_or(&self.classes[0])
     }
 
-    /// All classes, the default one first.
+    /// Returns all classes, starting with the default class.
     #[must_use]
     pub fn classes(&self) -> &[RetentionClass] {
         &self.classes
     }
 
-    /// The rules for log records, of all tenants.
+    /// Returns the log retention rules of all tenants.
     #[must_use]
     pub fn log_rules(&self) -> &[LogRetention] {
         &self.logs
     }
 
-    /// The rules for a tenant's log records, but those that keep them as long as its class does anyway.
+    /// Returns the log retention rules that apply to a tenant and are shorter than the period of its class.
     pub fn log_rules_of<'r>(&'r self, tenant: &'r Tenant) -> impl Iterator<Item = &'r LogRetention> + 'r {
         let keep_ms = self.of(tenant).keep_ms.unwrap_or(i64::MAX);
         self.logs.iter().filter(move |rule| {
@@ -162,8 +165,8 @@ impl Retention {
         })
     }
 
-    /// Which log records of a tenant are past before the rest of its data. A record may pass several of the queries: it is
-    /// past as soon as one of them says so.
+    /// Returns the selectors of a tenant's log records that expire before the rest of its data. A record that
+    /// matches several rules expires after the shortest period.
     #[must_use]
     pub fn past_logs(&self, tenant: &Tenant, now_ms: i64) -> Vec<PastLogs> {
         let past = |rule: &LogRetention| PastLogs {
@@ -174,7 +177,7 @@ impl Retention {
     }
 }
 
-/// Refuses rules for log records that make no sense, whatever their queries say.
+/// Validates log retention rules, except for their LogQL queries.
 fn check_logs(rules: &[LogRetention]) -> Result<(), String> {
     if rules.len() > MAX_LOG_RULES {
         return Err(format!("retention_logs has {} rules, {MAX_LOG_RULES} are allowed", rules.len()));

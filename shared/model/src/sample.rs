@@ -1,4 +1,4 @@
-//! Samples and what comes with them: values, exemplars, metadata.
+//! Samples, exemplars and metric metadata.
 
 use std::sync::Arc;
 
@@ -6,66 +6,67 @@ use serde::{Deserialize, Serialize};
 
 use crate::{FloatHistogram, Labels};
 
-/// The NaN that marks a series as stale, by its bits: Prometheus' `0x7ff0000000000002`.
+/// Prometheus' staleness marker, the NaN with the bits `0x7ff0000000000002`.
 pub const STALE_NAN: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 
-/// Whether a float is the stale marker (any other NaN is a value).
+/// Returns whether `value` is the staleness marker. Any other NaN is an ordinary value.
 #[must_use]
 #[inline]
 pub fn is_stale(value: f64) -> bool {
     value.to_bits() == STALE_NAN.to_bits()
 }
 
-/// What a sample holds.
+/// The value of a sample.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// A float; the stale marker included.
+    /// A float, which may be the staleness marker.
     Float(f64),
     /// A native histogram.
     Histogram(Arc<FloatHistogram>),
 }
 
-/// One value of a series.
+/// A timestamped value of a series.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
     /// Milliseconds since the Unix epoch.
     pub t_ms: i64,
-    /// When the counter behind the sample started, in milliseconds; 0 where unknown.
+    /// Start timestamp of the counter in milliseconds, or 0 if unknown.
     pub start_ms: i64,
     /// The value.
     pub value: Value,
 }
 
 impl Sample {
-    /// A float sample without a start timestamp.
+    /// Creates a float sample without a start timestamp.
     #[must_use]
     pub fn float(t_ms: i64, value: f64) -> Self {
         Self { t_ms, start_ms: 0, value: Value::Float(value) }
     }
 }
 
-/// The samples of one series in columns, ascending by time, at most one per millisecond.
+/// The samples of one series in columnar form, sorted by timestamp, with at most one sample per millisecond.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Points {
     /// Milliseconds since the Unix epoch.
     pub t_ms: Vec<i64>,
-    /// The floats; 0 at the places that hold a histogram.
+    /// Float values. Histogram samples have a placeholder of 0.
     pub floats: Vec<f64>,
-    /// Places in the columns that hold a histogram, ascending.
+    /// Histogram samples with their indexes in the columns, sorted by index.
     pub histograms: Vec<(u32, Arc<FloatHistogram>)>,
-    /// Start timestamps in milliseconds: empty when none is known, else one per sample with 0 for unknown.
+    /// Start timestamps in milliseconds. Empty if none is known; otherwise one per sample, with 0 for
+    /// unknown.
     pub start_ms: Vec<i64>,
 }
 
 impl Points {
-    /// How many samples there are.
+    /// Returns the number of samples.
     #[must_use]
     #[inline]
     pub fn len(&self) -> usize {
         self.t_ms.len()
     }
 
-    /// Whether there is no sample.
+    /// Returns whether there are no samples.
     #[must_use]
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -89,7 +90,7 @@ impl Points {
         }
     }
 
-    /// The sample at a place.
+    /// Returns the sample at `index`.
     #[must_use]
     pub fn get(&self, at: usize) -> Option<Sample> {
         let t_ms = *self.t_ms.get(at)?;
@@ -101,7 +102,7 @@ impl Points {
         Some(Sample { t_ms, start_ms, value })
     }
 
-    /// The histogram at a place, where there is one.
+    /// Returns the histogram at `index`, or `None` if that sample is a float.
     #[must_use]
     #[inline]
     pub fn histogram_at(&self, at: usize) -> Option<&Arc<FloatHistogram>> {
@@ -112,7 +113,7 @@ impl Points {
         Some(&self.histograms[found].1)
     }
 
-    /// The samples in order of time.
+    /// Iterates over the samples in timestamp order.
     pub fn iter(&self) -> impl Iterator<Item = Sample> + '_ {
         (0..self.len()).filter_map(|at| self.get(at))
     }
@@ -126,14 +127,15 @@ impl FromIterator<Sample> for Points {
     }
 }
 
-/// An example of what a sample counted, with the labels that lead to it (`trace_id`, `span_id`, …).
+/// An individual observation of a metric, with labels such as `trace_id` and `span_id` that link to its
+/// source.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Exemplar {
-    /// The exemplar's own labels.
+    /// The exemplar's labels, which are separate from those of the series.
     pub labels: Labels,
     /// Milliseconds since the Unix epoch.
     pub t_ms: i64,
-    /// The exemplified value.
+    /// The observed value.
     pub value: f64,
 }
 
@@ -142,21 +144,21 @@ pub struct Exemplar {
 #[serde(rename_all = "lowercase")]
 #[repr(u8)]
 pub enum MetricKind {
-    /// Not told.
+    /// The type was not specified.
     #[default]
     Unknown = 0,
-    /// Only goes up, or resets.
+    /// A value that only increases or resets.
     Counter = 1,
-    /// Goes both ways.
+    /// A value that can increase and decrease.
     Gauge = 2,
     /// Classic or native histogram.
     Histogram = 3,
-    /// Histogram of a state rather than of events.
+    /// A histogram of a current distribution rather than of cumulative events.
     #[serde(rename = "gaugehistogram")]
     GaugeHistogram = 4,
     /// Quantiles computed by the client.
     Summary = 5,
-    /// Constant 1 with labels that inform.
+    /// A constant 1 whose labels carry the information.
     Info = 6,
     /// One of several named states.
     #[serde(rename = "stateset")]
@@ -164,7 +166,7 @@ pub enum MetricKind {
 }
 
 impl MetricKind {
-    /// The kind with this number (the numbers are those of remote write 2.0).
+    /// Converts a remote write 2.0 metric type number. Unrecognized numbers become `Unknown`.
     #[must_use]
     pub fn from_number(number: u8) -> Self {
         match number {
@@ -179,7 +181,7 @@ impl MetricKind {
         }
     }
 
-    /// The word for the kind in the exposition format and in the HTTP API.
+    /// Returns the type name used in the exposition format and the HTTP API.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -195,7 +197,7 @@ impl MetricKind {
     }
 }
 
-/// What is known of a metric family beside its series.
+/// The type, unit and help text of a metric family.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MetricMetadata {
     /// The type.

@@ -1,11 +1,11 @@
-//! Samples and exemplars as bytes: in batches, in log entries and in blocks.
+//! Binary encoding of samples and exemplars, used in batches, WAL entries and blocks.
 
 use std::sync::Arc;
 
 use crate::codec::{CodecError, Reader, Writer};
 use crate::{Exemplar, FloatHistogram, Labels, Sample, Value};
 
-/// Appends samples: times as differences, values tagged by their kind.
+/// Appends samples with delta-encoded timestamps and a tag byte before each value.
 pub fn encode_samples(samples: &[Sample], out: &mut Writer<'_>) {
     out.u64(samples.len() as u64);
     let mut previous = 0;
@@ -24,20 +24,20 @@ pub fn encode_samples(samples: &[Sample], out: &mut Writer<'_>) {
     }
 }
 
-/// Reads what [`encode_samples`] wrote.
+/// Decodes the output of [`encode_samples`].
 ///
 /// # Errors
-/// [`CodecError`] when the bytes end early or are malformed.
+/// [`CodecError`] if the input is truncated or malformed.
 pub fn decode_samples(input: &mut Reader<'_>) -> Result<Vec<Sample>, CodecError> {
     let mut samples = Vec::new();
     decode_samples_into(input, &mut samples)?;
     Ok(samples)
 }
 
-/// As [`decode_samples`], behind what `samples` holds.
+/// Like [`decode_samples`], but appends to `samples`.
 ///
 /// # Errors
-/// As [`decode_samples`].
+/// Same as [`decode_samples`].
 #[inline]
 pub fn decode_samples_into(input: &mut Reader<'_>, samples: &mut Vec<Sample>) -> Result<(), CodecError> {
     let count = input.count(10)?;
@@ -67,10 +67,10 @@ pub fn encode_exemplars(exemplars: &[Exemplar], out: &mut Writer<'_>) {
     }
 }
 
-/// Reads what [`encode_exemplars`] wrote.
+/// Decodes the output of [`encode_exemplars`].
 ///
 /// # Errors
-/// [`CodecError`] when the bytes end early or are malformed.
+/// [`CodecError`] if the input is truncated or malformed.
 pub fn decode_exemplars(input: &mut Reader<'_>) -> Result<Vec<Exemplar>, CodecError> {
     let count = input.count(10)?;
     (0..count)

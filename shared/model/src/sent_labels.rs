@@ -1,17 +1,18 @@
-//! Labels as nearly every sender of remote write 1.0 has them: protobuf fields at the start of a series, a name and then a
-//! value in each, all of them short.
+//! Fast path for parsing labels in the layout that nearly all remote write 1.0 clients use: the labels come
+//! first in a series, each has a name followed by a value, and all lengths fit in one byte.
 //!
-//! Then tags and lengths are ASCII, so that all labels are checked to be text at once. What is written in any other way is
-//! left to a reader that looks at each field.
+//! In this layout the tags and lengths are ASCII, so one UTF-8 check covers all labels. Any other layout is
+//! left to the general protobuf reader.
 
-/// A label's field in its series, a name's in the label, a value's in the label: numbers with the type of what follows.
+/// Protobuf tags of `TimeSeries.labels`, `Label.name` and `Label.value`.
 const LABEL: u8 = 0x0a;
 const NAME: u8 = 0x0a;
 const VALUE: u8 = 0x12;
-/// Bytes of a label beside its texts: three tags and three lengths.
+/// Each label has three tags and three lengths in addition to its name and value.
 const LABEL_BYTES: usize = 6;
 
-/// The labels at the start of a series' message: all bytes before the first field that is none, or that is long.
+/// Returns the encoded labels at the start of a `TimeSeries` message, up to the first field that is not a
+/// label or is longer than 127 bytes.
 #[must_use]
 pub fn leading_labels(series: &[u8]) -> &[u8] {
     let mut end = 0;
@@ -21,8 +22,8 @@ pub fn leading_labels(series: &[u8]) -> &[u8] {
     series.get(..end).unwrap_or_default()
 }
 
-/// Reads the pairs of leading labels, in the sender's order, up to the first one that is written in another way. Answers
-/// how many bytes they take.
+/// Appends the label pairs to `pairs` in the client's order, stopping at the first label with a different
+/// layout. Returns the number of bytes consumed.
 pub fn read_sent_labels<'a>(labels: &'a [u8], pairs: &mut Vec<(&'a str, &'a str)>) -> usize {
     let Ok(text) = std::str::from_utf8(labels) else { return 0 };
     let mut read = 0;
@@ -40,8 +41,8 @@ fn pair_at(text: &str, at: usize) -> Option<(&str, &str)> {
     let [VALUE, value_len] = *bytes.get(name_end..)?.first_chunk::<2>()? else { return None };
     let value_end = name_end + 2 + usize::from(value_len);
     let is_whole = usize::from(label_len) == value_end - at - 2;
-    // A length of 128 or more would be the start of a longer one; in text it is the start of a character, and the slice
-    // then begins within it.
+    // A length byte of 128 or more would start a multibyte varint. In valid UTF-8 it starts a multibyte
+    // character, so the slice would begin inside that character and `get` returns `None`.
     if is_whole { Some((text.get(at + 4..name_end)?, text.get(name_end + 2..value_end)?)) } else { None }
 }
 

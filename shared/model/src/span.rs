@@ -1,4 +1,4 @@
-//! Spans as they travel and lie: the fields that are searched, beside the untouched protobuf of the rest.
+//! Spans as they are sent and stored: the IDs and timestamps, next to the original OTLP protobuf messages.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::codec::{CodecError, Reader, Writer};
 
-/// The 16 bytes of a W3C trace id.
+/// A 16-byte W3C trace ID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TraceId(pub [u8; 16]);
 
@@ -22,15 +22,15 @@ impl fmt::Debug for TraceId {
     }
 }
 
-/// One span with its resource and scope, each as the protobuf message of opentelemetry-proto v1 that was received.
+/// A span with its resource and scope, each kept as the opentelemetry-proto v1 message that was received.
 ///
-/// Keeping the messages whole is what makes any OTLP field come back as it was sent. Resources and scopes are shared
-/// between the spans of a request: `Bytes` clones are reference counts.
+/// Keeping the original messages ensures that every OTLP field is returned unchanged. The spans of a request
+/// share their resources and scopes through reference-counted `Bytes`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpanRecord {
-    /// The trace the span belongs to; it decides the shard.
+    /// The trace ID, which determines the shard.
     pub trace_id: TraceId,
-    /// The span's own id.
+    /// The span ID.
     pub span_id: [u8; 8],
     /// Start, in nanoseconds since the Unix epoch.
     pub start_ns: u64,
@@ -44,18 +44,18 @@ pub struct SpanRecord {
     pub scope: Bytes,
     /// `schema_url` of the scope.
     pub scope_schema_url: String,
-    /// `opentelemetry.proto.trace.v1.Span`, its ids and times included.
+    /// `opentelemetry.proto.trace.v1.Span`, including its IDs and timestamps.
     pub span: Bytes,
 }
 
 impl SpanRecord {
-    /// The start in milliseconds since the Unix epoch, which decides the window.
+    /// Returns the start time in milliseconds since the Unix epoch, which determines the span's window.
     #[must_use]
     pub fn start_ms(&self) -> i64 {
         (self.start_ns / 1_000_000) as i64
     }
 
-    /// Appends everything but the resource and scope, which a caller shares between spans by number.
+    /// Appends the span without its resource and scope, which the caller writes once and refers to by index.
     pub fn encode_span(&self, out: &mut Writer<'_>) {
         out.raw(&self.trace_id.0);
         out.raw(&self.span_id);
@@ -64,21 +64,22 @@ impl SpanRecord {
         out.bytes(&self.span);
     }
 
-    /// How many bytes [`SpanRecord::encode_span`] appends.
+    /// Returns the number of bytes that [`SpanRecord::encode_span`] appends.
     pub(crate) fn encoded_span_len(&self) -> usize {
         let numbers = Writer::u64_len(self.start_ns) + Writer::u64_len(self.end_ns);
         24 + numbers + Writer::bytes_len(self.span.len())
     }
 
-    /// Reads what [`SpanRecord::encode_span`] wrote; resource and scope are left empty.
+    /// Decodes the output of [`SpanRecord::encode_span`], leaving the resource and scope empty.
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early.
+    /// [`CodecError`] if the input is truncated.
     pub fn decode_span(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         Self::decode_span_with(input, &Bytes::copy_from_slice)
     }
 
-    /// As [`SpanRecord::decode_span`]; `keep` makes the span's own bytes of those that were read.
+    /// Like [`SpanRecord::decode_span`], but `make_bytes` decides whether the message is copied from the
+    /// input or shares it.
     pub(crate) fn decode_span_with(
         input: &mut Reader<'_>,
         keep: &dyn Fn(&[u8]) -> Bytes,

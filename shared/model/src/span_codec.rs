@@ -1,4 +1,4 @@
-//! Spans as bytes: in batches, in log entries and in blocks.
+//! Binary encoding of spans, used in batches, WAL entries and blocks.
 
 use std::borrow::Borrow;
 use std::collections::HashMap;
@@ -9,12 +9,12 @@ use foldhash::fast::RandomState;
 use crate::SpanRecord;
 use crate::codec::{CodecError, Reader, Writer};
 
-/// The first bytes of encoded spans: a version, and two counts of what once could stand before spans.
+/// The prefix of encoded spans: a version and two legacy counts that are always zero.
 pub(crate) const HEAD: [u8; 3] = [1, 0, 0];
 /// Replaces the resource to mark a scope as a note. It is not valid protobuf, so no client can send it.
 pub(crate) const NOTE: &[u8] = &[0];
 
-/// Spans as bytes, with each distinct pair of resource and scope written once.
+/// Encodes spans, writing each distinct pair of resource and scope once.
 #[must_use]
 pub fn encode_spans(spans: &[SpanRecord]) -> Vec<u8> {
     let encoder = SpansEncoder::new(spans);
@@ -23,23 +23,25 @@ pub fn encode_spans(spans: &[SpanRecord]) -> Vec<u8> {
     bytes
 }
 
-/// Reads what [`encode_spans`] wrote.
+/// Decodes the output of [`encode_spans`].
 ///
 /// # Errors
-/// [`CodecError`] when the bytes end early, are malformed, or carry another version.
+/// [`CodecError`] if the input is truncated, malformed or of an unsupported version.
 pub fn decode_spans(bytes: &[u8]) -> Result<Vec<SpanRecord>, CodecError> {
     decode_spans_with(bytes, &Bytes::copy_from_slice)
 }
 
-/// As [`decode_spans`]; messages are parts of the bytes, so they keep all of these.
+/// Like [`decode_spans`], but the messages share `bytes` instead of being copied, which keeps the whole
+/// buffer alive.
 ///
 /// # Errors
-/// As [`decode_spans`].
+/// Same as [`decode_spans`].
 pub fn decode_shared_spans(bytes: &Bytes) -> Result<Vec<SpanRecord>, CodecError> {
     decode_spans_with(bytes, &|part| bytes.slice_ref(part))
 }
 
-/// As [`decode_spans`]; `keep` makes the messages of the bytes that were read: copies, or parts of what these lie in.
+/// Like [`decode_spans`], but `make_bytes` decides whether each message is copied from the input or shares
+/// it.
 pub(crate) fn decode_spans_with(
     bytes: &[u8],
     keep: &dyn Fn(&[u8]) -> Bytes,
@@ -52,23 +54,24 @@ pub(crate) fn decode_spans_with(
     if input.is_empty() { Ok(spans) } else { Err(CodecError::Invalid("bytes after the end of spans")) }
 }
 
-/// What spans share: resource and scope, each with its schema's address.
+/// The context that spans share: the resource, its schema URL, the scope and its schema URL.
 type Context<'a> = (&'a [u8], &'a str, &'a [u8], &'a str);
 
-/// The distinct contexts of some spans.
+/// The deduplicated contexts (pairs of resource and scope) of a list of spans.
 #[derive(Debug, Default)]
 pub struct SpanContexts<'a> {
-    /// The contexts, in the order in which they come.
+    /// The distinct contexts, in order of first use.
     pub all: Vec<Context<'a>>,
-    /// The place of each span's context.
+    /// For each span, the index of its context in `distinct`.
     pub places: Vec<u64>,
 }
 
 impl<'a> SpanContexts<'a> {
-    /// Those of some spans.
+    /// Collects the distinct contexts of `spans`.
     pub fn of(spans: impl ExactSizeIterator<Item = &'a SpanRecord>) -> Self {
         let mut numbers: HashMap<Context<'a>, u64, RandomState> = HashMap::default();
-        // Most spans of a resource share it, and then it need not be looked at again.
+        // Spans of one resource usually share its buffer, so a lookup by address avoids hashing the content
+        // again.
         let mut shared: HashMap<[(*const u8, usize); 2], u64, RandomState> = HashMap::default();
         let (mut all, mut places) = (Vec::<Context<'a>>::new(), Vec::with_capacity(spans.len()));
         for span in spans {
@@ -92,15 +95,15 @@ impl<'a> SpanContexts<'a> {
     }
 }
 
-/// Spans that are about to be written. Their length is known before, so that large traces go straight to where they
-/// belong, behind their length.
+/// Encodes spans in two steps. The encoded length is computed first, so that a large trace can be written
+/// directly after its length prefix, without an intermediate buffer.
 pub(crate) struct SpansEncoder<'a, S> {
     spans: &'a [S],
     contexts: SpanContexts<'a>,
 }
 
 impl<'a, S: Borrow<SpanRecord>> SpansEncoder<'a, S> {
-    /// With a note, which comes after what spans refer to.
+    /// Creates an encoder that writes `note` as an extra context after those of the spans.
     pub(crate) fn with_note(spans: &'a [S], note: &'a [u8]) -> Self {
         let mut encoder = Self::new(spans);
         encoder.contexts.all.push((NOTE, "", note, ""));

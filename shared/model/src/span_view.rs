@@ -1,6 +1,7 @@
-//! Encoded spans that are read where they lie, and notes that entries of a log have beside them.
+//! Zero-copy reader for encoded spans, and notes: extra data that a batch or WAL entry stores with its spans.
 //!
-//! A note is a resource and scope that no span refers to: builds that know of no notes read the spans all the same.
+//! A note is encoded as a pair of resource and scope that no span refers to, so releases that predate notes
+//! can still read the spans.
 
 use std::borrow::Cow;
 
@@ -8,10 +9,11 @@ use crate::codec::{CodecError, Reader, Writer};
 use crate::span_codec::{HEAD, NOTE, SpansEncoder};
 use crate::{SpanRecord, TraceId};
 
-/// Some builds wrote notes in front of all others, without a resource, and with this for the address of the scope's schema.
+/// Some older releases wrote the note as the first context, with an empty resource and this scope schema URL.
 const OLDER_URL: &str = "tricord:note";
 
-/// Spans as [`encode_spans`](crate::encode_spans) writes them, with a note; both may be empty.
+/// Encodes spans like [`encode_spans`](crate::encode_spans) and attaches a note. Both `spans` and `note` may
+/// be empty.
 #[must_use]
 pub fn encode_spans_with_note(spans: &[SpanRecord], note: &[u8]) -> Vec<u8> {
     let encoder = SpansEncoder::with_note(spans, note);
@@ -20,10 +22,11 @@ pub fn encode_spans_with_note(spans: &[SpanRecord], note: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// What [`encode_spans_with_note`] gives for encoded spans that have no note yet, in pieces. The fourth one is the note.
+/// Attaches a note to encoded spans that have none, without copying them. Concatenating the returned slices
+/// gives the output of [`encode_spans_with_note`]; the fourth slice is the note.
 ///
 /// # Errors
-/// [`CodecError`] when the bytes end early, are malformed, or carry another version.
+/// [`CodecError`] if the input is truncated, malformed or of an unsupported version.
 pub fn add_note(encoded: &[u8], note: Vec<u8>) -> Result<[Cow<'_, [u8]>; 6], CodecError> {
     let (count, contexts, spans) = split(encoded)?;
     let (mut head, mut before) = (HEAD.to_vec(), Vec::new());
@@ -36,7 +39,7 @@ pub fn add_note(encoded: &[u8], note: Vec<u8>) -> Result<[Cow<'_, [u8]>; 6], Cod
     Ok([head.into(), contexts.into(), before.into(), note.into(), no_address.into(), spans.into()])
 }
 
-/// The number of resources and scopes, their bytes, and what follows.
+/// Splits encoded spans into the number of contexts, the encoded contexts and the remaining bytes.
 fn split(encoded: &[u8]) -> Result<(u64, &[u8], &[u8]), CodecError> {
     let mut input = Reader::new(encoded);
     if input.raw(HEAD.len())? != HEAD {
@@ -51,7 +54,7 @@ fn split(encoded: &[u8]) -> Result<(u64, &[u8], &[u8]), CodecError> {
     Ok((count, &contexts[..contexts.len() - spans.len()], spans))
 }
 
-/// The note that encoded spans have, if any.
+/// Returns the note attached to encoded spans, if any.
 #[must_use]
 pub fn span_note(encoded: &[u8]) -> Option<&[u8]> {
     let (count, contexts, _) = split(encoded).ok()?;
@@ -62,7 +65,7 @@ pub fn span_note(encoded: &[u8]) -> Option<&[u8]> {
     if last.0 == NOTE {
         return Some(last.2);
     }
-    // Clients can send a scope that looks like this, but then spans refer to it.
+    // A client can send a scope that looks like a legacy note, but in that case a span refers to it.
     let (resource, resource_url, note, url) = first;
     let looks_so = resource.is_empty() && resource_url.is_empty() && url == OLDER_URL;
     let is_referred_to = || {
@@ -72,7 +75,7 @@ pub fn span_note(encoded: &[u8]) -> Option<&[u8]> {
     (looks_so && !is_referred_to()).then_some(note)
 }
 
-/// Encoded spans, one after another.
+/// A zero-copy iterator over encoded spans.
 #[derive(Clone, Debug)]
 pub struct SpansView<'a> {
     resources: Vec<&'a [u8]>,
@@ -80,14 +83,14 @@ pub struct SpansView<'a> {
     left: usize,
 }
 
-/// A span that is read where it lies.
+/// A zero-copy view of an encoded span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpanView<'a> {
-    /// The place of its resource in [`SpansView::resources`].
+    /// Index of the span's resource in [`SpansView::resources`].
     pub place: usize,
-    /// The trace it belongs to.
+    /// The trace ID.
     pub trace_id: TraceId,
-    /// Its own id.
+    /// The span ID.
     pub span_id: [u8; 8],
     /// Start, in nanoseconds since the Unix epoch.
     pub start_ns: u64,
@@ -98,10 +101,10 @@ pub struct SpanView<'a> {
 }
 
 impl<'a> SpansView<'a> {
-    /// Reads what comes before the spans.
+    /// Parses the header and the contexts. Spans are decoded during iteration.
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early, are malformed, or carry another version.
+    /// [`CodecError`] if the input is truncated, malformed or of an unsupported version.
     pub fn read(encoded: &'a [u8]) -> Result<Self, CodecError> {
         let mut input = Reader::new(encoded);
         if input.raw(HEAD.len())? != HEAD {
@@ -118,7 +121,7 @@ impl<'a> SpansView<'a> {
         Ok(Self { resources, input, left })
     }
 
-    /// The resources that spans refer to, each an `opentelemetry.proto.resource.v1.Resource`.
+    /// Returns the resources that spans refer to, each an encoded `opentelemetry.proto.resource.v1.Resource`.
     #[must_use]
     pub fn resources(&self) -> &[&'a [u8]] {
         &self.resources
@@ -218,9 +221,10 @@ mod tests {
             }
             spans
         };
-        // As if a client had sent it.
+        // A span refers to the scope, so it is client data.
         assert_eq!(span_note(&encode_spans(&scope(1))), None);
-        // The first context is what the only span before the others has: without that span nothing refers to it.
+        // Only the first span uses the first context. Removing that span turns the context into a legacy
+        // note.
         let mut older = encode_spans(&scope(1));
         let (_, _, spans) = split(&older).unwrap();
         let (start, first) = (older.len() - spans.len(), 1 + 24 + 2 + 1 + 3);

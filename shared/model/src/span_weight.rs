@@ -1,32 +1,32 @@
-//! What a sampler that let a span through says of those that it left out, in the span's trace state.
+//! Span weights (adjusted counts) derived from the head sampling information in a span's W3C trace state.
 
 use crate::{Threshold, TraceId};
 
-/// A number below 2^56 is written with so many hex digits.
+/// Number of hex digits in a 56-bit threshold or randomness value.
 const DIGITS: usize = 14;
 
-/// No sampler leaves out so many for each that it keeps. A counter that took one such span at its word would be too large for
-/// the next ones to change it.
+/// A threshold that implies a larger weight is ignored. No real sampler drops that many spans, and one such
+/// span would make a counter so large that later increments are lost to rounding.
 const MOST: u64 = 1 << 24;
 
-/// What a span's trace state says about sampling.
+/// The sampling parameters in the `ot` entry of a span's trace state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeadSampling {
-    /// To which share traces were chosen.
+    /// The threshold at which the trace was sampled (`th`).
     pub threshold: Threshold,
-    /// The trace's randomness, where its id does not tell it.
+    /// Explicit randomness (`rv`), which overrides the randomness in the trace ID.
     randomness: Option<u64>,
 }
 
 impl HeadSampling {
-    /// Reads a trace state.
+    /// Parses a trace state. Missing or invalid fields are ignored.
     #[must_use]
     pub fn read(trace_state: &str) -> Self {
         let mut members = trace_state.split(',');
         let fields = members.find_map(|member| member.trim().strip_prefix("ot=")).unwrap_or("");
         let field = |name: &str| fields.split(';').find_map(|field| field.strip_prefix(name));
         let threshold = field("th:").filter(|digits| digits.len() <= DIGITS).and_then(|digits| {
-            // Zeros at its end are left out.
+            // Trailing zeros are omitted in the trace state.
             Threshold::of_number(hex(digits)? << (4 * (DIGITS - digits.len())))
         });
         Self {
@@ -35,19 +35,20 @@ impl HeadSampling {
         }
     }
 
-    /// Whether spans stand for themselves alone.
+    /// Returns whether the sampler kept every trace, so that each span has a weight of 1.
     #[must_use]
     pub fn is_of_all(self) -> bool {
         self.threshold == Threshold::ALL
     }
 
-    /// The randomness of a trace.
+    /// Returns the explicit randomness if there is one, or else the randomness in the trace ID.
     #[must_use]
     pub fn randomness(self, trace: &TraceId) -> u64 {
         self.randomness.unwrap_or_else(|| trace.randomness())
     }
 
-    /// How many spans one of this trace stands for. All spans of a trace that have one threshold count alike.
+    /// Returns the number of spans that one span of this trace represents. All spans of a trace with the same
+    /// threshold have the same weight.
     #[must_use]
     pub fn weight(self, trace: &TraceId) -> u64 {
         if self.is_of_all() { 1 } else { self.threshold.weight(self.randomness(trace)) }
@@ -59,7 +60,7 @@ fn hex(digits: &str) -> Option<u64> {
     u64::from_str_radix(digits, 16).ok().filter(|_| is_hex)
 }
 
-/// How many spans one of a trace stands for, by its trace state.
+/// Returns the number of spans that a span with this trace ID and trace state represents.
 #[must_use]
 pub fn span_weight(trace: &TraceId, trace_state: &str) -> u64 {
     HeadSampling::read(trace_state).weight(trace)
@@ -74,7 +75,7 @@ mod tests {
     fn trace(number: u64) -> TraceId {
         let mut id = [0xff; 16];
         id[8..].copy_from_slice(&number.to_be_bytes());
-        // The first eight bits of the lower half do not count.
+        // Only the last seven bytes are used as randomness.
         id[8] = 0xab;
         TraceId(id)
     }
@@ -105,13 +106,13 @@ mod tests {
 
     #[test]
     fn fractions_are_right_on_the_whole() {
-        // Three of ten, to 16 bits: each kept trace stands for 3⅓.
+        // A sampling rate of 30% at 16-bit precision, so each kept trace represents 3⅓ traces on average.
         let (threshold, traces) = (0xb333, 1 << 16);
         let state = format!("ot=th:{threshold:x}");
         let kept = (threshold..traces).map(|number| span_weight(&trace(number << 40), &state));
         let total: u64 = kept.sum();
         assert!(total.abs_diff(traces) <= 1, "{total}");
-        // An explicit number wins over the id's.
+        // Explicit randomness overrides the trace ID.
         let of_number = |number: u64| format!("{state};rv:{:014x}", number << 40);
         assert_eq!(span_weight(&trace(0), &of_number(threshold)), 4);
         assert_eq!(span_weight(&trace(threshold << 40), &of_number(traces - 1)), 3);

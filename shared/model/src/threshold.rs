@@ -1,72 +1,74 @@
-//! Shares of traces, chosen alike by everybody: consistent probability sampling of W3C's and OpenTelemetry's specifications.
+//! Consistent probability sampling, as specified by W3C Trace Context and OpenTelemetry.
 //!
-//! A trace has a randomness of 56 bits, and a share is the least randomness that stays. So of two shares the smaller one has
-//! nothing that the larger one has not, whoever chooses.
+//! Each trace has 56 bits of randomness and is kept if that value is at least the threshold. The traces kept
+//! at a lower probability are therefore a subset of those kept at a higher probability, regardless of which
+//! sampler decides.
 
 use crate::TraceId;
 
-/// How many different values a randomness has.
+/// Number of distinct randomness values.
 const VALUES: u64 = 1 << 56;
 
-/// A share of traces.
+/// A sampling probability, represented as the minimum randomness of the traces that are kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Threshold(u64);
 
 impl Threshold {
-    /// All traces stay.
+    /// Keeps all traces.
     pub const ALL: Self = Self(0);
-    /// None stays.
+    /// Keeps no traces.
     pub const NONE: Self = Self(VALUES);
 
-    /// A share between 0 and 1.
+    /// Creates a threshold from a probability, which is clamped to the range 0 to 1.
     #[must_use]
     pub fn of_share(share: f64) -> Self {
         let out = (1.0 - share.clamp(0.0, 1.0)) * VALUES as f64;
         Self((out.round() as u64).min(VALUES))
     }
 
-    /// The share, between 0 and 1.
+    /// Returns the sampling probability, between 0 and 1.
     #[must_use]
     pub fn share(self) -> f64 {
         self.kept() as f64 / VALUES as f64
     }
 
-    /// Whether a trace of this randomness stays.
+    /// Returns whether a trace with this randomness is kept.
     #[must_use]
     pub fn keeps(self, randomness: u64) -> bool {
         randomness >= self.0
     }
 
-    /// The least randomness that stays.
+    /// Returns the minimum randomness that is kept.
     #[must_use]
     pub fn number(self) -> u64 {
         self.0
     }
 
-    /// Out of its number, if it is one.
+    /// Creates a threshold from its raw value, or returns `None` if the value is out of range.
     #[must_use]
     pub fn of_number(number: u64) -> Option<Self> {
         (number <= VALUES).then_some(Self(number))
     }
 
-    /// How many values of randomness stay.
+    /// Returns the number of randomness values that are kept.
     fn kept(self) -> u64 {
         VALUES - self.0
     }
 
-    /// How many traces one of those stands for that stay: whole numbers, whose mean over many traces is the inverse of the
-    /// share.
+    /// Returns the number of traces that a kept trace represents. The weight is an integer, rounded up or
+    /// down so that its mean over many traces is the inverse of the probability.
     #[must_use]
     pub fn weight(self, randomness: u64) -> u64 {
         let kept = self.kept().max(1);
-        // Those that stay are as likely to be anywhere above the threshold. An id that is not random may lie below.
+        // The randomness of kept traces is uniformly distributed above the threshold. A non-random trace ID
+        // can be below it.
         let place = randomness.checked_sub(self.0).unwrap_or(randomness % kept);
         VALUES / kept + u64::from(place < VALUES % kept)
     }
 }
 
 impl TraceId {
-    /// The randomness that its last seven bytes are.
+    /// Returns the sampling randomness, which is the last seven bytes of the ID.
     #[must_use]
     pub fn randomness(&self) -> u64 {
         let [_, _, _, _, _, _, _, _, last @ ..] = self.0;

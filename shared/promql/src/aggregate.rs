@@ -1,7 +1,10 @@
-//! States of aggregations: what groups of series are folded into, merged across nodes, and turned back into series.
+//! Mergeable aggregation states.
 //!
-//! Every state is independent of the order in which series are folded and states are merged, to the bit: sums are exact,
-//! ties go by labels. So a cluster's answer equals one process' answer.
+//! Each data node folds its series into one [`GroupState`] per output group. The proxy merges the states from
+//! all nodes and converts them to result series with [`finish()`].
+//!
+//! The result is bit-identical for any fold and merge order, because sums are exact and ties are broken by
+//! labels. A cluster therefore returns the same result as a single process.
 
 mod big;
 mod exact;

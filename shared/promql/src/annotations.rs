@@ -1,7 +1,9 @@
-//! Collects the warnings and infos of Prometheus during evaluation and renders them at the end.
+//! Collects annotations (warnings and infos) during evaluation and renders them at the end. The messages are
+//! copied from Prometheus.
 //!
-//! As in Prometheus, annotations with the same text are deduplicated, and the position of the last one is reported. The order
-//! is derived from the syntax nodes, children before parents, so that annotations from data nodes merge in any order.
+//! As in Prometheus, annotations with the same text are deduplicated, and the position of the last one is
+//! reported. "Last" is determined from the syntax tree, children before parents, so annotations from data
+//! nodes can be merged in any order.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,14 +15,14 @@ use crate::calendar;
 use crate::text::{float_g, float_g2, quoted};
 use crate::value::Annotations;
 
-/// How much a note weighs.
+/// The severity of an annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Level {
     Warning,
     Info,
 }
 
-/// Details that are gathered over all notes of one text and shown beside a position only.
+/// Details accumulated over all annotations with the same text. They are rendered only if the position is.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 enum Detail {
     None,
@@ -28,7 +30,7 @@ enum Detail {
     Overlap { count: u64 },
 }
 
-/// Where buckets had to be lifted for a quantile.
+/// Summarizes the bucket counts that `histogram_quantile` increased to make a classic histogram monotonic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Monotonicity {
     pub(crate) min_t_ms: i64,
@@ -41,20 +43,20 @@ pub(crate) struct Monotonicity {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct RawAnnotation {
-    /// The node that it comes from.
+    /// The position of the syntax node that produced the annotation.
     node: Pos,
-    /// What it points at: that node or a part of it.
+    /// The position to report: that node or a part of it.
     pos: Pos,
     detail: Detail,
 }
 
-/// The order of evaluation: what ends first, and of what ends together the innermost.
+/// Returns a sort key for evaluation order: by end position, then innermost node first.
 fn order(pos: Pos) -> (u32, Reverse<u32>) {
     (pos.end, Reverse(pos.start))
 }
 
 impl RawAnnotation {
-    /// Takes in another note of the same text.
+    /// Merges another annotation with the same text.
     fn join(&mut self, other: Self) {
         if (order(other.node), order(other.pos)) > (order(self.node), order(self.pos)) {
             (self.node, self.pos) = (other.node, other.pos);
@@ -78,10 +80,11 @@ impl Monotonicity {
     }
 }
 
-/// Notes with the positions of what they are about.
+/// The annotations of an evaluation, with their positions in the query.
 ///
-/// Where an expression is a part of a query and evaluated elsewhere, its nodes stand under numbers
-/// ([`Expr::number_nodes`](crate::ast::Expr::number_nodes)), which the query's own evaluation turns into positions.
+/// When a subexpression is evaluated remotely, its positions are node numbers
+/// ([`Expr::number_nodes`](crate::ast::Expr::number_nodes)). The evaluation of the full query maps them back
+/// to byte ranges.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Notes {
     entries: BTreeMap<(Level, String), RawAnnotation>,
@@ -90,7 +93,7 @@ pub struct Notes {
     node: Pos,
 }
 
-/// What was done to histograms when a note arose.
+/// The histogram operation that caused an annotation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum HistogramOp {
     Add,
@@ -113,18 +116,19 @@ fn with_name(text: String, name: &str) -> String {
 }
 
 impl Notes {
-    /// Whether there are none.
+    /// Returns whether there are no annotations.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Adds the notes of the same expression over other series.
+    /// Merges the annotations from evaluating the same expression over other series.
     pub fn merge(&mut self, other: Self) {
         other.entries.into_iter().for_each(|(key, note)| self.put(key, note));
     }
 
-    /// Adds the notes of a part whose nodes stand under numbers; `places` are the nodes' positions here.
+    /// Merges the annotations of a remote subexpression. `node_positions` maps its node numbers to positions
+    /// in this query.
     pub(crate) fn absorb(&mut self, part: &Self, places: &[Pos]) {
         let place = |pos: Pos| places.get(pos.start as usize).copied().unwrap_or_default();
         for (key, note) in &part.entries {
@@ -133,7 +137,7 @@ impl Notes {
         }
     }
 
-    /// Says which node the next notes come from; answers the one before.
+    /// Sets the node that subsequent annotations are attributed to, and returns the previous node.
     pub(crate) fn enter(&mut self, node: Pos) -> Pos {
         std::mem::replace(&mut self.node, node)
     }
@@ -267,7 +271,8 @@ impl Notes {
         self.add(Level::Info, pos, with_name(text.to_owned(), name), Detail::Monotonicity(new));
     }
 
-    /// The texts; with the query's text at hand each ends in its position, as the HTTP API shows it.
+    /// Renders the messages. If the `query` text is given, each message ends with its line and column, as in
+    /// the HTTP API.
     #[must_use]
     pub fn render(&self, query: Option<&str>) -> Annotations {
         let mut out = Annotations::default();
@@ -333,7 +338,7 @@ mod tests {
     #[test]
     fn notes_of_parts_are_joined_in_any_order() {
         let at = |start: u32, end: u32| Pos { start, end };
-        // Of `rate(up[5m]) + rate(up[9m])`, evaluated elsewhere: nodes 0 to 4.
+        // Simulates a remote evaluation of `rate(up[5m]) + rate(up[9m])`, whose nodes are numbered 0 to 4.
         let of = |node: u32| {
             let mut notes = Notes::default();
             notes.enter(at(node, node));

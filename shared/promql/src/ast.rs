@@ -1,4 +1,4 @@
-//! The syntax tree of PromQL as of Prometheus 3.14, and the positions of its parts in the query's text.
+//! The PromQL syntax tree, as of Prometheus 3.14. Each node records its position in the query text.
 
 use std::sync::Arc;
 
@@ -6,35 +6,35 @@ use tricord_model::Matcher;
 
 pub use crate::value_type::ValueType;
 
-/// A byte range of the query's text.
+/// A byte range in the query text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct Pos {
-    /// First byte.
+    /// The offset of the first byte.
     pub start: u32,
-    /// One past the last byte.
+    /// The offset just past the last byte.
     pub end: u32,
 }
 
-/// A node with its place in the text.
+/// An expression node and its position in the query text.
 #[derive(Clone, Debug)]
 pub struct Expr {
-    /// Where the node stands.
+    /// The position in the query text.
     pub pos: Pos,
-    /// What it is.
+    /// The node type and its contents.
     pub kind: ExprKind,
 }
 
-/// Positions do not count for equality, so that `parse(format(e)) == e` can be tested.
+/// Equality ignores positions, so that tests can check `parse(format(e)) == e`.
 impl PartialEq for Expr {
     fn eq(&self, other: &Self) -> bool {
         self.kind == other.kind
     }
 }
 
-/// The kinds of nodes.
+/// The types of expression nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ExprKind {
-    /// `1.5`, `0x1f`, `Inf`; a duration literal such as `5m` as its seconds.
+    /// `1.5`, `0x1f` or `Inf`. A duration literal such as `5m` is stored in seconds.
     Number(NumberLiteral),
     /// `"text"`
     String(String),
@@ -54,31 +54,33 @@ pub enum ExprKind {
     MatrixSelector(MatrixSelector),
     /// `x[1h:5m]`
     Subquery(Box<Subquery>),
-    /// A part that was computed elsewhere; a planner puts it in the place of a subtree, and no text parses to it.
+    /// A placeholder for a subtree that is evaluated remotely. Only the query planner creates it, never the
+    /// parser.
     Remote(Remote),
 }
 
-/// Where the result of a part that was computed elsewhere is found.
+/// A reference to the result of a remotely evaluated subtree.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Remote {
-    /// The number under which the evaluation's sources hold the result.
+    /// The key of the result in [`Sources`](crate::eval::Sources).
     pub id: usize,
-    /// The type of the subtree it stands for: a vector or a scalar.
+    /// The type of the replaced subtree: vector or scalar.
     pub value_type: ValueType,
-    /// Whether the subtree has one value at all steps.
+    /// Whether the subtree is step invariant, meaning that it has the same value at every step.
     pub fixed: bool,
-    /// The first selector of the subtree, whose times `info` takes over.
+    /// The first selector in the subtree. `info` uses its `@` and `offset` modifiers.
     pub selector: Option<Box<VectorSelector>>,
-    /// Where the subtree's nodes stand in the query, by their numbers ([`Expr::number_nodes`]), for its notes.
+    /// The query positions of the subtree's nodes, indexed by node number ([`Expr::number_nodes`]). Used for
+    /// annotations.
     pub places: Arc<[Pos]>,
 }
 
-/// A number and whether it was written as a duration.
+/// A number literal, which may have been written as a duration.
 #[derive(Clone, Copy, Debug)]
 pub struct NumberLiteral {
-    /// The value; seconds for a duration.
+    /// The value, in seconds for a duration.
     pub value: f64,
-    /// Written with units, as in `5m`.
+    /// Whether the literal was written with units, as in `5m`.
     pub duration: bool,
 }
 
@@ -88,7 +90,7 @@ impl PartialEq for NumberLiteral {
     }
 }
 
-/// The sign in front of an expression.
+/// A unary operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum UnaryOp {
     /// `+`
@@ -97,7 +99,7 @@ pub enum UnaryOp {
     Minus,
 }
 
-/// Operators between two expressions, weakest binding first in [`BinaryOp::precedence`].
+/// A binary operator. See [`BinaryOp::precedence`] for the order of operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum BinaryOp {
     /// `+`
@@ -139,7 +141,7 @@ pub enum BinaryOp {
 }
 
 impl BinaryOp {
-    /// The operator's text.
+    /// Returns the operator in PromQL syntax.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -164,7 +166,7 @@ impl BinaryOp {
         }
     }
 
-    /// How strongly the operator binds: 1 (`or`) to 6 (`^`).
+    /// Returns the precedence, from 1 (`or`, the lowest) to 6 (`^`, the highest).
     #[must_use]
     pub fn precedence(self) -> u8 {
         match self {
@@ -178,19 +180,19 @@ impl BinaryOp {
         }
     }
 
-    /// Whether it is one of `== != < <= > >=`.
+    /// Returns whether this is one of `== != < <= > >=`.
     #[must_use]
     pub fn is_comparison(self) -> bool {
         matches!(self, Self::Eql | Self::Neq | Self::Lss | Self::Lte | Self::Gtr | Self::Gte)
     }
 
-    /// Whether durations may be joined by it.
+    /// Returns whether the operator is allowed in duration expressions.
     #[must_use]
     pub fn is_duration_operator(self) -> bool {
         matches!(self, Self::Add | Self::Sub | Self::Mul | Self::Div | Self::Mod | Self::Pow)
     }
 
-    /// Whether it is `and`, `or` or `unless`.
+    /// Returns whether this is a set operator: `and`, `or` or `unless`.
     #[must_use]
     pub fn is_set(self) -> bool {
         matches!(self, Self::And | Self::Or | Self::Unless)
@@ -202,20 +204,20 @@ impl BinaryOp {
 pub struct Binary {
     /// The operator.
     pub op: BinaryOp,
-    /// Left side.
+    /// The left operand.
     pub lhs: Expr,
-    /// Right side.
+    /// The right operand.
     pub rhs: Expr,
-    /// `bool` behind a comparison.
+    /// Whether the comparison has the `bool` modifier.
     pub return_bool: bool,
-    /// How vectors match; `None` where one side is a scalar.
+    /// The vector matching modifiers, or `None` if either operand is a scalar.
     pub matching: Option<Matching>,
 }
 
-/// How many series of one side match one of the other.
+/// The cardinality of a vector match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Cardinality {
-    /// One to one.
+    /// The default for arithmetic and comparison operators.
     OneToOne,
     /// `group_left`
     ManyToOne,
@@ -225,20 +227,20 @@ pub enum Cardinality {
     ManyToMany,
 }
 
-/// The modifiers of a binary operator between vectors.
+/// The vector matching modifiers of a binary operator.
 #[derive(Clone, Debug)]
 pub struct Matching {
-    /// Group modifiers.
+    /// The cardinality, as set by `group_left` or `group_right`.
     pub card: Cardinality,
-    /// `on` rather than `ignoring`.
+    /// `true` for `on`, `false` for `ignoring`.
     pub on: bool,
     /// The labels of `on` or `ignoring`.
     pub labels: Vec<String>,
     /// The labels of `group_left` or `group_right`.
     pub include: Vec<String>,
-    /// `fill` or `fill_left`: the value for a left side that is missing.
+    /// The value that replaces a missing left operand, from `fill` or `fill_left`.
     pub fill_left: Option<f64>,
-    /// `fill` or `fill_right`: the value for a right side that is missing.
+    /// The value that replaces a missing right operand, from `fill` or `fill_right`.
     pub fill_right: Option<f64>,
 }
 
@@ -251,7 +253,7 @@ impl PartialEq for Matching {
     }
 }
 
-/// The bits of a float by which two of them are compared: all NaN are one.
+/// Returns the bits of a float for equality checks. All NaNs map to the same value.
 fn same_float(value: f64) -> u64 {
     if value.is_nan() { f64::NAN.to_bits() } else { value.to_bits() }
 }
@@ -291,7 +293,7 @@ pub enum AggregateOp {
 }
 
 impl AggregateOp {
-    /// The operator's word.
+    /// Returns the operator's PromQL keyword.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -312,7 +314,7 @@ impl AggregateOp {
         }
     }
 
-    /// Whether it takes a parameter in front of the expression.
+    /// Returns whether the operator takes a parameter before its operand.
     #[must_use]
     pub fn takes_param(self) -> bool {
         use AggregateOp as A;
@@ -325,18 +327,18 @@ impl AggregateOp {
 pub struct Aggregate {
     /// The operator.
     pub op: AggregateOp,
-    /// The parameter of topk, quantile, count_values and their kin.
+    /// The parameter of operators such as `topk`, `quantile` and `count_values`.
     pub param: Option<Expr>,
-    /// What is aggregated.
+    /// The operand.
     pub expr: Expr,
-    /// Which labels make a group.
+    /// The `by` or `without` clause.
     pub grouping: Grouping,
 }
 
-/// `by (…)`, or `without (…)`; no modifier is `by ()`.
+/// A `by (…)` or `without (…)` clause. An aggregation without a clause is equivalent to `by ()`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Grouping {
-    /// `without` rather than `by`.
+    /// `true` for `without`, `false` for `by`.
     pub without: bool,
     /// The labels, as written.
     pub labels: Vec<String>,
@@ -347,7 +349,7 @@ pub struct Grouping {
 pub struct Call {
     /// The function.
     pub func: crate::functions::Function,
-    /// Its arguments.
+    /// The arguments.
     pub args: Vec<Expr>,
 }
 
@@ -398,30 +400,30 @@ pub enum DurationExpr {
     Paren(Box<DurationExpr>),
 }
 
-/// `anchored` and `smoothed`.
+/// The `anchored` or `smoothed` modifier of a selector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RangeMode {
-    /// Neither.
+    /// No modifier.
     #[default]
     Default,
-    /// `anchored`: the sample at or before the range's start counts as lying on it.
+    /// `anchored`: the last sample at or before the start of the range is used as the value at the start.
     Anchored,
-    /// `smoothed`: values on the range's borders are interpolated.
+    /// `smoothed`: the values at the range boundaries are interpolated.
     Smoothed,
 }
 
-/// `name{matchers} offset d @ t`; two are equal whatever the order of their matchers.
+/// `name{matchers} offset d @ t`. Equality ignores the order of the matchers.
 #[derive(Clone, Debug, Default)]
 pub struct VectorSelector {
-    /// The name in front of the braces, or empty. It is among the matchers too.
+    /// The metric name before the braces, or an empty string. The name also appears in `matchers`.
     pub name: String,
-    /// All matchers, that of the name included.
+    /// All matchers, including the one for the metric name.
     pub matchers: Vec<Matcher>,
-    /// `offset`, positive into the past.
+    /// The `offset` modifier. Positive values look into the past.
     pub offset: Duration,
-    /// `@`
+    /// The `@` modifier.
     pub at: Option<AtModifier>,
-    /// `anchored` or `smoothed`, on an instant selector or on the range selector around it.
+    /// The `anchored` or `smoothed` modifier of this selector or of the enclosing range selector.
     pub mode: RangeMode,
 }
 
@@ -441,7 +443,7 @@ impl PartialEq for VectorSelector {
 /// `selector[range]`
 #[derive(Clone, Debug, PartialEq)]
 pub struct MatrixSelector {
-    /// The selector, with the offset and `@` that stand behind the brackets.
+    /// The selector, which also holds the `offset` and `@` modifiers that follow the brackets.
     pub selector: VectorSelector,
     /// The range.
     pub range: Duration,
@@ -450,14 +452,14 @@ pub struct MatrixSelector {
 /// `expr[range:step] offset d @ t`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Subquery {
-    /// What is evaluated at each step.
+    /// The inner expression, which is evaluated at each step.
     pub expr: Expr,
     /// The range.
     pub range: Duration,
-    /// The step; `None` takes the default.
+    /// The step, or `None` for the default step.
     pub step: Option<Duration>,
-    /// `offset`, positive into the past.
+    /// The `offset` modifier. Positive values look into the past.
     pub offset: Duration,
-    /// `@`
+    /// The `@` modifier.
     pub at: Option<AtModifier>,
 }

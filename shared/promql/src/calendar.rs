@@ -1,6 +1,6 @@
 //! The proleptic Gregorian calendar in UTC, for the date functions and for timestamps in annotations.
 
-/// A moment as year, month, day and time of day.
+/// A calendar date and time of day in UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Civil {
     pub(crate) year: i64,
@@ -23,7 +23,7 @@ fn is_leap(year: i64) -> bool {
     (year % 4 == 0 && year % 100 != 0) || year % 400 == 0
 }
 
-/// How many days a month has.
+/// Returns the number of days in a month.
 pub(crate) fn days_in_month(year: i64, month: u32) -> u32 {
     match month {
         2 if is_leap(year) => 29,
@@ -33,18 +33,20 @@ pub(crate) fn days_in_month(year: i64, month: u32) -> u32 {
     }
 }
 
-/// Seconds from the first moment that Go's calendar knows to 1970.
+/// The number of seconds from the earliest time that Go's calendar can represent to the Unix epoch.
 const FIRST_S: i128 = 9_223_372_028_741_760_000;
 
-/// The calendar's view of a sample's value. What is no 64-bit integer, NaN among it, is the least one, as on the
-/// machines that Prometheus runs on; and moments before the first one that Go knows come out at the other end of time.
+/// Converts a sample value, in Unix seconds, to a date in the same way as Prometheus.
+///
+/// NaN and values outside the `i64` range become `i64::MIN`, which matches Go's conversion on x86-64. Times
+/// before the start of Go's calendar wrap around to the far future.
 pub(crate) fn civil_of_value(value: f64) -> Civil {
     let fits = value >= i64::MIN as f64 && value < i64::MAX as f64;
     let unix_s = i128::from(if fits { value as i64 } else { i64::MIN });
     civil_of(if unix_s < -FIRST_S { unix_s + (1 << 64) } else { unix_s })
 }
 
-/// The calendar's view of a Unix time in seconds.
+/// Converts a Unix time in seconds to a date.
 pub(crate) fn civil(unix_s: i64) -> Civil {
     civil_of(i128::from(unix_s))
 }
@@ -75,7 +77,7 @@ fn civil_of(unix_s: i128) -> Civil {
     }
 }
 
-/// `2006-01-02T15:04:05Z`
+/// Formats a Unix time in seconds like `2006-01-02T15:04:05Z`.
 pub(crate) fn rfc3339(unix_s: i64) -> String {
     let c = civil(unix_s);
     format!("{:04}-{:02}-{:02}T{:02}:{:02}:{:02}Z", c.year, c.month, c.day, c.hour, c.minute, c.second)

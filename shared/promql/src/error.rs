@@ -2,41 +2,41 @@
 
 use crate::storage::StorageError;
 
-/// The classes of errors, as the HTTP API names them.
+/// The error types of the Prometheus HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// `bad_data`: the query is wrong.
+    /// `bad_data`: the query is invalid.
     BadData,
-    /// `execution`: the query is well formed, and these series or limits do not allow it.
+    /// `execution`: the query is valid, but cannot be evaluated on this data or within the limits.
     Execution,
-    /// `canceled`: nobody wants the answer any more.
+    /// `canceled`: the caller canceled the query.
     Canceled,
-    /// `internal`: the store or a plan failed.
+    /// `internal`: storage failed, or the query plan is inconsistent.
     Internal,
 }
 
-/// Why there is no answer.
+/// An error from evaluating a query.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvalError {
-    /// The query is wrong.
+    /// The query is invalid.
     #[error("{0}")]
     BadData(String),
-    /// These series do not allow the operation.
+    /// The operation cannot be evaluated on the selected series.
     #[error("{0}")]
     Execution(String),
-    /// More samples than allowed.
+    /// The query exceeded the sample limit.
     #[error("query processing would load too many samples into memory in {0}")]
     TooManySamples(&'static str),
-    /// The query was cancelled.
+    /// The query was canceled.
     #[error("query was canceled in {0}")]
     Cancelled(&'static str),
-    /// The store failed, or the plan names a part that nobody computed.
+    /// Storage failed, or the result of a remote subexpression is missing or invalid.
     #[error("{0}")]
     Internal(String),
 }
 
 impl EvalError {
-    /// The class of the error.
+    /// Returns the error type for the HTTP API.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {

@@ -1,8 +1,9 @@
-//! Evaluation of a typed expression over the steps of a grid.
+//! Evaluates a type-checked expression at every step of a grid.
 //!
-//! Every node yields columns: one value per step and series. Nothing here reads a clock or draws a random number, and
-//! the same expression over the same samples yields the same bits wherever it is evaluated and however the series are
-//! spread, as [`crate::aggregate`] promises for aggregations. Parsing, planning and transport lie elsewhere.
+//! Each node produces columns, which hold one value per step for each series. Evaluation uses no clock and no
+//! randomness. The same expression over the same samples gives bit-identical results on any node and for any
+//! distribution of series over shards; [`crate::aggregate`] explains how aggregations achieve this. Parsing,
+//! planning and transport are handled by other modules.
 
 mod aggregate;
 mod binary;
@@ -51,7 +52,8 @@ pub use crate::annotations::Notes;
 pub use crate::error::{ErrorKind, EvalError};
 use evaluator::Evaluator;
 
-/// The results of plan parts that were computed remotely, for the [`ExprKind::Remote`] leaves of an expression.
+/// The results of plan parts that were computed remotely, for the [`ExprKind::Remote`] leaves of an
+/// expression.
 pub trait Sources {
     /// Returns the series of a vector part, on the grid of its leaf.
     fn columns(&self, id: usize) -> Option<&[Column]>;
@@ -101,7 +103,7 @@ pub(crate) type Result<T> = std::result::Result<T, EvalError>;
 /// functions, `topk` and `bottomk`), which element-wise operations preserve.
 ///
 /// # Errors
-/// [`EvalError`] if the query is invalid, exceeds a limit or is cancelled, or if storage fails.
+/// [`EvalError`] if the query is invalid, exceeds a limit or is canceled, or if storage fails.
 pub fn evaluate(
     expr: &Expr,
     grid: Grid,

@@ -1,7 +1,7 @@
-//! The printer: a syntax tree as a query, in the form that Prometheus prints.
+//! Prints a syntax tree as PromQL, in the same format as Prometheus.
 //!
-//! A printed tree reads back as the same tree: query fragments travel between nodes in this form. Where a tree was put
-//! together by hand and precedence would tear it apart, parentheses are added.
+//! Parsing a printed tree must return the same tree, because fragments are sent to data nodes as PromQL text.
+//! For trees that were built programmatically, the printer adds parentheses where precedence requires them.
 
 mod pretty;
 pub(crate) mod text;
@@ -37,14 +37,14 @@ impl Display for Expr {
             ExprKind::VectorSelector(selector) => Display::fmt(selector, f),
             ExprKind::MatrixSelector(matrix) => Display::fmt(matrix, f),
             ExprKind::Subquery(subquery) => Display::fmt(&**subquery, f),
-            // For logs alone: it never travels.
+            // Only for log messages. A `Remote` node is never sent to another process.
             ExprKind::Remote(remote) => write!(f, "<part {}>", remote.id),
         }
     }
 }
 
 impl UnaryOp {
-    /// The sign.
+    /// Returns the operator in PromQL syntax.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -54,18 +54,19 @@ impl UnaryOp {
     }
 }
 
-/// An operand, and what must be done so that it stays one.
+/// An operand, with the adjustments that make it parse back as the same operand.
 struct Operand<'a> {
     expr: &'a Expr,
-    /// Parentheses must be put around it.
+    /// Whether the operand must be parenthesized.
     parens: bool,
-    /// It is infinity before `^`: of `+Inf ^ x` the sign would be read as standing before the whole power.
+    /// Whether to print `Inf` instead of `+Inf`. In `+Inf ^ x`, the parser would apply the sign to the whole
+    /// power.
     unsigned: bool,
 }
 
 impl<'a> Operand<'a> {
     fn of_sign(expr: &'a Expr) -> Self {
-        // `^` alone binds stronger than a sign, and signs may follow one another.
+        // Only `^` binds tighter than a unary operator, and unary operators can be chained.
         let sign = matches!(expr.kind, ExprKind::Unary(..));
         Self { expr, parens: !sign && strength(expr) < BinaryOp::Pow.precedence(), unsigned: false }
     }
@@ -74,7 +75,7 @@ impl<'a> Operand<'a> {
         let (own, inner) = (op.precedence(), strength(expr));
         let right_first = op == BinaryOp::Pow;
         let parens = match &expr.kind {
-            // A sign may stand behind any operator, and before any but `^`.
+            // A unary expression needs parentheses only as the left operand of `^`.
             ExprKind::Unary(..) => left && right_first,
             ExprKind::Number(number) => {
                 left && right_first && number.value.is_sign_negative() && !number.value.is_nan()
@@ -89,7 +90,8 @@ impl<'a> Operand<'a> {
         }
     }
 
-    /// What a subquery is over: a range behind an operator would only take its right side.
+    /// Creates the operand of a subquery. Without parentheses, the range would apply only to the last operand
+    /// of an operator.
     fn of_range(expr: &'a Expr) -> Self {
         let parens = matches!(expr.kind, ExprKind::Binary(_) | ExprKind::Unary(..));
         Self { expr, parens, unsigned: false }
@@ -106,7 +108,8 @@ impl Display for Operand<'_> {
     }
 }
 
-/// The precedence of an expression's outermost operator; what is no operator binds strongest.
+/// Returns the precedence of the outermost operator. Expressions without an operator have the highest
+/// precedence.
 fn strength(expr: &Expr) -> u8 {
     match &expr.kind {
         ExprKind::Binary(binary) => binary.op.precedence(),
@@ -115,7 +118,8 @@ fn strength(expr: &Expr) -> u8 {
     }
 }
 
-/// Whether the text ends with an offset in parentheses, which an arithmetic operator behind it would continue.
+/// Returns whether the printed expression ends with a parenthesized offset. The parser would treat a
+/// following arithmetic operator as part of that offset.
 fn ends_with_open_offset(expr: &Expr) -> bool {
     let offset = match &expr.kind {
         ExprKind::VectorSelector(selector) => &selector.offset,
@@ -140,7 +144,7 @@ impl Display for Binary {
 }
 
 impl Binary {
-    /// The operator with its modifiers.
+    /// Writes the operator and its modifiers.
     fn fmt_operator(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str(self.op.as_str())?;
         if self.return_bool {
@@ -192,7 +196,7 @@ fn list(f: &mut Formatter<'_>, exprs: &[Expr]) -> fmt::Result {
 }
 
 impl Aggregate {
-    /// The operator with its grouping.
+    /// Writes the operator and its grouping clause.
     fn fmt_operator(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.op.as_str(), self.grouping)
     }
@@ -286,7 +290,7 @@ fn offset(f: &mut Formatter<'_>, offset: &Duration) -> fmt::Result {
     if *offset == Duration::Constant(0) { Ok(()) } else { write!(f, " offset {offset}") }
 }
 
-/// Name and matchers without modifiers.
+/// Writes the metric name and matchers, without modifiers.
 fn bare_selector(f: &mut Formatter<'_>, selector: &VectorSelector) -> fmt::Result {
     let plain = text::is_plain_metric(&selector.name);
     let named = |m: &&tricord_model::Matcher| {
@@ -332,7 +336,7 @@ impl Display for Subquery {
 }
 
 impl Subquery {
-    /// The brackets and what follows them.
+    /// Writes `[range:step]` and the modifiers that follow it.
     fn fmt_suffix(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match &self.step {
             Some(step) => write!(f, "[{}:{step}]", self.range)?,

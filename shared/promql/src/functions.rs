@@ -1,20 +1,20 @@
-//! The table of functions: names, argument types, result types.
+//! The table of PromQL functions, with their names, argument types and return types.
 
 use crate::value_type::ValueType;
 
-/// What a function takes and yields.
+/// The signature of a PromQL function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Signature {
     /// The function's name in PromQL.
     pub name: &'static str,
-    /// The types of its arguments; with `variadic` other than 0 the last one is optional and may be repeated.
+    /// The argument types. If `variadic` is not 0, the last argument is optional and may be repeated.
     pub args: &'static [ValueType],
-    /// 0: exactly `args`. Otherwise the last of `args` may be left out; n > 0: it stands at most n times; negative:
-    /// any number of times.
+    /// The maximum number of occurrences of the last argument, which is then optional. Negative means
+    /// unlimited, and 0 means that the function takes exactly `args`.
     pub variadic: i8,
-    /// The type of the result.
+    /// The return type.
     pub returns: ValueType,
-    /// Whether the parser refuses it unless experimental functions are switched on.
+    /// Whether the parser rejects the function unless experimental functions are enabled.
     pub experimental: bool,
 }
 
@@ -30,7 +30,7 @@ macro_rules! functions {
             /// All functions, sorted by name.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// Argument types, result type and status.
+            /// Returns the function's signature.
             #[must_use]
             pub fn signature(self) -> &'static Signature {
                 match self {
@@ -48,13 +48,13 @@ macro_rules! functions {
 }
 
 impl Function {
-    /// The function of that name, in exactly that case.
+    /// Looks up a function by its case-sensitive name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.binary_search_by(|f| f.as_str().cmp(name)).ok().map(|at| Self::ALL[at])
     }
 
-    /// The name in PromQL.
+    /// Returns the function's name in PromQL.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         self.signature().name

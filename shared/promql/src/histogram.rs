@@ -1,7 +1,8 @@
-//! Arithmetic on native histograms: what Prometheus does with them in expressions.
+//! Native histogram operations with Prometheus' semantics.
 //!
-//! The data type itself, its checks and its encoding belong to the model. Layouts differ in resolution, in the width of
-//! the zero bucket and in custom bounds; operations on two histograms bring both to a layout that can hold either.
+//! The histogram type, its validation and its encoding are in `tricord_model`. Two histograms can differ in
+//! resolution, zero bucket width and custom bounds, so binary operations first convert both to a common
+//! layout.
 
 mod arithmetic;
 mod buckets;
@@ -24,10 +25,10 @@ pub(crate) use text::describe;
 pub use text::test_expression;
 pub(crate) use trim::trim;
 
-/// Buckets by index, ascending.
+/// Pairs of bucket index and count, sorted by index.
 pub type Sparse = Vec<(i32, f64)>;
 
-/// The buckets of one side with their indexes.
+/// Expands the spans of the positive or negative side into pairs of bucket index and count.
 #[must_use]
 pub fn sparse(spans: &[BucketSpan], buckets: &[f64]) -> Sparse {
     let mut out = Vec::with_capacity(buckets.len());
@@ -43,7 +44,7 @@ pub fn sparse(spans: &[BucketSpan], buckets: &[f64]) -> Sparse {
     out
 }
 
-/// Spans and populations of buckets.
+/// Converts indexed buckets back to spans and counts. The inverse of [`expand_spans`].
 pub(crate) fn dense(sparse: &[(i32, f64)]) -> (Vec<BucketSpan>, Vec<f64>) {
     let mut spans: Vec<BucketSpan> = Vec::new();
     let mut end = 0i32;
@@ -69,7 +70,8 @@ pub fn compact(histogram: &mut FloatHistogram) {
     tidy(&mut histogram.negative_spans, &mut histogram.negative_buckets);
 }
 
-/// How many float samples a histogram counts for: its size in bytes over the 16 of a float sample.
+/// Returns the number of float samples that a histogram counts as: its size in bytes divided by 16, the size
+/// of a float sample.
 pub(crate) fn sample_weight(histogram: &FloatHistogram) -> u64 {
     let eights = histogram.positive_spans.len()
         + histogram.negative_spans.len()
@@ -79,15 +81,16 @@ pub(crate) fn sample_weight(histogram: &FloatHistogram) -> u64 {
     (168 + 8 * eights as u64 + 8) / 16
 }
 
-/// Whether spans and buckets agree in number, which everything here keeps up.
+/// Returns whether the span lengths add up to the number of buckets. All operations in this module preserve
+/// this invariant.
 pub(crate) fn is_well_formed(histogram: &FloatHistogram) -> bool {
     let named = |spans: &[BucketSpan]| spans.iter().map(|span| span.length as usize).sum::<usize>();
     named(&histogram.positive_spans) == histogram.positive_buckets.len()
         && named(&histogram.negative_spans) == histogram.negative_buckets.len()
 }
 
-/// The sum of two histograms in a layout that can hold either: the coarser resolution, the wider zero bucket, the custom
-/// bounds that both have. `None` where one has exponential buckets and the other custom ones.
+/// Adds two histograms, using the lower resolution, the wider zero bucket and the intersection of the custom
+/// bounds. Returns `None` if one has exponential buckets and the other has custom buckets.
 #[must_use]
 pub fn sum_of(left: &FloatHistogram, right: &FloatHistogram) -> Option<FloatHistogram> {
     let mut sum = left.clone();

@@ -1,4 +1,4 @@
-//! A syntax tree as JSON, in the shape of Prometheus' `/api/v1/parse_query`.
+//! Converts a syntax tree to the JSON format of Prometheus' `/api/v1/parse_query`.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,8 @@ use crate::ast::{
 };
 use crate::format::text;
 
-/// The tree as the API shows it; durations in milliseconds, 0 where they are expressions, which stand beside them.
+/// Converts `expr` to JSON. Durations are in milliseconds. A duration expression is reported as 0, with its
+/// tree in a separate field such as `rangeExpr`.
 #[must_use]
 pub fn to_json(expr: &Expr) -> Value {
     match &expr.kind {
@@ -117,7 +118,7 @@ fn milliseconds(duration: &Duration) -> i64 {
     }
 }
 
-/// What the duration was calculated from; nothing for a plain one.
+/// Returns the tree of a duration expression, or `null` for a constant.
 fn duration_expr(duration: &Duration) -> Value {
     match duration {
         Duration::Constant(_) => Value::Null,
@@ -136,10 +137,11 @@ fn duration_json(expr: &DurationExpr) -> Value {
         DurationExpr::MinOf(a, b) => node("min_of", duration_json(a), duration_json(b)),
         DurationExpr::MaxOf(a, b) => node("max_of", duration_json(a), duration_json(b)),
         DurationExpr::Binary(op, a, b) => node(op.as_str(), duration_json(a), duration_json(b)),
-        // A plus changes nothing, and the API's tree does not have it.
+        // The API omits a unary plus.
         DurationExpr::Unary(UnaryOp::Plus, inner) => duration_json(inner),
         DurationExpr::Unary(UnaryOp::Minus, inner) => node("-", Value::Null, duration_json(inner)),
-        // Parentheses are a mark on the node within; a number has no place for it and gets a plus.
+        // Parentheses become the `wrapped` flag of the inner node. A number has no such flag, so it is
+        // wrapped in a unary plus.
         DurationExpr::Paren(inner) => {
             let mut value = match **inner {
                 DurationExpr::Number(_) => node("+", Value::Null, duration_json(inner)),

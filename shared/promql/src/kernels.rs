@@ -1,4 +1,5 @@
-//! What functions compute from the samples of one window: pure arithmetic without labels or steps.
+//! Numeric kernels for PromQL functions. A range function kernel computes one value from the samples in a
+//! window, independently of labels and the step grid.
 
 pub(crate) mod changes;
 pub(crate) mod extended;
@@ -21,16 +22,17 @@ use crate::ast::{Pos, RangeMode};
 use crate::error::EvalError;
 use crate::functions::Function;
 
-/// The samples of one series in one range, floats and histograms apart, each ascending by time.
+/// The samples of one series in one range. Floats and histograms are stored separately, each sorted by
+/// timestamp.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window<'a> {
     pub(crate) t_ms: &'a [i64],
     pub(crate) floats: &'a [f64],
-    /// Start timestamps of the floats; empty where none is known.
+    /// The start timestamps of the floats, or empty if there are none.
     pub(crate) start_ms: &'a [i64],
     pub(crate) histogram_t_ms: &'a [i64],
     pub(crate) histograms: &'a [Arc<FloatHistogram>],
-    /// Start timestamps of the histograms; empty where none is known.
+    /// The start timestamps of the histograms, or empty if there are none.
     pub(crate) histogram_start_ms: &'a [i64],
 }
 
@@ -40,35 +42,35 @@ impl Window<'_> {
         self.floats.is_empty() && self.histograms.is_empty()
     }
 
-    /// Whether there are both floats and histograms.
+    /// Returns whether the window has both floats and histograms.
     #[inline]
     pub(crate) fn is_mixed(&self) -> bool {
         !self.floats.is_empty() && !self.histograms.is_empty()
     }
 }
 
-/// What a kernel knows beside its window.
+/// The inputs of a kernel other than the samples.
 pub(crate) struct KernelContext<'a> {
     pub(crate) function: Function,
-    /// Where the range starts (exclusive), whatever more the window holds for interpolation.
+    /// The start of the range (exclusive). The window may contain earlier samples for interpolation.
     pub(crate) start_ms: i64,
-    /// Where the range ends (inclusive).
+    /// The end of the range (inclusive).
     pub(crate) end_ms: i64,
     pub(crate) range_ms: i64,
-    /// The step's time, which `@` and offsets do not move.
+    /// The evaluation time of the step, unaffected by `@` and `offset`.
     pub(crate) eval_ms: i64,
     pub(crate) mode: RangeMode,
-    /// The scalar arguments at this step, in their order.
+    /// The values of the scalar arguments at this step, in argument order.
     pub(crate) params: [f64; 2],
     pub(crate) start_timestamps: bool,
-    /// The metric's name, for notes.
+    /// The metric name, for annotations.
     pub(crate) name: &'a str,
     /// The position of the range argument.
     pub(crate) pos: Pos,
     pub(crate) first_arg_pos: Pos,
     pub(crate) args_pos: Pos,
     pub(crate) notes: &'a mut Notes,
-    /// Room for kernels that sort, kept between windows.
+    /// A buffer for kernels that sort, reused across windows.
     pub(crate) scratch: &'a mut Vec<f64>,
 }
 
@@ -84,16 +86,16 @@ impl KernelContext<'_> {
     }
 }
 
-/// The value of a window.
+/// The result of a kernel for one window.
 #[derive(Clone, Debug)]
 pub(crate) enum Out {
     Float(f64),
     Histogram(FloatHistogram),
-    /// A sample as it is.
+    /// An input histogram that is returned without copying.
     Shared(Arc<FloatHistogram>),
 }
 
-/// The value of a function over a window that is not empty.
+/// Applies the range function in `context` to a non-empty window.
 pub(crate) fn apply(context: &mut KernelContext<'_>, window: &Window<'_>) -> Result<Option<Out>, EvalError> {
     use Function as F;
     Ok(match context.function {

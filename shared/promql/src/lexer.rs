@@ -1,19 +1,18 @@
-//! Splits the text of a query into tokens, with the rules and error texts of Prometheus' lexer.
+//! The PromQL lexer. Its rules and error messages match those of Prometheus.
 //!
-//! Three modes follow the text: outside, inside braces (label matchers) and inside brackets (durations). What the
-//! tokens mean together is the parser's.
+//! The lexer has three modes: top level, inside braces (label matchers) and inside brackets (durations).
 
 mod literal;
 
 use crate::ast::{AggregateOp, BinaryOp, Pos};
 use crate::format::text::quote_char;
 
-/// What a token is.
+/// The type of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The end of the text.
+    /// The end of the input.
     Eof,
-    /// What the lexer refused; its message is in [`Tokens::error`], and nothing follows.
+    /// Invalid input. This is always the last token, and [`Tokens::error`] holds the message.
     Error,
     Comma,
     Colon,
@@ -34,9 +33,9 @@ pub(crate) enum Kind {
     Number,
     Duration,
     String,
-    /// A word without a colon.
+    /// An identifier without a colon.
     Identifier,
-    /// A word with a colon.
+    /// An identifier that contains a colon, which is only valid as a metric name.
     MetricIdentifier,
     Op(BinaryOp),
     Aggregate(AggregateOp),
@@ -47,7 +46,7 @@ pub(crate) enum Kind {
     Range,
 }
 
-/// Words that stand for modifiers.
+/// The modifier keywords.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keyword {
     Offset,
@@ -65,22 +64,22 @@ pub(crate) enum Keyword {
     Bool,
 }
 
-/// A token and its place.
+/// A token and its position in the query.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Token {
     pub(crate) kind: Kind,
     pub(crate) pos: Pos,
 }
 
-/// A query's tokens; the last one is [`Kind::Eof`] or [`Kind::Error`].
+/// The tokens of a query. The last token is [`Kind::Eof`] or [`Kind::Error`].
 #[derive(Debug)]
 pub(crate) struct Tokens {
     pub(crate) list: Vec<Token>,
-    /// Why the last token is an error.
+    /// The error message, if the last token is an error.
     pub(crate) error: Option<String>,
 }
 
-/// Splits a text, which must be shorter than 4 GiB.
+/// Splits a query into tokens. Positions are 32-bit, so `input` must be shorter than 4 GiB.
 pub(crate) fn tokenize(input: &str) -> Tokens {
     let mut lexer = Lexer {
         input,
@@ -105,16 +104,17 @@ pub(crate) fn tokenize(input: &str) -> Tokens {
 struct Lexer<'a> {
     input: &'a str,
     pos: usize,
-    /// Where the token at hand begins.
+    /// Byte offset of the start of the current token.
     start: usize,
     paren_depth: usize,
     brace_open: bool,
     bracket_open: bool,
-    /// In brackets: a colon was seen.
+    /// Whether the open brackets contain a colon so far.
     got_colon: bool,
-    /// In brackets: nothing was seen yet.
+    /// Whether the open brackets contain no token so far.
     bracket_empty: bool,
-    /// In brackets: a number or a duration was seen. From then on tokens are read as outside, but for words.
+    /// Whether the open brackets contain a number or duration so far. After that, the top-level rules apply,
+    /// except that the only valid identifiers are the duration keywords.
     after_value: bool,
     list: Vec<Token>,
 }
@@ -295,7 +295,7 @@ impl Lexer<'_> {
         Ok(())
     }
 
-    /// In brackets, before a number or a duration was seen.
+    /// Lexes a token inside brackets, before the first number or duration.
     fn in_brackets(&mut self, c: char) -> Step {
         let empty = std::mem::replace(&mut self.bracket_empty, false);
         let kind = match c {
@@ -356,7 +356,8 @@ impl Lexer<'_> {
         self.take_while(|c| is_alphanumeric(c) || c == ':');
         let word = &self.input[self.start..self.pos];
         let kind = match keyword(&word.to_ascii_lowercase()) {
-            // `fill` and its kin are keywords only in front of a parenthesis, so that metrics may have these names.
+            // The `fill` modifiers are keywords only before a parenthesis, so that they remain valid metric
+            // names.
             Some(Kind::Keyword(Keyword::Fill | Keyword::FillLeft | Keyword::FillRight))
                 if !self.input[self.pos..].trim_start_matches([' ', '\t', '\n', '\r']).starts_with('(') =>
             {

@@ -1,7 +1,7 @@
-//! The parser: from text to a checked syntax tree, with the error texts and positions of Prometheus.
+//! Parses PromQL into a type-checked syntax tree. Error messages and positions match those of Prometheus.
 //!
-//! It is written by hand and descends recursively, so depth and size of a query are bounded here: whatever walks a
-//! tree later may recurse too.
+//! This is a recursive descent parser. It limits the depth and size of a query, so later passes can recurse
+//! over the tree without overflowing the stack.
 
 mod duration;
 mod error;
@@ -17,19 +17,19 @@ use crate::ast::{Expr, ExprKind, Pos};
 use crate::lexer::{self, Kind, Token, Tokens};
 use tricord_model::{Matcher, with_regex_budget};
 
-/// The longest query that is read, in bytes.
+/// Maximum length of a query, in bytes.
 pub const MAX_QUERY_BYTES: usize = 1 << 20;
 
-/// The most levels that a syntax tree has; a chain such as `a + b + c` has one level per operator.
+/// Maximum depth of a syntax tree. A chain such as `a + b + c` adds one level per operator.
 pub const MAX_DEPTH: usize = 512;
 
-/// The most parentheses, calls and signs that stand in one another.
+/// Maximum nesting of parentheses, calls and unary operators.
 const MAX_NESTING: usize = 192;
 
-/// The most regular expressions in one query, as each takes memory.
+/// Maximum number of regex matchers in a query. It limits the memory for compiled regexes.
 pub const MAX_REGEX_MATCHERS: usize = 1000;
 
-/// Which parts of the language are switched on.
+/// Selects the optional language features that the parser accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ParserOptions {
     /// Functions and aggregations marked experimental.
@@ -53,15 +53,15 @@ impl Default for ParserOptions {
     }
 }
 
-/// Reads and checks a query.
+/// Parses and type-checks a query.
 ///
 /// # Errors
-/// The first [`ParseError`] in the order in which Prometheus finds them.
+/// Returns the [`ParseError`] that Prometheus would report first.
 pub fn parse(input: &str, options: &ParserOptions) -> Result<Expr, ParseError> {
     within_budget(input, || read_query(input, options))
 }
 
-/// Runs `read` with one memory budget for all regular expressions of the input.
+/// Runs `parse_input` with one memory budget shared by all regexes in the input.
 fn within_budget<T>(input: &str, read: impl FnOnce() -> Result<T, ParseError>) -> Result<T, ParseError> {
     with_regex_budget(read).map_err(|error| ParseError::new(input, Pos::default(), error.to_string()))?
 }
@@ -81,11 +81,11 @@ fn read_query(input: &str, options: &ParserOptions) -> Result<Expr, ParseError> 
     Ok(expr)
 }
 
-/// Reads a selector without range, offset or `@`, such as the `match[]` argument of the HTTP API, as its matchers.
-/// That one of them must not match the empty text is for the caller to check.
+/// Parses a selector without a range, `offset` or `@`, such as the `match[]` parameter of the HTTP API, and
+/// returns its matchers. The caller must check that at least one matcher does not match the empty string.
 ///
 /// # Errors
-/// The first [`ParseError`].
+/// Returns the first [`ParseError`].
 pub fn parse_selector(input: &str) -> Result<Vec<Matcher>, ParseError> {
     within_budget(input, || read_selector(input))
 }
@@ -113,7 +113,7 @@ fn tokens(input: &str) -> Result<Tokens, ParseError> {
     Ok(lexer::tokenize(input))
 }
 
-/// What an unexpected token is reported to stand in, and what was expected instead.
+/// The two variable parts of the message "unexpected ... in CONTEXT, expected ALTERNATIVES".
 type Context = (&'static str, &'static str);
 
 struct Parser<'a> {
@@ -121,17 +121,18 @@ struct Parser<'a> {
     tokens: &'a Tokens,
     at: usize,
     options: &'a ParserOptions,
-    /// Recursion at hand.
+    /// The current recursion depth.
     nesting: usize,
-    /// The levels of the tree that was returned last.
+    /// The height of the most recently parsed subtree.
     height: usize,
-    /// The end of the last token taken that may close an expression.
+    /// End offset of the last consumed token that can end an expression.
     last_closing: u32,
     context: Context,
     regexes: usize,
-    /// Operators in the duration at hand.
+    /// Number of operators in the current duration expression.
     duration_operators: usize,
-    /// Strings whose escapes yield bytes that are not UTF-8, with their text as an error shows it.
+    /// String literals whose escapes produce invalid UTF-8, each with its position and its quoted form for
+    /// the error message.
     invalid_strings: Vec<(Pos, String)>,
 }
 
@@ -158,7 +159,7 @@ impl<'a> Parser<'a> {
         self.ahead(0)
     }
 
-    /// The token that many places behind the one at hand; the last one stands for all behind it.
+    /// Returns the token `distance` positions after the current token. Past the end, returns the last token.
     fn ahead(&self, by: usize) -> Token {
         let end = Token { kind: Kind::Eof, pos: Pos::default() };
         let list = &self.tokens.list;
@@ -191,7 +192,7 @@ impl<'a> Parser<'a> {
         (self.peek() == kind).then(|| self.bump())
     }
 
-    /// Takes a token of that kind, or reports the one at hand in the context at hand.
+    /// Consumes a token of type `kind`, or reports the current token as unexpected.
     fn expect(&mut self, kind: Kind) -> Parsed<Token> {
         self.eat(kind).ok_or_else(|| self.unexpected_here())
     }
@@ -209,7 +210,7 @@ impl<'a> Parser<'a> {
         self.unexpected(context, expected)
     }
 
-    /// An error about the token at hand.
+    /// Builds the error for an unexpected current token. A lexer error takes precedence.
     fn unexpected(&self, context: &str, expected: &str) -> ParseError {
         let token = self.token();
         if token.kind == Kind::Error {
@@ -227,7 +228,7 @@ impl<'a> Parser<'a> {
         self.error(token.pos, message)
     }
 
-    /// Runs a rule within a context for its errors.
+    /// Runs a grammar rule with `context` as the context of its error messages.
     fn within<T>(&mut self, context: Context, rule: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         let outer = std::mem::replace(&mut self.context, context);
         let result = rule(self);
@@ -235,7 +236,7 @@ impl<'a> Parser<'a> {
         result
     }
 
-    /// Runs a rule one level deeper in the recursion.
+    /// Runs a grammar rule one recursion level deeper, and enforces [`MAX_NESTING`].
     fn nested<T>(&mut self, rule: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         if self.nesting >= MAX_NESTING {
             let message =
@@ -248,7 +249,7 @@ impl<'a> Parser<'a> {
         result
     }
 
-    /// Notes that a node was put on top of subtrees of that height.
+    /// Records a new node whose tallest child has the given `height`, and enforces [`MAX_DEPTH`].
     fn grow(&mut self, height: usize, pos: Pos) -> Parsed<()> {
         if height >= MAX_DEPTH {
             let message = format!("expression has too many levels, at most {MAX_DEPTH} are allowed");

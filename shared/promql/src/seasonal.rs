@@ -1,18 +1,18 @@
-//! Which former periods `seasonal_median` and `seasonal_mad` read: the range of their first argument, one period earlier,
-//! two periods earlier, and so on.
+//! The past periods that `seasonal_median` and `seasonal_mad` read: the range of the first argument, shifted
+//! back by one period, two periods, and so on.
 //!
-//! Period and count are literals, as what a query reads must be known when it is planned.
+//! The period and the count must be literals, because the planner must know which time ranges a query reads.
 
 use crate::ast::{Call, Expr, ExprKind, Pos, ValueType};
 use crate::error::EvalError;
 use crate::functions::Function;
 
-/// How many periods may be read: a year of weeks and some.
+/// Maximum number of periods. It allows for more than a year of weekly periods.
 const MOST_PERIODS: f64 = 100.0;
-/// The longest period in seconds, as for durations.
+/// Maximum length of a period, which is the same as for any duration.
 const LONGEST_PERIOD: f64 = 9_223_372_036.0;
 
-/// The last two arguments of a seasonal function.
+/// The period and the period count, which are the last two arguments of a seasonal function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seasons {
     name: &'static str,
@@ -20,18 +20,18 @@ pub struct Seasons {
     count: i64,
 }
 
-/// Whether the function reads former periods.
+/// Returns whether `function` is `seasonal_median` or `seasonal_mad`.
 #[must_use]
 pub fn is_seasonal(function: Function) -> bool {
     matches!(function, Function::SeasonalMedian | Function::SeasonalMad)
 }
 
 impl Seasons {
-    /// The periods of a call as it is written. A plan may have put a range for each period in the place of all arguments:
-    /// such a call has none.
+    /// Extracts the period and count from a call. Returns `None` if the planner has replaced the arguments
+    /// with one range per period.
     ///
     /// # Errors
-    /// Which argument is wrong, and what it should be.
+    /// Returns the position of the invalid argument and an error message.
     pub fn of(call: &Call) -> Result<Option<Self>, (Pos, String)> {
         let [_, period, count] = call.args.as_slice() else { return Ok(None) };
         if count.value_type() != ValueType::Scalar {
@@ -48,10 +48,11 @@ impl Seasons {
         Ok(Some(Self { name, period_ms: (seconds * 1000.0).round() as i64, count: periods as i64 }))
     }
 
-    /// How much earlier each of the ranges lies, in milliseconds, the latest first.
+    /// Returns how far each range is shifted into the past, in milliseconds, most recent range first.
     ///
     /// # Errors
-    /// [`EvalError::BadData`] where the range is longer than the period, so that samples would count twice.
+    /// Returns [`EvalError::BadData`] if the range is longer than the period, because samples would be
+    /// counted twice.
     pub fn shifts(self, range_ms: i64) -> Result<impl Iterator<Item = i64>, EvalError> {
         if range_ms > self.period_ms {
             let text = format!("{} needs a range that is no longer than its period", self.name);

@@ -1,4 +1,4 @@
-//! What the engine asks of a store.
+//! The interface through which the evaluator reads samples.
 
 use tricord_model::{Labels, Matcher, Points};
 
@@ -7,45 +7,47 @@ pub use crate::histogram::{set_reset_hints, stored_reset_hint};
 /// A request for raw samples.
 #[derive(Clone, Debug)]
 pub struct Selection<'a> {
-    /// All must match.
+    /// A series must satisfy all of these matchers.
     pub matchers: &'a [Matcher],
-    /// Samples later than this, in milliseconds (exclusive, as ranges are left-open).
+    /// Start of the time range, in milliseconds. It is exclusive, because PromQL ranges are left-open.
     pub after_ms: i64,
-    /// Samples up to this, in milliseconds (inclusive).
+    /// End of the time range, in milliseconds (inclusive).
     pub until_ms: i64,
-    /// At most this many samples may be returned in all; one more is an error of kind `Limit`.
+    /// Maximum total number of samples. Exceeding it fails with [`StorageError::Limit`].
     pub max_samples: u64,
-    /// Whether any order of the series will do.
+    /// Whether the series may be returned unsorted.
     pub any_order: bool,
 }
 
-/// Why a store could not answer.
+/// An error from reading samples.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// The query reads more than it may.
+    /// The query exceeded a limit.
     #[error("{0}")]
     Limit(String),
-    /// The query was cancelled or ran out of time.
+    /// The query was canceled or timed out.
     #[error("query was cancelled")]
     Cancelled,
-    /// The store failed.
+    /// The read failed.
     #[error("{0}")]
     Failed(String),
 }
 
-/// Where the engine reads samples: a data node's head and RocksDB, or a test's memory.
+/// The evaluator's source of samples, such as a data node's memtables and RocksDB, or in-memory test data.
 ///
-/// Stale markers are returned like any sample: the engine needs them. Histograms carry the hints of
-/// [`set_reset_hints`], which tell where a counter is known not to have been reset.
+/// Implementations must return stale markers like any other sample, because the evaluator needs them.
+/// Histograms carry the hints from [`set_reset_hints`], which mark the samples where a counter is known not
+/// to have been reset.
 pub trait Storage {
-    /// The series that match, sorted by labels unless any order will do, each label set once, with their samples in the
-    /// range, ascending by time. Series without a sample in the range may be left out.
+    /// Returns the matching series with their samples in the time range, in ascending time order. Each label
+    /// set appears once, and the series are sorted by labels unless `any_order` is set. Series without a
+    /// sample in the range may be omitted.
     ///
     /// # Errors
-    /// [`StorageError`] when a limit is passed, the query is cancelled, or the store fails.
+    /// Returns a [`StorageError`] if a limit is exceeded, the query is canceled or the read fails.
     fn select(&self, selection: &Selection<'_>) -> Result<Vec<(Labels, Points)>, StorageError>;
 
-    /// Called often by an evaluation, between series and where it holds nothing that others wait for: a store may let others
-    /// go first.
+    /// Lets the implementation pause this query in favor of others. The evaluator calls it frequently between
+    /// series, while it holds nothing that other queries wait for.
     fn between(&self) {}
 }

@@ -1,6 +1,6 @@
 //! Kahan-Neumaier summation, for sums within one series or histogram.
 
-/// A running sum with the error that rounding has left behind.
+/// A running sum and its accumulated rounding error.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct KahanSum {
     pub(crate) sum: f64,

@@ -1,6 +1,6 @@
-//! Numbers and texts in the forms that Prometheus prints.
+//! Formats numbers and strings as Prometheus does.
 
-/// A text in double quotes with escapes.
+/// Returns `text` in double quotes, with Go's escape sequences.
 pub(crate) fn quoted(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
@@ -30,12 +30,13 @@ fn special(value: f64) -> Option<&'static str> {
     if value.is_infinite() { Some(if value > 0.0 { "+Inf" } else { "-Inf" }) } else { None }
 }
 
-/// Decimal notation without an exponent and with as many digits as tell the value from its neighbours.
+/// Formats `value` without an exponent, with the fewest digits that round-trip, like Go's `'f'` format.
 pub(crate) fn float_f(value: f64) -> String {
     special(value).map_or_else(|| format!("{value}"), str::to_owned)
 }
 
-/// The shortest digits, with an exponent below 1e-04 and from 1e+06 on: Go's `%g`.
+/// Formats `value` like Go's `%g`: the fewest digits that round-trip, with an exponent below 1e-04 and at or
+/// above 1e+06.
 #[must_use]
 pub fn float_g(value: f64) -> String {
     if let Some(text) = special(value) {
@@ -52,7 +53,7 @@ fn with_exponent(mantissa: &str, exponent: i32) -> String {
     format!("{mantissa}e{sign}{:02}", exponent.unsigned_abs())
 }
 
-/// Two significant digits.
+/// Formats `value` with two significant digits, like Go's `%.2g`.
 pub(crate) fn float_g2(value: f64) -> String {
     if let Some(text) = special(value) {
         return text.to_owned();

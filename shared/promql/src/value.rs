@@ -1,4 +1,4 @@
-//! What evaluation yields: columns of steps per series.
+//! Evaluation results. Each series is a column with one value per step.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -8,32 +8,34 @@ use tricord_series::step_count;
 
 /// The evaluation times of a query: `start`, `start + step`, … up to `end`, in milliseconds.
 ///
-/// Unlike [`tricord_series::StepGrid`], it is serialized in fragments, so its field names and unit are a wire format.
+/// Unlike [`tricord_series::StepGrid`], it is serialized in fragments, so its field names and unit are a wire
+/// format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub struct Grid {
     /// First evaluation time, in milliseconds since the Unix epoch.
     pub start_ms: i64,
-    /// Last evaluation time at the latest.
+    /// Inclusive upper bound of the evaluation times, in milliseconds.
     pub end_ms: i64,
-    /// Distance between evaluation times; at least 1, and without meaning where start equals end.
+    /// Interval between evaluation times, in milliseconds. At least 1, and irrelevant if the start equals the
+    /// end.
     pub step_ms: i64,
 }
 
 impl Grid {
-    /// One evaluation time.
+    /// Creates a grid with a single evaluation time.
     #[must_use]
     pub fn instant(t_ms: i64) -> Self {
         Self { start_ms: t_ms, end_ms: t_ms, step_ms: 1 }
     }
 
-    /// How many evaluation times there are.
+    /// Returns the number of evaluation times.
     #[must_use]
     #[inline]
     pub fn steps(&self) -> usize {
         step_count(self.start_ms, self.end_ms, self.step_ms)
     }
 
-    /// The evaluation time of a step.
+    /// Returns the evaluation time of `step`, in milliseconds.
     #[must_use]
     #[inline]
     pub fn time(&self, step: usize) -> i64 {
@@ -41,37 +43,38 @@ impl Grid {
     }
 }
 
-/// The mark of a step without a value: the stale marker, which no evaluation yields.
+/// Marks a step without a value. It is the stale marker, which evaluation never produces as a result.
 pub const ABSENT: f64 = STALE_NAN;
 
-/// Whether a step of a float column holds no float.
+/// Returns whether `value` is [`ABSENT`].
 #[must_use]
 #[inline]
 pub fn is_absent(value: f64) -> bool {
     is_stale(value)
 }
 
-/// A series over the steps of a grid.
+/// The values of one series at every step of a grid.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Column {
     /// The series' labels.
     pub labels: Labels,
-    /// With delayed name removal: whether `__name__` goes when the query ends.
+    /// Whether delayed name removal drops `__name__` at the end of the query.
     pub drop_name: bool,
-    /// One float per step, [`ABSENT`] where there is none.
+    /// One float per step, or [`ABSENT`] if the step has no float.
     pub floats: Vec<f64>,
-    /// The steps that hold a histogram, ascending; their float is [`ABSENT`].
+    /// The histogram values with their step indexes, in ascending order. At these steps, `floats` is
+    /// [`ABSENT`].
     pub histograms: Vec<(u32, Arc<FloatHistogram>)>,
 }
 
 impl Column {
-    /// Whether no step has a value.
+    /// Returns whether no step has a value.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.histograms.is_empty() && self.floats.iter().all(|v| is_absent(*v))
     }
 
-    /// The histogram at a step.
+    /// Returns the histogram at `step`, if any.
     #[must_use]
     pub fn histogram_at(&self, step: usize) -> Option<&Arc<FloatHistogram>> {
         if self.histograms.is_empty() {
@@ -82,37 +85,39 @@ impl Column {
     }
 }
 
-/// What an expression yields over a grid.
+/// The result of evaluating an expression over a grid.
 #[derive(Clone, Debug, PartialEq)]
 pub enum QueryValue {
     /// One number per step.
     Scalar(Vec<f64>),
-    /// A text.
+    /// A string.
     String(String),
-    /// Series over the steps.
+    /// One column per series.
     Vector(Vec<Column>),
-    /// Raw samples of a range selector or subquery at the top of an instant query, and the counts of `count_values` at the top
-    /// of a range query where most steps of most series have none.
+    /// Series with explicit timestamps. This is the result of a range selector or subquery at the root of an
+    /// instant query. It is also used for `count_values` at the root of a range query if the columns would be
+    /// mostly empty.
     Matrix(Vec<(Labels, tricord_model::Points)>),
 }
 
-/// Notes on an answer that is nevertheless given, in the texts of Prometheus.
+/// The warnings and infos that accompany a successful result, worded as in Prometheus.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Annotations {
-    /// The answer may be wrong.
+    /// Reasons why the result may be incorrect.
     pub warnings: std::collections::BTreeSet<String>,
-    /// The query may not mean what its writer thinks.
+    /// Hints that the query may not do what its author intended.
     pub infos: std::collections::BTreeSet<String>,
 }
 
 impl Annotations {
-    /// Adds another set of notes.
+    /// Adds the annotations of `other`.
     pub fn merge(&mut self, other: Self) {
         self.warnings.extend(other.warnings);
         self.infos.extend(other.infos);
     }
 
-    /// The notes with at most `max` of each kind and, as Prometheus has it, a count of those left out.
+    /// Keeps at most `max` warnings and `max` infos. As in Prometheus, an extra annotation reports how many
+    /// were omitted.
     #[must_use]
     pub fn limited(self, max: usize) -> Self {
         let limit = |texts: std::collections::BTreeSet<String>, kind: &str| {

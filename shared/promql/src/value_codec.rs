@@ -1,4 +1,4 @@
-//! Columns as bytes, as partial results travel between nodes.
+//! The binary encoding of columns, which nodes exchange in partial results.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use tricord_model::{FloatHistogram, Labels};
 use crate::value::Column;
 
 impl Column {
-    /// Appends the column to a buffer, to the bit.
+    /// Appends the column to `out`. Floats keep their exact bit patterns.
     pub fn encode(&self, out: &mut Writer<'_>) {
         self.labels.encode(out);
         out.u8(u8::from(self.drop_name));
@@ -21,10 +21,11 @@ impl Column {
         }
     }
 
-    /// Reads what [`Column::encode`] wrote.
+    /// Decodes the output of [`Column::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early, or name steps that the column does not have.
+    /// Returns a [`CodecError`] if the input is truncated, a histogram is malformed, or histogram steps are
+    /// out of range or out of order.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let labels = Labels::decode(input)?;
         let drop_name = input.u8()? != 0;

@@ -1,10 +1,10 @@
-//! Walks over syntax trees, and what can be told from a tree alone.
+//! Traversal and static analysis of syntax trees.
 
 use crate::ast::{Call, Expr, ExprKind, Pos, ValueType, VectorSelector};
 use crate::functions::Function;
 
 impl Expr {
-    /// The type of the expression's value.
+    /// Returns the type of the expression's value.
     #[must_use]
     pub fn value_type(&self) -> ValueType {
         match &self.kind {
@@ -22,7 +22,8 @@ impl Expr {
         }
     }
 
-    /// The expressions directly below, in the order of the text; a range selector's own selector is none.
+    /// Returns the direct subexpressions in query order. The selector inside a range selector is not a
+    /// subexpression.
     #[must_use]
     pub fn children(&self) -> Vec<&Self> {
         match &self.kind {
@@ -39,7 +40,7 @@ impl Expr {
         }
     }
 
-    /// The expressions directly below, to be changed in place.
+    /// Returns mutable references to the direct subexpressions.
     #[must_use]
     pub fn children_mut(&mut self) -> Vec<&mut Self> {
         match &mut self.kind {
@@ -58,7 +59,7 @@ impl Expr {
         }
     }
 
-    /// Calls `visit` on the expression and all below it, parents first.
+    /// Calls `visit` on the expression and all its descendants, in pre-order.
     pub fn walk<'a>(&'a self, visit: &mut dyn FnMut(&'a Self)) {
         visit(self);
         for child in self.children() {
@@ -66,8 +67,8 @@ impl Expr {
         }
     }
 
-    /// Puts numbers in the place of the positions, children before their parents, from 0; answers how many there are.
-    /// What parses from the expression's text has the same numbers.
+    /// Replaces each node's position with its post-order index, starting at 0, and returns the number of
+    /// nodes. Unlike positions, these numbers are the same after printing and reparsing the expression.
     pub fn number_nodes(&mut self) -> u32 {
         fn number(expr: &mut Expr, next: u32) -> u32 {
             let mine = expr.children_mut().into_iter().fold(next, |next, child| number(child, next));
@@ -77,7 +78,7 @@ impl Expr {
         number(self, 0)
     }
 
-    /// The positions of all nodes in the order of their numbers.
+    /// Returns the positions of all nodes, indexed by the numbers that [`Self::number_nodes`] assigns.
     #[must_use]
     pub fn places(&self) -> Vec<Pos> {
         fn collect(expr: &Expr, places: &mut Vec<Pos>) {
@@ -89,7 +90,7 @@ impl Expr {
         places
     }
 
-    /// All selectors, those inside range selectors included, in the order of the text.
+    /// Returns all selectors in query order, including those inside range selectors.
     #[must_use]
     pub fn selectors(&self) -> Vec<&VectorSelector> {
         let mut found = Vec::new();
@@ -101,7 +102,7 @@ impl Expr {
         found
     }
 
-    /// The expression without the parentheses around it.
+    /// Returns the expression without its enclosing parentheses.
     #[must_use]
     pub fn without_parens(&self) -> &Self {
         let mut expr = self;
@@ -111,8 +112,8 @@ impl Expr {
         expr
     }
 
-    /// Whether the value is the same at every step of a query, as every selector in it is fixed by `@` and no function
-    /// looks at the step's time.
+    /// Returns whether the value is the same at every step. That is the case if every selector is pinned with
+    /// `@` and no function depends on the evaluation time.
     #[must_use]
     pub fn is_step_invariant(&self) -> bool {
         match &self.kind {

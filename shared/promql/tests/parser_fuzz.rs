@@ -1,7 +1,8 @@
-//! Broken, spliced and doubled queries: the parser never panics, names places inside the text, reads what it prints,
-//! and agrees with the parser of another project wherever that one reads a text.
+//! Fuzzes the parser with mutated queries. The parser must not panic, must report positions inside the input,
+//! and must parse its own printed output. It must also agree with the reference parser, the `promql-parser`
+//! crate, on the inputs that the reference accepts.
 //!
-//! `FUZZ_TEXTS` sets how many texts are made, `FUZZ_SEED` where they begin; the same seed makes the same texts.
+//! `FUZZ_TEXTS` sets the number of inputs and `FUZZ_SEED` the seed. The same seed generates the same inputs.
 
 #![allow(
     clippy::unwrap_used,
@@ -20,10 +21,10 @@ use tricord_promql::format::pretty;
 use tricord_promql::json::to_json;
 use tricord_promql::parser::{ParserOptions, parse, parse_selector};
 
-/// Texts when nothing else is said.
+/// Number of inputs if `FUZZ_TEXTS` is not set.
 const TEXTS: u64 = 60_000;
 
-/// What texts are made of: every rule of the grammar is in one of them.
+/// The seed queries. Together they cover every grammar rule.
 const CORPUS: &[&str] = &[
     "up",
     "a:b:c{job=\"x\",le!='1',n=~`a.*`,m!~\"[x-z]+\",}",
@@ -75,7 +76,7 @@ const CORPUS: &[&str] = &[
     "predict_linear(x[1h], 4 * 3600) < 0",
 ];
 
-/// What is put in between.
+/// Tokens and partial tokens that mutations insert.
 const PIECES: &[&str] = &[
     "(",
     ")",
@@ -176,7 +177,7 @@ impl QueryMutator {
         list[self.below(list.len())]
     }
 
-    /// A place between two characters.
+    /// Returns a random character boundary in `text`.
     fn place(&mut self, text: &str) -> usize {
         let mut at = self.below(text.len() + 1);
         while !text.is_char_boundary(at) {
@@ -190,7 +191,7 @@ impl QueryMutator {
         a.min(b)..a.max(b).min(a.min(b) + 24).max(a.min(b))
     }
 
-    /// One to four changes of a text from the corpus.
+    /// Applies one to four mutations to a query from the corpus.
     fn text(&mut self) -> String {
         let mut text = self.pick(CORPUS).to_owned();
         for _ in 0..=self.below(4) {
@@ -242,7 +243,7 @@ fn options(bits: u64) -> ParserOptions {
     }
 }
 
-/// What must hold for any text; whether it was read.
+/// Asserts the invariants that apply to every input, and returns whether `text` is a valid query.
 fn check(text: &str) -> bool {
     let _ = parse_selector(text);
     match parse(text, &ParserOptions::default()) {
@@ -278,7 +279,7 @@ fn texts_made_by_chance_are_read_or_refused() {
     for _ in 0..texts {
         let text = mutator.text();
         read += u64::from(check(&text));
-        // With parts switched off it is enough that nothing breaks.
+        // With features disabled, only check that the parser does not panic.
         let _ = parse(&text, &options(mutator.0.random()));
     }
     println!("seed {seed}: {texts} texts, {read} of them queries");
@@ -293,22 +294,22 @@ fn the_corpus_is_read() {
     }
 }
 
-/// How the two parsers take a text.
+/// The outcome of parsing one input with both parsers. The last two variants fail the test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Agreement {
     BothRefuse,
     OnlyOurs,
     Same,
-    /// The same, but for what it is known to read in another way.
+    /// The trees only differ in ways that are known.
     Alike,
-    /// It is known that they refuse too little.
+    /// Only the reference parser accepts the input, for a reason listed in `KNOWN_LENIENCIES`.
     Lenient,
     OnlyTheirs,
     AnotherTree,
 }
 
-/// What the other parser lets through and Prometheus does not: a part of our refusal, a part of the text that must be
-/// there too, and why.
+/// Inputs that the reference parser accepts and Tricord deliberately rejects. Each entry has a substring of
+/// Tricord's error message, a substring that the input must contain, and the reason.
 const LENIENT: [(&str, &str, &str); 15] = [
     ("unary expression only allowed on expressions of type", "", "a sign before a text"),
     ("expected label selectors only", "info", "`info(x, name{…})`"),
@@ -339,7 +340,8 @@ const LENIENT: [(&str, &str, &str); 15] = [
     ),
 ];
 
-/// What the other parser says, or `None` where it refuses or panics, as it does for very long durations.
+/// Returns the reference parser's tree, or `None` if it rejects the input or panics. It panics on very long
+/// durations.
 fn theirs(text: &str) -> Option<promql_parser::parser::Expr> {
     MAY_PANIC.set(true);
     let read = std::panic::catch_unwind(|| promql_parser::parser::parse(text).ok()).ok().flatten();
@@ -348,11 +350,10 @@ fn theirs(text: &str) -> Option<promql_parser::parser::Expr> {
 }
 
 thread_local! {
-    /// Whether a panic of this thread is expected, and need not be shown.
+    /// Whether a panic on this thread is expected and should not be printed.
     static MAY_PANIC: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Leaves the panics of the other parser out of the test's output.
 fn hide_their_panics() {
     let shown = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
@@ -373,7 +374,8 @@ fn agreement(text: &str) -> Agreement {
             };
             if LENIENT.iter().any(known) { Agreement::Lenient } else { Agreement::OnlyTheirs }
         }
-        // Both texts are read by the same parser, as each prints floats in its own way.
+        // The parsers print floats differently, so let the reference parser print both sides of the
+        // comparison.
         (Ok(expr), Some(read)) => match theirs(&expr.to_string()) {
             Some(printed) if printed.to_string() == read.to_string() => Agreement::Same,
             Some(printed) if alike(text, &expr, printed.to_string(), read.to_string()) => Agreement::Alike,
@@ -382,17 +384,18 @@ fn agreement(text: &str) -> Agreement {
     }
 }
 
-/// Whether two prints of the other parser, of our print and of the text, differ only by what it is known to do in
-/// another way than Prometheus.
+/// Returns whether two strings differ only by the reference parser's known deviations from Prometheus. The
+/// reference parser printed both: `reference` from the original input, and `round_tripped` from Tricord's
+/// printed form.
 fn alike(text: &str, expr: &Expr, mut ours: String, mut read: String) -> bool {
     let mut drop = |part: &str| {
         ours = ours.replace(part, "");
         read = read.replace(part, "");
     };
-    // It prints offsets of nothing.
+    // The reference parser prints zero offsets.
     drop(" offset 0s");
     drop(" offset -0s");
-    // Go leaves carriage returns out of raw strings.
+    // Go drops carriage returns from raw strings.
     if text.contains('`') && text.contains('\r') {
         drop("\\r");
     }
@@ -406,22 +409,22 @@ fn alike(text: &str, expr: &Expr, mut ours: String, mut read: String) -> bool {
         ExprKind::Subquery(subquery) => long |= is_long(&subquery.offset) || is_long(&subquery.range),
         _ => {}
     });
-    // An operator with a scalar side has no matching, so nothing is left of an `on ()`.
+    // An operator with a scalar operand has no vector matching, so Tricord drops `on ()`.
     if scalar_side {
         drop(" on ()");
         drop(" ignoring ()");
     }
-    // It cuts milliseconds off a float of nanoseconds, as Prometheus does; what is written in whole milliseconds stays
-    // so here, so that it can be printed and read again.
+    // Like Prometheus, the reference parser truncates floating-point nanoseconds to milliseconds. Tricord
+    // preserves exact milliseconds so that durations round-trip.
     ours == read || (long && text.contains('.') && without_ms(&ours) == without_ms(&read))
 }
 
-/// Whether a duration has more nanoseconds than a float tells one from the next.
+/// Returns whether a duration is too long for a float to represent every nanosecond.
 fn is_long(duration: &Duration) -> bool {
     matches!(duration, Duration::Constant(ms) if ms.unsigned_abs() > (1 << 53) / 1_000_000)
 }
 
-/// A text without `123ms` and the like.
+/// Removes millisecond components such as `123ms`.
 fn without_ms(text: &str) -> String {
     let Some((first, last)) = text.rsplit_once("ms") else { return text.to_owned() };
     let bare = first.split("ms").map(|part| part.trim_end_matches(|c: char| c.is_ascii_digit()));

@@ -1,4 +1,4 @@
-//! What a question needs beyond plain PromQL, so that results can be counted by kind.
+//! Classifies test cases by the PromQL features they use, so that results can be counted per feature.
 
 use crate::Target;
 use crate::memory::parser_options;
@@ -8,17 +8,17 @@ use tricord_promql::ast::{AggregateOp, BinaryOp, Duration, Expr, ExprKind, Range
 use tricord_promql::functions::Function;
 use tricord_promql::parser::parse;
 
-/// The kinds of a question; one that has none is plain.
+/// The optional features that a test case uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Classes {
-    /// It reads or yields native histograms.
+    /// The query reads or returns native histograms.
     pub native_histograms: bool,
-    /// It uses experimental functions, aggregations or modifiers.
+    /// The query uses experimental functions, aggregations or modifiers.
     pub experimental: bool,
 }
 
 impl Classes {
-    /// The kinds of a question, given the data that the target holds when it is asked.
+    /// Classifies `eval`, given the data that is currently loaded into `target`.
     pub fn of(eval: &Eval, target: &dyn Target) -> Self {
         let mut classes = Self::default();
         let of_values = |values: &[SequenceValue]| {
@@ -32,7 +32,7 @@ impl Classes {
         classes
     }
 
-    /// Whether it is neither.
+    /// Returns whether the query uses neither native histograms nor experimental features.
     #[must_use]
     pub fn is_plain(self) -> bool {
         self == Self::default()

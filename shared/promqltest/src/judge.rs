@@ -1,4 +1,5 @@
-//! Whether an answer is what a script expects, by upstream's rules: floats within a relative 1e-6.
+//! Compares query results with a script's expectations, following the Prometheus rules. Floats have a
+//! relative tolerance of 1e-6.
 
 use tricord_model::{FloatHistogram, Labels, Points, Value};
 
@@ -11,7 +12,8 @@ use tricord_promql::value::{Annotations, Column, Grid, QueryValue, is_absent};
 
 const TOLERANCE: f64 = 1e-6;
 
-/// Judges whether the query had to fail; gives the answer back where it had to succeed and did.
+/// Checks that the query failed if and only if `eval` expects a failure. Returns the result of a successful
+/// query, and `None` for an expected failure.
 pub(super) fn failure(eval: &Eval, answer: Answer) -> Result<Option<(QueryValue, Annotations)>, String> {
     match (answer, eval.fail.first()) {
         (Ok(_), Some(_)) => Err("expected an error, got none".to_owned()),
@@ -22,7 +24,8 @@ pub(super) fn failure(eval: &Eval, answer: Answer) -> Result<Option<(QueryValue,
     }
 }
 
-/// Judges warnings and infos: each expected one is there, and each that is there matches an expected one.
+/// Checks warnings and infos. If `eval` lists expectations of a kind, each must match an annotation, and each
+/// annotation of that kind must match one of them.
 pub(super) fn notes(eval: &Eval, notes: &Annotations) -> Result<(), String> {
     for (kind, expected, found, none) in [
         ("warning", &eval.warn, &notes.warnings, eval.no_warn),
@@ -46,7 +49,7 @@ pub(super) fn notes(eval: &Eval, notes: &Annotations) -> Result<(), String> {
     Ok(())
 }
 
-/// Judges a whole answer.
+/// Checks the complete result of a query.
 pub(super) fn value(eval: &Eval, value: &QueryValue, grid: Grid, instant: bool) -> Result<(), String> {
     match value {
         QueryValue::String(text) => match &eval.string {
@@ -95,7 +98,7 @@ fn scalar(eval: &Eval, value: Option<f64>) -> Result<(), String> {
     }
 }
 
-/// Judges the values at one step of an answer as those of an instant query.
+/// Checks one step of a result against the expectations of an instant query.
 pub(super) fn step(eval: &Eval, value: &QueryValue, step: usize) -> Result<(), String> {
     let columns = match value {
         QueryValue::Vector(columns) => columns,

@@ -1,8 +1,9 @@
-//! Test scripts in the language of Prometheus' promqltest: parsing them, holding their data, and judging answers as
-//! upstream does.
+//! Parses and runs test scripts in Prometheus' promqltest format.
 //!
-//! The engine behind the questions is a [`Target`]: the evaluator of `tricord_promql` over [`MemoryStorage`], or a whole
-//! running system in integration tests.
+//! A script loads series, evaluates queries and lists the expected results. [`run_script`] runs it against a
+//! [`Target`] and compares the results by the same rules as Prometheus. The target is either [`LocalTarget`],
+//! which runs the `tricord_promql` evaluator over [`MemoryStorage`], or a running Tricord system in the
+//! integration tests.
 
 mod classes;
 mod judge;
@@ -20,41 +21,42 @@ pub use shown::{as_shown, histogram_as_shown, value_as_shown};
 
 use tricord_promql::value::{Annotations, Grid, QueryValue};
 
-/// What a target answers: a value with its notes, or the text of an error.
+/// A query result with its annotations, or an error message.
 pub type Answer = Result<(QueryValue, Annotations), String>;
 
-/// Something that stores series and answers queries.
+/// The system under test, which stores series and evaluates queries.
 pub trait Target {
-    /// Forgets all data.
+    /// Deletes all data.
     fn clear(&mut self);
 
     /// Stores series.
     fn load(&mut self, series: &[LoadedSeries]);
 
-    /// Answers a query: an instant query where `instant` is set (the grid then has one step), else a range query.
+    /// Evaluates an instant query if `instant` is set, and a range query otherwise. The grid of an instant
+    /// query has one step.
     fn query(&mut self, query: &str, grid: Grid, instant: bool) -> Answer;
 
-    /// Whether any series that the query selects holds native histograms, for [`Classes`].
+    /// Returns whether any series that the query selects contains native histograms. Used for [`Classes`].
     fn has_histograms(&self, query: &str) -> bool;
 }
 
-/// How one `eval` of a script went.
+/// The outcome of one `eval` command.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The line of the `eval` in the script, from 1.
+    /// The 1-based line number of the command.
     pub line: usize,
     /// The query.
     pub query: String,
-    /// What the query needs.
+    /// The optional features that the query uses.
     pub classes: Classes,
-    /// Why it failed.
+    /// `Ok` if the case passed, or a description of the mismatch.
     pub result: Result<(), String>,
 }
 
-/// Runs a script against a target.
+/// Runs a script against a target and returns the outcome of each `eval` command.
 ///
 /// # Errors
-/// [`ScriptError`] where the script itself is malformed.
+/// Returns a [`ScriptError`] if the script is malformed.
 pub fn run_script(text: &str, target: &mut dyn Target) -> Result<Vec<Outcome>, ScriptError> {
     let mut outcomes = Vec::new();
     target.clear();
@@ -73,10 +75,11 @@ pub fn run_script(text: &str, target: &mut dyn Target) -> Result<Vec<Outcome>, S
     Ok(outcomes)
 }
 
-/// Runs one `eval`: an instant one also with `@` at other times, and as range queries around its time.
+/// Runs one `eval` command. An instant query also runs pinned with `@` at other evaluation times, and as a
+/// range query around its evaluation time.
 ///
 /// # Errors
-/// A text that says which variant gave what.
+/// Returns a description of the first mismatch and the query variant that produced it.
 pub fn run_eval(eval: &Eval, target: &mut dyn Target) -> Result<(), String> {
     if !eval.instant {
         let Some((value, notes)) = judge::failure(eval, target.query(&eval.query, eval.grid, false))? else {

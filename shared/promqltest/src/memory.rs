@@ -1,4 +1,4 @@
-//! Series in memory, and the evaluator of `tricord_promql` over them.
+//! In-memory storage, and a test target that runs the `tricord_promql` evaluator over it.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,14 @@ use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{Selection, Storage, StorageError, set_reset_hints};
 use tricord_promql::value::Grid;
 
-/// Series in memory, for tests.
+/// In-memory series storage for tests.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStorage {
     series: BTreeMap<Labels, Points>,
 }
 
 impl MemoryStorage {
-    /// Stores samples; of two at one time the first stays.
+    /// Adds samples to a series. If two samples have the same timestamp, the first wins.
     pub fn insert(&mut self, labels: &Labels, points: &Points) {
         let stored = self.series.entry(labels.clone()).or_default();
         let mut samples: Vec<Sample> = stored.iter().chain(points.iter()).collect();
@@ -28,7 +28,7 @@ impl MemoryStorage {
         set_reset_hints(stored);
     }
 
-    /// Forgets everything.
+    /// Deletes all series.
     pub fn clear(&mut self) {
         self.series.clear();
     }
@@ -53,7 +53,7 @@ impl Storage for MemoryStorage {
     }
 }
 
-/// The evaluator over series in memory, with the options of upstream's tests.
+/// A test target that evaluates queries in memory, with the options that Prometheus uses in its tests.
 #[derive(Clone, Debug, Default)]
 pub struct LocalTarget {
     storage: MemoryStorage,
@@ -61,17 +61,17 @@ pub struct LocalTarget {
 }
 
 impl LocalTarget {
-    /// One whose notes say where in the query they belong, as those of the HTTP API do.
+    /// Creates a target whose annotations include their position in the query, as in the HTTP API.
     #[must_use]
     pub fn with_places() -> Self {
         Self { places: true, ..Self::default() }
     }
 }
 
-/// What upstream's test engine allows a query.
+/// The per-query sample limit of the Prometheus test engine.
 const MAX_SAMPLES: u64 = 10_000;
 
-/// All of the language.
+/// Returns options that enable every language feature.
 pub(super) fn parser_options() -> ParserOptions {
     ParserOptions { experimental_functions: true, ..ParserOptions::default() }
 }

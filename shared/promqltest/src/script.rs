@@ -1,4 +1,4 @@
-//! Scripts: `load`, `clear` and `eval` with what is expected.
+//! Parses scripts into `load`, `clear` and `eval` commands with their expectations.
 
 mod nhcb;
 
@@ -7,38 +7,38 @@ use tricord_model::{Labels, Points, Sample};
 use crate::series::{Cursor, SequenceValue, labels, series_line, unquote};
 use tricord_promql::value::Grid;
 
-/// A script is malformed.
+/// A syntax error in a script.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {message}")]
 pub struct ScriptError {
-    /// The line, from 1.
+    /// The 1-based line number.
     pub line: usize,
-    /// What is wrong with it.
+    /// The error message.
     pub message: String,
 }
 
 /// A series with its samples.
 #[derive(Clone, Debug)]
 pub struct LoadedSeries {
-    /// Its labels.
+    /// The series' labels.
     pub labels: Labels,
-    /// Its samples, from 1970 on.
+    /// The samples. The script's time starts at the Unix epoch.
     pub points: Points,
 }
 
-/// Series to store.
+/// A `load` command.
 #[derive(Clone, Debug)]
 pub struct Load {
-    /// Them.
+    /// The series to store.
     pub series: Vec<LoadedSeries>,
 }
 
-/// What is expected of notes or of an error.
+/// An expected annotation or error message.
 #[derive(Clone, Debug)]
 pub enum Expect {
-    /// Exactly this text.
+    /// Matches exactly this message.
     Message(String),
-    /// A text in which the expression is found.
+    /// Matches any message that contains a match of the regex.
     Pattern(regex_automata::meta::Regex),
 }
 
@@ -51,24 +51,24 @@ impl Expect {
     }
 }
 
-/// One question with what is expected of its answer.
+/// An `eval` command: a query and its expected result.
 #[derive(Clone, Debug)]
 pub struct Eval {
-    /// The line in the script, from 1.
+    /// The 1-based line number of the command.
     pub line: usize,
     /// The query.
     pub query: String,
-    /// An instant query rather than a range query.
+    /// Whether this is an instant query rather than a range query.
     pub instant: bool,
-    /// The steps of the answer; for `expect range vector` those of its samples.
+    /// The steps of the result. With `expect range vector`, the timestamps of the expected samples.
     pub grid: Grid,
     /// The evaluation time of an instant query, in milliseconds.
     pub at_ms: i64,
-    /// Whether the question cannot be asked as a range query too.
+    /// Whether the query cannot also run as a range query.
     pub not_as_range: bool,
     /// `expect ordered`
     pub ordered: bool,
-    /// `expect fail`; empty where the query must succeed.
+    /// `expect fail`. Empty if the query must succeed.
     pub fail: Vec<Expect>,
     /// `expect warn`
     pub warn: Vec<Expect>,
@@ -82,12 +82,12 @@ pub struct Eval {
     pub string: Option<String>,
     /// The expected scalar.
     pub scalar: Option<f64>,
-    /// The expected series in their order.
+    /// The expected series, in script order.
     pub series: Vec<(Labels, Vec<SequenceValue>)>,
 }
 
 impl Eval {
-    /// Whether the order of the series counts.
+    /// Returns whether the result must have the series in the expected order.
     #[must_use]
     pub fn is_ordered(&self) -> bool {
         self.ordered
@@ -97,15 +97,15 @@ impl Eval {
 /// A command of a script.
 #[derive(Clone, Debug)]
 pub enum Command {
-    /// Forget all data.
+    /// Deletes all data.
     Clear,
-    /// Store series.
+    /// Stores series.
     Load(Load),
-    /// Ask.
+    /// Evaluates a query and checks the result.
     Eval(Box<Eval>),
 }
 
-/// A duration such as `1h30m`, in milliseconds.
+/// Parses a duration such as `1h30m` into milliseconds.
 pub(super) fn duration_ms(text: &str) -> Result<i64, String> {
     let invalid = || format!("not a valid duration: {text:?}");
     let (negative, mut rest) = match text.strip_prefix('-') {
@@ -139,7 +139,7 @@ pub(super) fn duration_ms(text: &str) -> Result<i64, String> {
 /// Parses a script.
 ///
 /// # Errors
-/// [`ScriptError`] with the first line that is not understood.
+/// Returns a [`ScriptError`] for the first invalid line.
 pub fn parse_script(text: &str) -> Result<Vec<Command>, ScriptError> {
     let lines: Vec<&str> =
         text.lines().map(str::trim).map(|line| if line.starts_with('#') { "" } else { line }).collect();
@@ -147,7 +147,7 @@ pub fn parse_script(text: &str) -> Result<Vec<Command>, ScriptError> {
     let mut at = 0;
     while at < lines.len() {
         let line = lines[at];
-        // A command's lines end at the first empty one.
+        // A command ends at the first empty line.
         let end = at + 1 + lines[at + 1..].iter().take_while(|line| !line.is_empty()).count();
         let error = |(offset, message): (usize, String)| ScriptError { line: at + 1 + offset, message };
         if line.is_empty() {
@@ -207,7 +207,8 @@ fn load(head: &str, lines: &[&str]) -> Result<Load, (usize, String)> {
     Ok(Load { series })
 }
 
-/// Offsets of start timestamps from their samples: `-1mx3 _ -30s-1mx2`.
+/// Parses a sequence such as `-1mx3 _ -30s-1mx2`. Each value is the offset of a start timestamp from its
+/// sample's timestamp.
 fn start_sequence(text: &str) -> Result<Vec<Option<i64>>, String> {
     let mut out = Vec::new();
     for item in text.split_whitespace() {

@@ -1,4 +1,4 @@
-//! The notation of series: labels, and sequences of floats and native histograms.
+//! Parses the series notation: labels, followed by a sequence of floats and native histograms.
 
 use std::sync::Arc;
 
@@ -8,19 +8,19 @@ use tricord_model::{
 
 use tricord_promql::histogram;
 
-/// One place in a sequence.
+/// One element of a value sequence.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SequenceValue {
     /// `None` for `_`.
     pub value: Option<Value>,
-    /// Whether a histogram names its counter reset hint, so that it counts in comparisons.
+    /// Whether the histogram literal sets `counter_reset_hint`. The hint is only compared if it does.
     pub hint_is_set: bool,
 }
 
-/// The most values that one item may stand for.
+/// Limit on a repeat count, and on the length of an expanded sequence.
 const MAX_REPEAT: usize = 1_000_000;
 
-/// Reads characters one after the other.
+/// A cursor over the unparsed remainder of a line.
 pub(super) struct Cursor<'a> {
     rest: &'a str,
 }
@@ -76,7 +76,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// The text behind a quoted literal, with its escapes resolved.
+/// Removes the quotes from a string literal and resolves its escapes.
 pub(super) fn unquote(literal: &str) -> Result<String, String> {
     let quote = literal.chars().next().ok_or("empty literal")?;
     let inner = literal[1..].strip_suffix(quote).ok_or_else(|| format!("unterminated literal {literal}"))?;
@@ -120,7 +120,7 @@ pub(super) fn unquote(literal: &str) -> Result<String, String> {
     String::from_utf8(bytes).map_err(|_| "text is not UTF-8".to_owned())
 }
 
-/// `name{label="value"} 1 2+3x4 _ stale {{count:1}}`
+/// Parses a line such as `name{label="value"} 1 2+3x4 _ stale {{count:1}}`.
 pub(super) fn series_line(line: &str) -> Result<(Labels, Vec<SequenceValue>), String> {
     let mut cursor = Cursor::new(line);
     let labels = labels(&mut cursor)?;
@@ -175,7 +175,7 @@ fn sequence(cursor: &mut Cursor<'_>) -> Result<Vec<SequenceValue>, String> {
     }
 }
 
-/// How often an item stands: `None` without `x`.
+/// Parses an optional `xN` suffix and returns `N`.
 fn repeat(cursor: &mut Cursor<'_>) -> Result<Option<usize>, String> {
     if !cursor.eat("x") {
         return Ok(None);
@@ -213,7 +213,7 @@ fn item(cursor: &mut Cursor<'_>, out: &mut Vec<SequenceValue>) -> Result<(), Str
     Ok(())
 }
 
-/// A signed number; hexadecimal ones do not exist here, since `x` repeats.
+/// Parses a signed number. Hexadecimal is not supported, because `x` introduces a repeat count.
 fn number(cursor: &mut Cursor<'_>) -> Result<f64, String> {
     let sign = if cursor.eat("-") { -1.0 } else { 1.0 };
     if sign > 0.0 {

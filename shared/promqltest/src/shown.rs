@@ -1,5 +1,6 @@
-//! Histograms as the HTTP API shows them: count, sum and the populated buckets with their borders. Layout and counter
-//! reset hint cannot be seen in it, so that answers over HTTP are compared in this form.
+//! Reduces histograms to what the HTTP API exposes: the count, the sum and the populated buckets with their
+//! boundaries. The API omits the span layout and the counter reset hint, so results received over HTTP are
+//! compared in this form.
 
 use std::sync::Arc;
 
@@ -9,8 +10,8 @@ use crate::script::Eval;
 use tricord_promql::histogram::{Bucket, all_buckets};
 use tricord_promql::value::QueryValue;
 
-/// A histogram that stands for one as it is shown: the borders of its populated buckets are its custom bounds, whether
-/// or not they ascend.
+/// Builds a histogram that is only meant for comparison. Its `custom_values` hold the boundaries and
+/// inclusiveness flags of each populated bucket, so they are not necessarily ascending.
 #[must_use]
 pub fn as_shown(count: f64, sum: f64, buckets: &[Bucket]) -> FloatHistogram {
     let populated = || buckets.iter().filter(|bucket| bucket.count != 0.0);
@@ -29,7 +30,7 @@ pub fn as_shown(count: f64, sum: f64, buckets: &[Bucket]) -> FloatHistogram {
     }
 }
 
-/// A histogram as the API shows it.
+/// Reduces a histogram to what the HTTP API exposes.
 #[must_use]
 pub fn histogram_as_shown(histogram: &FloatHistogram) -> FloatHistogram {
     as_shown(histogram.count, histogram.sum, &all_buckets(histogram))
@@ -39,7 +40,7 @@ fn shared(histogram: &FloatHistogram) -> Arc<FloatHistogram> {
     Arc::new(histogram_as_shown(histogram))
 }
 
-/// An answer as the API shows it.
+/// Reduces a query result to what the HTTP API exposes.
 #[must_use]
 pub fn value_as_shown(mut value: QueryValue) -> QueryValue {
     match &mut value {
@@ -50,7 +51,7 @@ pub fn value_as_shown(mut value: QueryValue) -> QueryValue {
         }
         QueryValue::Matrix(series) => {
             for (_, points) in series {
-                // Start timestamps are not shown either.
+                // The API also omits start timestamps.
                 *points = points.iter().map(|sample| Sample { start_ms: 0, ..sample }).collect::<Points>();
                 for (_, histogram) in &mut points.histograms {
                     *histogram = shared(histogram);
@@ -63,7 +64,7 @@ pub fn value_as_shown(mut value: QueryValue) -> QueryValue {
 }
 
 impl Eval {
-    /// The same question with what the API shows of the expected histograms.
+    /// Returns a copy whose expected histograms are reduced to what the HTTP API exposes.
     #[must_use]
     pub fn as_shown(&self) -> Self {
         let mut eval = self.clone();

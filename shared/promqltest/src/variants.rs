@@ -1,4 +1,4 @@
-//! The variants of an instant question: its selectors fixed by `@`, asked at other times.
+//! Generates variants of an instant query that pin its selectors with `@` and run at other evaluation times.
 
 use crate::memory::parser_options;
 use crate::script::Eval;
@@ -6,7 +6,8 @@ use tricord_promql::ast::{AtModifier, Expr, ExprKind};
 use tricord_promql::eval::depends_on_time;
 use tricord_promql::parser::parse;
 
-/// The query as it is, and with `@` at other evaluation times where that must change nothing.
+/// Returns the original query and its pinned variants, each with an evaluation time. All must produce the
+/// same result.
 pub(super) fn all(eval: &Eval) -> Vec<(String, i64)> {
     let t_ms = eval.at_ms;
     let mut out = vec![(eval.query.clone(), t_ms)];
@@ -20,7 +21,8 @@ pub(super) fn all(eval: &Eval) -> Vec<(String, i64)> {
     out
 }
 
-/// Sets `@` on every selector and subquery that has none; false where the result depends on the time even so.
+/// Sets `@ t_ms` on every selector and subquery without an explicit `@` timestamp. Returns `false` if the
+/// result would still depend on the evaluation time.
 fn fix(expr: &mut Expr, t_ms: i64) -> bool {
     let at = |at: &mut Option<AtModifier>| {
         if !matches!(at, Some(AtModifier::Time(_))) {
@@ -30,7 +32,7 @@ fn fix(expr: &mut Expr, t_ms: i64) -> bool {
     match &mut expr.kind {
         ExprKind::VectorSelector(selector) => at(&mut selector.at),
         ExprKind::MatrixSelector(matrix) => at(&mut matrix.selector.at),
-        // What is inside runs on the subquery's own times.
+        // The inner expression runs at the subquery's steps, so it must not be pinned.
         ExprKind::Subquery(subquery) => {
             at(&mut subquery.at);
             return true;

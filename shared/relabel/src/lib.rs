@@ -1,6 +1,6 @@
 //! Prometheus relabeling: rules that rewrite a label set or drop it.
 //!
-//! A [`Relabel`] rule deserializes from one entry of `relabel_configs` and is validated and compiled at that
+//! A [`RelabelRule`] deserializes from one entry of `relabel_configs` and is validated and compiled at that
 //! point. [`relabel`] applies a list of rules to any label set, such as that of a target or an alert.
 
 use std::collections::BTreeMap;
@@ -192,7 +192,8 @@ fn set(labels: &mut LabelSet, name: String, value: String) {
     }
 }
 
-/// Converts one character as Prometheus does: a character whose uppercase form has several characters is unchanged.
+/// Converts one character as Prometheus does: a character whose uppercase form has several characters is
+/// unchanged.
 fn upper(letter: char) -> char {
     let mut upper = letter.to_uppercase();
     if upper.len() == 1 { upper.next().unwrap_or(letter) } else { letter }
@@ -202,7 +203,7 @@ fn lower(letter: char) -> char {
     letter.to_lowercase().next().unwrap_or(letter)
 }
 
-/// Computes the `hashmod` hash. It must equal that of Prometheus, so that both assign targets to the same shards.
+/// Computes the `hashmod` hash. It must match Prometheus, so that both assign targets to the same shards.
 fn low_half_of_md5(text: &str) -> u64 {
     Md5::digest(text.as_bytes()).iter().skip(8).fold(0, |number, byte| (number << 8) | u64::from(*byte))
 }

@@ -1,4 +1,5 @@
-//! What a follower or joiner does with entries and heartbeats.
+//! The follower's side of the protocol: how an in-sync or joining replica handles entries, snapshots and
+//! heartbeats from the primary.
 
 use tricord_model::{Epoch, NodeId, Seq};
 
@@ -6,13 +7,13 @@ use crate::handover::Retired;
 use crate::log::Position;
 use crate::shard::{Role, Shard};
 
-/// A follower's knowledge of the epoch that it is in.
+/// A follower's state within one epoch.
 pub(crate) struct Follower {
     pub(crate) leader: NodeId,
     pub(crate) epoch: Epoch,
-    /// The log equals the primary's up to here.
+    /// The log is known to match the primary's up to this entry.
     verified: Seq,
-    /// Whether it equals the primary's at least up to where the epoch began.
+    /// Whether the log is known to match the primary's at least up to the start of the epoch.
     reconciled: bool,
     pub(crate) read_until_ms: u64,
     leader_committed: Seq,
@@ -30,7 +31,7 @@ impl Follower {
         }
     }
 
-    /// Whether no message of the epoch was taken yet.
+    /// Returns whether no append message has been accepted in this epoch yet.
     pub(crate) fn is_untouched(&self) -> bool {
         self.verified == Seq(0) && !self.reconciled
     }
@@ -40,82 +41,86 @@ impl Follower {
     }
 }
 
-/// A primary's message for one shard, without the payloads.
+/// A primary's append message for one shard, without the entry payloads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entries {
     /// The sender's epoch.
     pub epoch: Epoch,
-    /// The sender's last entry when its epoch began: what lies after it from older epochs is cut.
+    /// The sender's last entry when its epoch began. The receiver truncates any later entries from older
+    /// epochs.
     pub epoch_start: Seq,
-    /// The entry before the first one.
+    /// The entry that precedes the first one in `entries`.
     pub previous: Position,
-    /// The entries, in order and without holes.
+    /// The entries, in order and without gaps.
     pub entries: Vec<Position>,
     /// Entries up to this one are committed.
     pub committed: Seq,
 }
 
-/// How a follower answers.
+/// The outcome of an append message on a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckResult {
-    /// Durable up to `Ack::durable`.
+    /// The entries are durable up to [`AppendAck::durable`].
     Ok,
-    /// The previous entry is not there; `Ack::durable` is the end of the log.
+    /// The follower's log does not contain the previous entry. [`AppendAck::durable`] is the end of its log.
     Mismatch,
-    /// The sender's epoch is not, or no more, the shard's.
+    /// The sender is not the primary of the follower's current epoch.
     Stale,
-    /// The shard is not here (yet).
+    /// The node has no replica of the shard, or has not created it yet.
     NotReplica,
-    /// The store failed, or the log contradicts what was committed.
+    /// Storage failed, or the message conflicts with committed entries.
     Failed,
 }
 
-/// A follower's answer for one shard.
+/// A follower's response to an append message for one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
-    /// The highest epoch stored there.
+    /// The highest epoch that the follower has stored.
     pub epoch: Epoch,
-    /// What came of it.
+    /// The outcome of the append.
     pub result: AckResult,
-    /// Its last entry that counts.
+    /// The last entry of the message on success, and otherwise typically the end of the follower's log.
     pub durable: Position,
-    /// Its log up to here is committed, so it equals every other up to here.
+    /// The follower's last committed entry. Its log matches all other replicas up to this entry.
     pub committed: Seq,
 }
 
-/// What a driver has to do with a message before it can be answered.
+/// What the driver must do with an append message before it responds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Store the message's epoch durably, call [`Shard::epoch_stored`], and ask again.
+    /// Store the message's epoch durably, call [`Shard::epoch_stored`], and submit the message again.
     StoreEpoch,
-    /// Answer at once.
+    /// Respond immediately.
     Answer(Ack),
-    /// Wait until pending appends are done, cut the log after this entry durably, call [`Shard::cut`], and ask again.
+    /// Wait for pending appends, durably truncate the log after this entry, call [`Shard::cut`], and submit
+    /// the message again.
     Cut(Seq),
-    /// Append the entries from this index on (perhaps none), call [`Shard::append_as_follower`] with them, and once
-    /// they are durable [`Shard::durable`]; then answer with [`Shard::acknowledge`].
+    /// Append the entries from this index onward (possibly none) and pass them to
+    /// [`Shard::append_as_follower`]. When they are durable, call [`Shard::durable`] and respond with
+    /// [`Shard::acknowledge`].
     Append(usize),
 }
 
-/// How a snapshot is taken.
+/// What the driver must do with an incoming snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotVerdict {
-    /// Put it in the place of what is there, and call [`Shard::installed`].
+    /// Replace the replica's data with the snapshot, then call [`Shard::installed`].
     Install,
-    /// The replica has stored the primary's entries up to this one already: answer so.
+    /// Skip the snapshot and respond that the replica already has the primary's entries up to this one.
     Held(Seq),
-    /// The sender has nothing to install here (any more), or not under this epoch.
+    /// Reject the snapshot, because the sender is not the current primary or the replica must not be replaced
+    /// in this epoch.
     Refused,
 }
 
-/// How a heartbeat for one shard is taken.
+/// What the driver must do with a heartbeat for one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeartbeatVerdict {
-    /// Store its epoch durably, call [`Shard::epoch_stored`], and ask again.
+    /// Store the heartbeat's epoch durably, call [`Shard::epoch_stored`], and submit the heartbeat again.
     StoreEpoch,
-    /// The sender is the primary of that epoch.
+    /// The sender is the primary of the stored epoch.
     Accepted,
-    /// It is not.
+    /// The sender is not the primary of the stored epoch.
     Refused,
 }
 
@@ -129,7 +134,7 @@ impl Shard {
         })
     }
 
-    /// Whether `from` is the primary of the stored epoch; makes this replica its follower if so.
+    /// Returns whether `from` is the primary of the stored epoch, and if so, becomes its follower.
     fn accept_leader(&mut self, from: NodeId) -> bool {
         let known = self.view.epoch == self.stored_epoch;
         if known && (self.view.primary != Some(from) || !self.view.holds(self.node)) {
@@ -145,7 +150,7 @@ impl Shard {
         true
     }
 
-    /// Judges a message of a primary.
+    /// Validates an append message against the local log and returns what the driver must do next.
     pub fn receive(&mut self, from: NodeId, message: &Entries) -> Verdict {
         if message.epoch > self.stored_epoch {
             return Verdict::StoreEpoch;
@@ -153,7 +158,8 @@ impl Shard {
         if message.epoch < self.stored_epoch || from == self.node || !self.accept_leader(from) {
             return self.answer(AckResult::Stale);
         }
-        // What is committed is the sender's too, though it may be trimmed here so that its epoch is not known any more.
+        // The sender also has every committed entry. Skip them, because they may be trimmed here, in which
+        // case their epochs are unknown.
         let shared = message.epoch_start.max(self.committed);
         if self.log.last().seq > shared
             && self.log.epoch_at(shared.next()).is_none_or(|epoch| epoch < message.epoch)
@@ -178,7 +184,8 @@ impl Shard {
     }
 
     fn cut_verdict(&self, after: Seq) -> Verdict {
-        // What was committed is on every replica that may ever be primary: a primary without it is not one.
+        // Every replica that can become primary has all committed entries, so a sender that is missing some
+        // is not a valid primary.
         if after < self.committed { self.answer(AckResult::Failed) } else { Verdict::Cut(after) }
     }
 
@@ -189,7 +196,7 @@ impl Shard {
         if previous.seq <= self.committed {
             return true;
         }
-        // An entry that the log has trimmed was flushed, so it was committed.
+        // A trimmed entry was flushed, and only committed entries are flushed.
         self.log.epoch_at(previous.seq).is_none_or(|epoch| epoch == previous.epoch)
     }
 
@@ -210,18 +217,19 @@ impl Shard {
         }
     }
 
-    /// Whether this follower has heard nothing yet of how its log compares with the primary's in this epoch.
+    /// Returns whether this follower has not yet confirmed that its log matches the primary's in this epoch.
     #[must_use]
     pub fn awaits_primary(&self) -> bool {
         matches!(&self.role, Role::Follower(follower) if follower.epoch == self.stored_epoch && !follower.reconciled)
     }
 
-    /// Notes that entries were handed to the log.
+    /// Records entries that the driver has submitted to the WAL.
     pub fn append_as_follower(&mut self, entries: &[Position]) {
         entries.iter().for_each(|entry| self.log.push(*entry));
     }
 
-    /// The answer to a message that reaches up to `end`, once it is durable.
+    /// Builds the response to an append message whose last entry is `end`. Call it once that entry is
+    /// durable.
     #[must_use]
     pub fn acknowledge(&self, epoch: Epoch, end: Position) -> Ack {
         let holds = epoch == self.stored_epoch
@@ -235,20 +243,23 @@ impl Shard {
         }
     }
 
-    /// Notes that the log was cut after `after`.
+    /// Records that the log was truncated after the entry `after`.
     pub fn cut(&mut self, after: Seq) {
         self.log.cut(after);
     }
 
-    /// Whether entries that the log took are not durable yet.
+    /// Returns whether any appended entries are not durable yet.
     #[must_use]
     pub fn has_pending(&self) -> bool {
         self.log.durable() < self.log.last().seq
     }
 
-    /// Whether a snapshot from `from` under `epoch` that ends at `end` may replace this replica: never one that is in
-    /// sync, nor one that has stored as much already, which a snapshot that was long on its way would take back, or may
-    /// have done so before its process started.
+    /// Decides whether a snapshot that `from` sent under `epoch` and that ends at `end` may replace this
+    /// replica.
+    ///
+    /// An in-sync replica is never replaced. Neither is a replica that has already stored the entries up to
+    /// `end`, or may have done so before a restart, because a delayed snapshot would roll back entries that
+    /// it has acknowledged.
     #[must_use]
     pub fn validate_snapshot(&mut self, from: NodeId, epoch: Epoch, end: Seq) -> SnapshotVerdict {
         if !self.joins() || epoch != self.stored_epoch || self.view.primary != Some(from) {
@@ -264,8 +275,8 @@ impl Shard {
         if self.may_be_replaced() { SnapshotVerdict::Install } else { SnapshotVerdict::Refused }
     }
 
-    /// Notes that a snapshot which ends at `end` was installed, or that an installation failed and left the replica
-    /// empty (the default position).
+    /// Records that a snapshot ending at `end` was installed. The default position means that the replica is
+    /// now empty, for example after a failed installation.
     pub fn installed(&mut self, end: Position) {
         self.log.reset(end);
         self.committed = Seq(0);
@@ -275,8 +286,8 @@ impl Shard {
         self.commit(end.seq);
     }
 
-    /// Takes a heartbeat of `from`. `grant` is when the answer that the sender has got had left here, and for how long
-    /// from then on this replica may read, in milliseconds.
+    /// Handles a heartbeat from `from`. `grant` is a read lease: the local time at which this replica sent
+    /// the response that the heartbeat confirms, and the lease duration from that time, both in milliseconds.
     pub fn heartbeat(
         &mut self,
         now_ms: u64,

@@ -1,5 +1,8 @@
-//! Giving up the primary's role in good order: whom a primary that stops, or whose disk fails it, would rather see in its
-//! place, and how its successor is spared the wait for leases that are known to be over.
+//! Planned handover of the primary role.
+//!
+//! A primary that shuts down, fails or is slow proposes a successor. If it knows that older leases have
+//! expired, it notifies the successor, which can then serve without waiting out the grace period. This module
+//! also has the rejoin backoff for flapping followers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,17 +11,16 @@ use tricord_model::{Epoch, NodeId};
 use crate::primary::Primary;
 use crate::shard::{Action, Role, Shard, View};
 
-/// After so many settling times without a removal, a follower's earlier ones are forgotten.
+/// A follower's removal count resets after this many settle periods without a removal.
 const FLAPS_FORGOTTEN_AFTER: u64 = 300;
-/// A follower that flaps waits at most this many times the settling time, as a power of two.
+/// The settle period of a flapping follower doubles at most this many times.
 const MOST_HOLD_OFF: u32 = 4;
 
-/// How often followers have lately been taken out of the in-sync set for failing, and when last.
+/// For each follower, the number of recent removals from the in-sync set and the time of the last one.
 #[derive(Debug, Default)]
 pub(crate) struct Flaps(BTreeMap<NodeId, (u32, u64)>);
 
 impl Flaps {
-    /// Notes a removal.
     pub(crate) fn removed(&mut self, node: NodeId, now_ms: u64, settle_ms: u64) {
         let recent = self.recent(node, now_ms, settle_ms);
         self.0.insert(node, (recent + 1, now_ms));
@@ -29,24 +31,27 @@ impl Flaps {
         self.0.get(&node).filter(|(_, at)| fresh(*at)).map_or(0, |(count, _)| *count)
     }
 
-    /// How long a follower must keep up before it is in sync again: twice as long with each recent removal.
+    /// Returns how long a follower must keep up before it rejoins the in-sync set. The period doubles with
+    /// each recent removal after the first.
     pub(crate) fn settle_ms(&self, node: NodeId, now_ms: u64, settle_ms: u64) -> u64 {
         let doublings = self.recent(node, now_ms, settle_ms).saturating_sub(1).min(MOST_HOLD_OFF);
         settle_ms << doublings
     }
 }
 
-/// A primary that has stepped down for a successor before it has heard from metadata what changed.
+/// The state of a primary that learned of its successor from that replica, before the new configuration
+/// arrived from the metadata service.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Retired {
     /// The epoch in which it was the primary.
     epoch: Epoch,
-    /// From when on the leases from before its own tenure were over.
+    /// The time at which all leases from before its own tenure had expired.
     serve_after_ms: u64,
 }
 
 impl Retired {
-    /// What stays of a role; nothing of one that never served.
+    /// Captures the state of a primary that is stepping down. Returns `None` for other roles and for a
+    /// primary that never served.
     pub(crate) fn of(role: &Role, view: &View) -> Option<Self> {
         let Role::Primary(primary) = role else { return None };
         let served = primary.reconciled && !primary.must_renew;
@@ -54,23 +59,25 @@ impl Retired {
     }
 }
 
-/// What a primary knows of the leases from before its tenure, and of their holders.
+/// A primary's knowledge of the leases that were granted before its tenure, and of their holders.
 #[derive(Debug)]
 pub(crate) struct Before {
-    /// The epochs of which it may be told that leases from before them are over, first and last.
+    /// The first and last epoch for which a lease release from the previous primary is valid.
     told_of: (Epoch, Epoch),
-    /// When it was told. It then need not wait for those that have no part in what it acknowledges, …
+    /// When the release arrived. From then on, the primary only has to consider the leases of the replicas in
+    /// `unconfirmed`.
     released_ms: Option<u64>,
-    /// … except for these: they may answer by such a lease until they hear of this tenure. As long as they are in sync
-    /// they do before anything is acknowledged.
+    /// Replicas that have not confirmed this tenure, and may still serve queries under an old lease. While
+    /// they are in sync, they necessarily confirm it before any write is acknowledged.
     unheard: BTreeSet<NodeId>,
 }
 
 impl Before {
-    /// Before a tenure that begins with `view` after `former`, the last configuration that is known here.
+    /// Creates the state for a tenure that begins with `view`. `previous` is the last configuration that this
+    /// replica knew.
     pub(crate) fn new(former: &View, view: &View) -> Self {
-        // The primary may have missed the epoch in which it was named; nobody else led then. Who could hold a lease was in
-        // sync in that one, so it had a place in the one before.
+        // The primary may have missed the epoch in which it was appointed; no other replica was primary then.
+        // Any lease holder was in sync in that epoch, so it was in sync or joining in the epoch before.
         let missed_one = former.epoch > Epoch(0) && former.epoch.0 + 2 == view.epoch.0;
         let earliest = if missed_one { Epoch(view.epoch.0 - 1) } else { view.epoch };
         let led = |id: &&NodeId| former.primary != Some(**id);
@@ -79,12 +86,13 @@ impl Before {
         Self { told_of: (earliest, view.epoch), released_ms: None, unheard: unheard.collect() }
     }
 
-    /// A replica has stored an epoch of this tenure.
+    /// Records that a replica has stored an epoch of this tenure.
     pub(crate) fn heard(&mut self, node: NodeId) {
         self.unheard.remove(&node);
     }
 
-    /// Those of them that are not in sync any more, and until when they may answer.
+    /// Removes the unconfirmed replicas that have left the in-sync set, and returns them with the time until
+    /// which they may serve queries.
     pub(crate) fn granted(&mut self, in_sync: &[NodeId], lease_ms: u64) -> Vec<(NodeId, u64)> {
         let Some(released_ms) = self.released_ms else { return Vec::new() };
         let gone: Vec<NodeId> = self.unheard.iter().filter(|id| !in_sync.contains(id)).copied().collect();
@@ -94,15 +102,17 @@ impl Before {
 }
 
 impl Shard {
-    /// Asks for another primary from the next tick on, if this replica is one; as a follower it answers no more queries
-    /// and asks to be left out. For a node that is about to stop; it takes entries until then.
+    /// Prepares for a shutdown. A primary proposes a successor from the next tick on. A follower stops
+    /// serving queries and requests its removal from the in-sync set. Both keep accepting entries.
     pub fn resign(&mut self) {
         self.resigning = true;
     }
 
-    /// Takes [`Shard::resign`] back, unless the log has failed. The primary may have gone on without waiting for whom it
-    /// had allowed to answer queries before it heard that this replica leaves: those grants are void, and so are those on
-    /// their way. One counts again that was given for an answer from after this moment, which did not say so any more.
+    /// Reverts [`Shard::resign`], unless the WAL has failed.
+    ///
+    /// Once the primary has learned that this replica is leaving, it no longer waits for the replica's read
+    /// leases. Existing leases and leases in transit are therefore void. Only a lease that is based on a
+    /// heartbeat response sent after `now_ms` is valid, because that response no longer has the leaving flag.
     pub fn stay(&mut self, now_ms: u64) {
         if !self.resigning || self.log_failed {
             return;
@@ -114,14 +124,15 @@ impl Shard {
         }
     }
 
-    /// Notes that the log takes no more entries until the process starts again: nothing is written from here on, and
-    /// another replica is to lead.
+    /// Records that the WAL accepts no more entries until the process restarts. The replica rejects writes
+    /// and resigns.
     pub fn log_failed(&mut self) {
         self.log_failed = true;
         self.resigning = true;
     }
 
-    /// Whether this replica still waits for others to go on without it, as far as they can.
+    /// Returns whether this replica has resigned but is still in the in-sync set, and the set is large enough
+    /// to continue without it.
     #[must_use]
     pub fn is_resigning(&self) -> bool {
         let members = self.view.in_sync.len();
@@ -129,13 +140,14 @@ impl Shard {
         self.resigning && self.view.in_sync.contains(&self.node) && members > least
     }
 
-    /// Whether this replica answers heartbeats with the word that it is leaving.
+    /// Returns whether this replica sets the leaving flag in its heartbeat responses.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
         self.resigning && !matches!(self.role, Role::Primary(_))
     }
 
-    /// The configuration in which another replica leads, if this one should not and another can.
+    /// Returns a configuration with a different primary, if this primary should step down and an eligible
+    /// successor exists.
     pub(crate) fn succession(&self, now_ms: u64) -> Option<View> {
         let Role::Primary(primary) = &self.role else { return None };
         let timing = self.timing;
@@ -151,7 +163,7 @@ impl Shard {
                 let leased =
                     peer.answered.is_some_and(|answered| now_ms < answered.sent_ms + timing.lease_ms);
                 let failing = peer.is_failing(now_ms, &primary.marks, timing.follower_timeout_ms);
-                // Where all disks are slow, nothing is gained.
+                // A handover does not help if all disks are slow.
                 let ahead = self.resigning || far || peer.matched > self.log.durable();
                 let quick = self.resigning || !peer.is_slow(now_ms, timing.follower_timeout_ms);
                 leased && ahead && quick && !failing
@@ -166,13 +178,14 @@ impl Shard {
             proposed.in_sync = others;
             proposed.joining.push(self.node);
         } else if !self.resigning {
-            // It would stay in the set, and writes would wait for it as before.
+            // This replica would stay in the in-sync set, so writes would still wait for it.
             return None;
         }
         Some(proposed)
     }
 
-    /// Whether all others find this primary's node slow, and each of them somebody else quick.
+    /// Returns whether every in-sync follower reports that this primary's node is slow while some other node
+    /// is fast.
     fn is_far(&self, primary: &Primary, now_ms: u64) -> bool {
         let says_so = |id: &NodeId| {
             primary.peers.get(id).is_some_and(|peer| {
@@ -184,9 +197,12 @@ impl Shard {
         self.view.in_sync.len() > 1 && others.all(says_so)
     }
 
-    /// Before a configuration under which another replica leads: tells that one that no older lease runs any more, if
-    /// this replica knows it. As the primary until now it stops here; whoever it has allowed to answer queries is in sync
-    /// still and has to follow before anything is acknowledged; and it had waited for its own predecessors.
+    /// Called before adopting the configuration `next`. If it names a different primary, notifies that
+    /// primary that it need not wait for older leases, provided that this is safe.
+    ///
+    /// It is safe if this replica stops serving now, had already waited for its predecessors' leases, and
+    /// every read lease that it granted has expired or belongs to a replica that stays in sync. Such a
+    /// replica must follow the new primary before any write is acknowledged.
     pub(crate) fn release(&mut self, now_ms: u64, next: &View) {
         let retired = self.retired.take();
         let (epoch, served) = match (&self.role, retired) {
@@ -204,16 +220,18 @@ impl Shard {
         }
     }
 
-    /// Another replica says that every lease from before `epoch` is over, and that this one is the primary then.
+    /// Handles the previous primary's notification that this replica, the primary of `epoch`, need not wait
+    /// for older leases.
     pub fn released(&mut self, now_ms: u64, epoch: Epoch) {
-        // An earlier process may have led in that epoch, and what it granted is forgotten.
+        // Before a restart, this node may have been the primary in that epoch and granted leases that it no
+        // longer knows about.
         if epoch > self.boot_epoch {
             self.released = self.released.max(epoch);
         }
         self.use_release(now_ms);
     }
 
-    /// Serves from now on if leases from before this tenure are known to be over.
+    /// Ends the grace period if the leases from before this tenure have been released.
     pub(crate) fn use_release(&mut self, now_ms: u64) {
         let Role::Primary(primary) = &mut self.role else { return };
         let (earliest, latest) = primary.before.told_of;
@@ -226,7 +244,8 @@ impl Shard {
         }
     }
 
-    /// Whether this primary waits for answers to heartbeats before it may serve, or acknowledge: they are worth hurrying.
+    /// Returns whether this primary needs heartbeat responses before it can serve or acknowledge writes. If
+    /// so, the driver should send heartbeats early.
     #[must_use]
     pub fn awaits_lease(&self, now_ms: u64) -> bool {
         let Role::Primary(primary) = &self.role else { return false };

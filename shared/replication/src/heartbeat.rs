@@ -1,29 +1,30 @@
-//! Numbering of the heartbeats between two nodes, which lets a lease be counted on the clock of whoever uses it.
+//! Numbers the heartbeats between two nodes, so that each lease is measured on its holder's clock.
 //!
-//! The sender counts its own lease from the moment a heartbeat left, and learns only from the answer that it arrived.
-//! The receiver counts its permission to read from the moment its *answer* left: the next heartbeat says which answer
-//! came back, and how much of the sender's lease was left then. So no delay of a message ever lengthens a lease.
+//! The sender measures its lease from the time at which it sent a heartbeat, and uses the lease only after
+//! the ack arrives. The receiver measures its read lease from the time at which it sent its *ack*: the next
+//! heartbeat identifies that ack and states how much of the sender's lease remained when it arrived. A
+//! delayed message can therefore never extend a lease.
 
 use std::collections::VecDeque;
 
-/// How many heartbeats or answers are remembered: beyond that they are older than any lease.
+/// Number of heartbeats or acks to track. Anything beyond this is older than the longest lease.
 const REMEMBERED: usize = 64;
 
 /// The header of one heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pulse {
-    /// Random number of the sender's process: numbers of another process mean nothing.
+    /// Random ID of the sender's process. Heartbeat numbers are only meaningful within one session.
     pub session: u64,
-    /// Counted from 1.
+    /// Sequence number of the heartbeat, starting at 1.
     pub number: u64,
-    /// The newest heartbeat whose answer the sender has; 0 for none.
+    /// The newest heartbeat for which the sender has received an ack, or 0 if none.
     pub answered: u64,
-    /// Random number of the process that gave this answer; 0 where it is not known. A heartbeat that comes twice may be
-    /// answered by a later process again, and later.
+    /// Session ID of the process that sent that ack, or 0 if unknown. This is needed because a restarted
+    /// receiver may ack a duplicate of the heartbeat again, at a later time.
     pub answered_by: u64,
 }
 
-/// The sender's side for one peer.
+/// The sender's heartbeat state for one peer.
 #[derive(Debug)]
 pub struct Pulses {
     session: u64,
@@ -34,13 +35,13 @@ pub struct Pulses {
 }
 
 impl Pulses {
-    /// Heartbeats of a process that chose `session` at its start.
+    /// Creates a sender. `session` is the random ID that the process chose at startup.
     #[must_use]
     pub fn new(session: u64) -> Self {
         Self { session, next: 1, sent: VecDeque::new(), answered: 0, answered_by: 0 }
     }
 
-    /// The header of a heartbeat that leaves at `now_ms`.
+    /// Returns the header for a heartbeat that is sent at `now_ms`.
     pub fn send(&mut self, now_ms: u64) -> Pulse {
         let number = self.next;
         self.next += 1;
@@ -52,7 +53,8 @@ impl Pulses {
         Pulse { session, number, answered, answered_by }
     }
 
-    /// Notes that heartbeat `number` was answered by the process `by`, and tells when it had left.
+    /// Records an ack for heartbeat `number`, and returns when that heartbeat was sent if it is still
+    /// tracked.
     pub fn answered(&mut self, number: u64, by: u64) -> Option<u64> {
         let sent_ms = self.sent.iter().find(|(sent, _)| *sent == number)?.1;
         if number > self.answered {
@@ -62,7 +64,7 @@ impl Pulses {
     }
 }
 
-/// The receiver's side for one peer.
+/// The receiver's heartbeat state for one peer.
 #[derive(Debug, Default)]
 pub struct Answers {
     session: u64,
@@ -70,15 +72,15 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// Notes that a heartbeat is being answered at `now_ms` by the process `own`; tells when the answer that the sender has
-    /// got had left, if it was this process'.
+    /// Records that this process acks a heartbeat at `now_ms`. Returns the send time of the earlier ack that
+    /// the heartbeat confirms, if this process (`local_session`) sent it.
     pub fn answer(&mut self, pulse: Pulse, now_ms: u64, own: u64) -> Option<u64> {
         if pulse.session != self.session {
             self.session = pulse.session;
             self.answers.clear();
         }
         let confirmed = self.answers.iter().find(|(number, _)| *number == pulse.answered).map(|(_, at)| *at);
-        // A repeated heartbeat must not move the time of its answer to later.
+        // A duplicate heartbeat must not advance the recorded time of its ack.
         if self.answers.back().is_none_or(|(number, _)| *number < pulse.number) {
             self.answers.push_back((pulse.number, now_ms));
         }
@@ -102,7 +104,7 @@ mod tests {
         let second = sender.send(200);
         assert_eq!(receiver.answer(second, 9_000, 8), Some(1_010), "however late the second one comes");
         assert_eq!(sender.answered(99, 8), None);
-        // The next process is sent the first heartbeat once more.
+        // The receiver restarts and gets a duplicate of the first heartbeat.
         let mut next = Answers::default();
         next.answer(first, 9_100, 9);
         assert_eq!(sender.answered(first.number, 9), Some(100));

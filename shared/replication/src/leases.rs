@@ -1,29 +1,30 @@
-//! The primary's side of heartbeats: what it tells and grants with them, and what it takes from the answers.
+//! The primary's side of lease heartbeats: granting read leases and processing the responses.
 
 use tricord_model::{Epoch, NodeId, Seq};
 
 use crate::progress::Answered;
 use crate::shard::{Role, Shard};
 
-/// A heartbeat that was accepted.
+/// A replica's response to a heartbeat that it accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeartbeatAnswer {
-    /// Its number.
+    /// Sequence number of the heartbeat.
     pub number: u64,
-    /// When it had left, in milliseconds.
+    /// When the heartbeat was sent, in milliseconds.
     pub sent_ms: u64,
-    /// Whoever answered is about to stop, and answers no more queries, whatever it was allowed before.
+    /// The replica is shutting down and serves no more queries, even if it still holds a read lease.
     pub leaving: bool,
-    /// Whoever answered has not compared its log with this primary's in this epoch, as one that has just started: it
-    /// answers no queries before ([`Shard::awaits_primary`]).
+    /// The replica has not yet compared its log with the primary's in this epoch, for example because it just
+    /// restarted. It serves no queries until it has ([`Shard::awaits_primary`]).
     pub awaits: bool,
-    /// Whoever answered finds this node slow, and others not ([`crate::Links::finds_slow`]).
+    /// The replica observes that this node is slow while another node is fast ([`crate::Links::finds_slow`]).
     pub finds_slow: bool,
 }
 
 impl Shard {
-    /// This shard's part of a heartbeat to `to` that says that answer `answered` has come: epoch, committed entry, and
-    /// for how long `to` may read, counted from when that answer left it, in milliseconds.
+    /// Returns this shard's part of a heartbeat to `to` that confirms the ack of heartbeat `last_acked`: the
+    /// epoch, the last committed entry and a read lease in milliseconds. The lease starts at the time at
+    /// which `to` sent that ack.
     pub fn heartbeat_to(&mut self, now_ms: u64, to: NodeId, answered: u64) -> Option<(Epoch, Seq, u64)> {
         let (epoch, committed) = (self.view.epoch, self.committed);
         let (node, lease_ms) = (self.node, self.timing.lease_ms);
@@ -35,7 +36,8 @@ impl Shard {
         let lease_until_ms = primary.lease_until_ms(&self.view, node, lease_ms);
         let grants = primary.is_serving(now_ms) && now_ms < lease_until_ms && self.view.in_sync.contains(&to);
         let Some(peer) = primary.peers.get(&to) else {
-            // It has no place any more, and is told so: acknowledgements wait for its answer, or the end of its lease.
+            // The replica was removed, and this heartbeat informs it. Write acknowledgements wait until it
+            // responds or its lease expires.
             return self.granted_until_ms.contains_key(&to).then_some((epoch, committed, 0));
         };
         let grants = grants && !peer.leaving;
@@ -48,7 +50,7 @@ impl Shard {
         Some((epoch, committed, grant_ms))
     }
 
-    /// A heartbeat was accepted by `from` for this shard.
+    /// Handles the response to a heartbeat that `from` accepted for this shard.
     pub fn heartbeat_answered(&mut self, now_ms: u64, from: NodeId, answer: HeartbeatAnswer) {
         let HeartbeatAnswer { number, sent_ms, leaving, awaits, finds_slow } = answer;
         let Role::Primary(primary) = &mut self.role else { return };
@@ -64,7 +66,8 @@ impl Shard {
             peer.leaving = leaving;
             peer.finds_slow = finds_slow;
             if awaits && peer.ticket.is_none() && !peer.announce {
-                // It had heard before it started again, and without a write there is nothing else to send.
+                // The replica reconciled before it restarted. Without a new write, it would get no message to
+                // reconcile with again.
                 peer.announce = true;
                 peer.announced_ms = now_ms;
             }
@@ -75,8 +78,9 @@ impl Shard {
         self.advance(now_ms);
     }
 
-    /// Another replica says that it has stored an epoch. Where that is this one's, or a later one, and the replica is not in
-    /// sync in it, it answers no more queries, whatever it was allowed before: there is nothing to wait for.
+    /// Handles a report that `from` has stored the epoch `stored`. If that is the current epoch or a later
+    /// one and the replica is not in sync, it no longer serves queries, so write acknowledgements stop
+    /// waiting for its lease.
     pub fn peer_stored(&mut self, now_ms: u64, from: NodeId, stored: Epoch) {
         let Role::Primary(primary) = &mut self.role else { return };
         let is_over = stored >= self.view.epoch && !self.view.in_sync.contains(&from);
@@ -87,7 +91,8 @@ impl Shard {
         }
     }
 
-    /// Who gets this primary's heartbeats: the other replicas, and those that had a place and may still answer queries.
+    /// Returns the nodes to which this primary sends heartbeats: the other replicas, and removed replicas
+    /// that may still hold a read lease.
     pub fn heartbeats_to(&self) -> impl Iterator<Item = NodeId> {
         let is_primary = matches!(self.role, Role::Primary(_));
         let replicas = self.view.in_sync.iter().chain(&self.view.joining);

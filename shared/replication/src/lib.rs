@@ -1,21 +1,27 @@
-//! How the copies of one shard stay equal: the shard protocol as pure state machines.
+//! The shard replication protocol, as pure state machines.
 //!
-//! It is PacificA with leases between the replicas. A configuration (epoch, primary, in-sync set, joining set) comes
-//! from metadata; within an epoch the primary orders entries, and an entry is committed when every in-sync replica
-//! has it durably. Nothing here reads a clock, draws a random number, or does I/O: times are arguments in milliseconds
-//! of the node's monotonic clock, and what is to be done comes back as [`Action`]s and verdicts. The data node drives
-//! the machines over its store and the network; the simulator in `metadata/tests/simulation` drives them, with the real
-//! placement, over a hostile schedule.
+//! The protocol is PacificA with leases between the replicas. The metadata service supplies a configuration:
+//! epoch, primary, in-sync set and joining set. Within an epoch the primary orders entries, and an entry is
+//! committed when it is durable on every in-sync replica.
 //!
-//! Rules that keep acknowledged entries, and where they are enforced:
-//! - a replica stores an epoch before it answers under it ([`Shard::epoch_stored`]), and refuses older ones;
-//! - an entry is identified by its `(epoch, sequence)`: a primary that restarts never appends under the epoch it had
-//!   before, it asks for the next one first;
-//! - whoever holds entries of older epochs after the sequence at which an epoch began cuts them ([`Verdict::Cut`]);
-//! - what a replica may have acknowledged under an epoch it throws away under a later one only (`resync`);
-//! - while a change of the in-sync set is in doubt, acknowledgements and leases need both sets;
-//! - the primary acknowledges and serves only while every in-sync follower answered a heartbeat within the lease; a new
-//!   primary begins only when a lease that it helped to renew has run out everywhere.
+//! This crate has no clock, randomness or I/O. Times are arguments, in milliseconds of the node's monotonic
+//! clock, and required side effects are returned as [`Action`]s and verdicts. The code that performs them is
+//! called the driver. The data node is one driver, with real storage and networking. The simulator in
+//! `metadata/tests/simulation` is another, with the real placement logic and random faults.
+//!
+//! These rules protect acknowledged entries:
+//! - A replica stores an epoch before it responds under it ([`Shard::epoch_stored`]), and rejects older
+//!   epochs.
+//! - `(epoch, sequence)` identifies an entry. A primary that restarts therefore requests a new epoch before
+//!   it appends, unless it is the only replica.
+//! - A replica truncates entries of older epochs that follow the start of the current epoch
+//!   ([`Verdict::Cut`]).
+//! - A replica discards entries that it may have acknowledged only under a later epoch (see `resync`).
+//! - While the outcome of a change to the in-sync set is unknown, acknowledgements and leases require both
+//!   the old and the new set.
+//! - The primary acknowledges writes and serves queries only while every in-sync follower has responded to a
+//!   heartbeat within the lease duration. A new primary starts only after every lease that it helped to renew
+//!   has expired.
 
 mod follower;
 mod handover;

@@ -1,29 +1,31 @@
-//! What the protocol knows of a shard's log: where it ends, what of it is durable, and under which epoch each entry
-//! was made. The entries themselves stay with the driver.
+//! The protocol's index of a shard's log: its last entry, its last durable entry and the epoch of each entry.
+//! The driver stores the entries themselves.
 
 use tricord_model::{Epoch, Seq};
 
-/// The place of one entry, and the epoch under which it was made. The default stands before the first entry.
+/// The sequence number and epoch of a log entry. The default value is the position before the first entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Position {
-    /// Its number.
+    /// Sequence number of the entry.
     pub seq: Seq,
-    /// The epoch of the primary that made it.
+    /// Epoch of the primary that created the entry.
     pub epoch: Epoch,
 }
 
-/// Epochs of entries from before this process started, as far as the log on disk still has them.
+/// Looks up the epochs of entries that were written before this process started and are still in the WAL.
 pub trait OlderEpochs: Send {
-    /// The epoch of an entry; `None` where it is trimmed (then it was committed) or was never there.
+    /// Returns the epoch of an entry, or `None` if the entry never existed or was trimmed. A trimmed entry
+    /// was committed.
     fn epoch_at(&self, seq: Seq) -> Option<Epoch>;
 }
 
-/// The end of the log and its epochs.
+/// Tracks the end of the log and the epochs of its entries.
 pub(crate) struct LogIndex {
     older: Box<dyn OlderEpochs>,
     /// Entries after this one are described by `runs`.
     base: Position,
-    /// First sequence and epoch of each run of entries with one epoch, ascending.
+    /// The first sequence number and the epoch of each run of entries with the same epoch, in ascending
+    /// order.
     runs: Vec<(Seq, Epoch)>,
     last: Position,
     durable: Seq,
@@ -53,7 +55,7 @@ impl LogIndex {
         self.durable = self.durable.max(seq.min(self.last.seq));
     }
 
-    /// Forgets the entries after `after`.
+    /// Removes all entries that follow `after`.
     pub(crate) fn cut(&mut self, after: Seq) {
         if after >= self.last.seq {
             return;
@@ -67,7 +69,7 @@ impl LogIndex {
         }
     }
 
-    /// Starts over at a snapshot's end.
+    /// Restarts the index at the end of a snapshot.
     pub(crate) fn reset(&mut self, end: Position) {
         self.base = end;
         self.runs.clear();

@@ -1,33 +1,34 @@
-//! Who takes long for everything, though it does answer: replicas as their primary sees them, and nodes as others see them.
+//! Detects replicas and nodes that respond, but are consistently slow.
 
 use std::collections::BTreeMap;
 
 use tricord_model::NodeId;
 
-/// Whether a replica takes long every time, though it does answer: with it in the set all writes take as long.
+/// Detects a replica whose responses are all slow. While such a replica is in sync, it delays every write.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Pace {
-    /// When the first began of what it has been slow with, one after another.
+    /// Start time of the first request in the current run of slow responses.
     slow_since_ms: Option<u64>,
     noted_ms: u64,
     is_slow: bool,
 }
 
 impl Pace {
-    /// An answer takes long from this part of the time on after which a silent replica counts as failed.
+    /// A response is slow if it takes longer than the follower timeout divided by this value.
     const SLOW_PART: u64 = 4;
 
-    /// Of one that has had nothing to answer for so long nobody can tell.
+    /// Returns whether all responses have been slow for longer than `timeout_ms`. Returns `false` if the last
+    /// response is older than that, because the current latency is then unknown.
     pub(crate) fn is_slow(self, now_ms: u64, timeout_ms: u64) -> bool {
         self.is_slow && now_ms <= self.noted_ms + timeout_ms
     }
 
-    /// Whether the last answer came in time, and lately.
+    /// Returns whether the last response was fast and is recent.
     pub(crate) fn is_quick(self, now_ms: u64, timeout_ms: u64) -> bool {
         self.noted_ms > 0 && self.slow_since_ms.is_none() && now_ms <= self.noted_ms + timeout_ms
     }
 
-    /// What began at a time is answered now.
+    /// Records a response to a request that started at `start_ms`.
     pub(crate) fn note(&mut self, now_ms: u64, began_ms: u64, timeout_ms: u64) {
         let is_new = self.noted_ms + timeout_ms < began_ms;
         self.slow_since_ms = match self.slow_since_ms {
@@ -40,8 +41,8 @@ impl Pace {
     }
 }
 
-/// How quickly other nodes answer this one, and it them, by heartbeats in either direction. One for each node: a slow link
-/// is slow for all shards.
+/// Heartbeat latencies between this node and each peer, in both directions. A node has one instance, because
+/// a slow link affects all shards.
 #[derive(Debug)]
 pub struct Links {
     timeout_ms: u64,
@@ -50,34 +51,36 @@ pub struct Links {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Link {
-    /// From a heartbeat of this node to its answer.
+    /// Latency from sending a heartbeat to receiving its ack. A primary uses it to measure a follower.
     sent: Pace,
-    /// From an answer of this node to the heartbeat that tells that it came: up to the time between two heartbeats longer than
-    /// both ways take. Tells of a primary as much as the other of a follower.
+    /// Latency from sending an ack to receiving the heartbeat that confirms it, which exceeds the round trip
+    /// by up to one heartbeat interval. A follower uses it to measure a primary.
     answered: Pace,
 }
 
 impl Links {
-    /// Nothing is known yet. A node is slow that took long for everything for `timeout_ms`.
+    /// Creates an empty tracker. A peer counts as slow once all its responses have been slow for
+    /// `timeout_ms`.
     #[must_use]
     pub fn new(timeout_ms: u64) -> Self {
         Self { timeout_ms, peers: BTreeMap::new() }
     }
 
-    /// A heartbeat to `peer` that left at `sent_ms` is answered.
+    /// Records the ack of a heartbeat that was sent to `peer` at `sent_ms`.
     pub fn answered(&mut self, now_ms: u64, peer: NodeId, sent_ms: u64) {
         self.peers.entry(peer).or_default().sent.note(now_ms, sent_ms, self.timeout_ms);
     }
 
-    /// A heartbeat of `peer` says that it has got the answer that left here at `answered_ms`.
+    /// Records a heartbeat from `peer` that confirms the ack sent at `ack_sent_ms`.
     pub fn confirmed(&mut self, now_ms: u64, peer: NodeId, answered_ms: u64) {
-        // Longer ago is not slow but silent: it stopped, or has had nothing to say.
+        // A longer gap means that the peer was down or had no heartbeats to send, not that it is slow.
         if now_ms.saturating_sub(answered_ms) <= self.timeout_ms {
             self.peers.entry(peer).or_default().answered.note(now_ms, answered_ms, self.timeout_ms);
         }
     }
 
-    /// Whether `peer` takes long while somebody else does not. Where all do, it is this node's own link.
+    /// Returns whether `peer` is slow while another peer is fast. If all peers are slow, the cause is this
+    /// node's own link.
     #[must_use]
     pub fn finds_slow(&self, now_ms: u64, peer: NodeId) -> bool {
         let is_slow = |link: &Link| {

@@ -1,4 +1,5 @@
-//! What a primary does: order entries, send them, count who has them, and hold its lease.
+//! The primary's side of the protocol: ordering and sending entries, advancing the commit position, and
+//! maintaining its lease.
 
 use std::collections::BTreeMap;
 
@@ -12,25 +13,27 @@ use crate::progress::{Marks, Progress};
 use crate::propose::{MAX_JOIN_LAG, Proposals};
 use crate::shard::{Action, Role, Shard, View};
 
-/// A primary's tenure, which may span several epochs.
+/// A primary's state for one tenure: the uninterrupted time for which a replica is the primary, which may
+/// span several epochs.
 #[derive(Debug)]
 pub(crate) struct Primary {
     pub(crate) before: Before,
     /// The last entry when the current epoch began.
     epoch_start: Seq,
     pub(crate) tenure_ms: u64,
-    /// Until then a former primary's lease, or what it granted, may still run.
+    /// Until this time, a previous primary's lease or a read lease that it granted may still be valid.
     pub(crate) serve_after_ms: u64,
-    /// This process may have appended under this epoch before it restarted: it asks for the next epoch first.
+    /// Set if the node may have appended under this epoch before it restarted. It must obtain a new epoch
+    /// before it appends again.
     pub(crate) must_renew: bool,
-    /// Whether every in-sync replica's log equals this one's up to the start of the tenure.
+    /// Whether every in-sync replica's log matches this one up to the start of the tenure.
     pub(crate) reconciled: bool,
     pub(crate) peers: BTreeMap<NodeId, Progress>,
     acknowledged: Seq,
-    /// Until then a removed follower may still answer queries.
+    /// Until this time, a removed follower may still serve queries, so writes are not acknowledged.
     pub(crate) hold_acks_until_ms: u64,
     pub(crate) marks: Marks,
-    /// How quickly entries become durable here.
+    /// Tracks how long entries take to become durable locally.
     pub(crate) disk: Pace,
     pub(crate) proposals: Proposals,
     next_ticket: u64,
@@ -65,12 +68,13 @@ impl Primary {
         self.reconciled && !self.must_renew && now_ms >= self.serve_after_ms
     }
 
-    /// Whether acknowledgements wait for a replica that was removed to stop answering queries.
+    /// Returns whether acknowledgements are waiting for a removed replica's read lease to expire.
     pub(crate) fn holds_acks(&self, now_ms: u64) -> bool {
         now_ms < self.hold_acks_until_ms
     }
 
-    /// The replicas whose answers are needed: the in-sync ones, and those that a change may add or may have added.
+    /// Returns the replicas whose responses are required: the in-sync followers, and those that a proposal is
+    /// about to add or may have added.
     fn needed<'a>(&'a self, view: &'a View, node: NodeId) -> impl Iterator<Item = Option<&'a Progress>> {
         let in_sync = view.in_sync.iter().filter(move |peer| **peer != node).map(|peer| self.peers.get(peer));
         let in_doubt = |id: &NodeId| self.proposals.doubt.contains(id);
@@ -79,7 +83,7 @@ impl Primary {
         in_sync.chain(added)
     }
 
-    /// Until when this primary may serve.
+    /// Returns the time at which this primary's lease expires.
     pub(crate) fn lease_until_ms(&self, view: &View, node: NodeId, lease_ms: u64) -> u64 {
         self.needed(view, node)
             .map(|peer| peer.and_then(|peer| peer.answered).map_or(0, |answered| answered.sent_ms + lease_ms))
@@ -88,33 +92,34 @@ impl Primary {
     }
 }
 
-/// Why a write is not taken.
+/// The reason why a replica rejects a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The caller's shard map is not this replica's.
+    /// The caller's epoch differs from this replica's.
     #[error("the shard is under epoch {0} here: fetch the shard map")]
     StaleEpoch(Epoch),
-    /// The log takes no more entries.
+    /// The WAL accepts no more entries.
     #[error("the log of the shard's primary has failed: its node must be restarted")]
     LogFailed,
     /// Another replica is the primary, or none is known.
     #[error("this node is not the shard's primary")]
     NotPrimary,
-    /// The primary has just begun.
+    /// The primary is new and has not started serving yet.
     #[error("the shard's new primary is not ready yet")]
     NotReady,
-    /// Fewer in-sync replicas than a write needs.
+    /// The in-sync set is smaller than `min_insync`.
     #[error("the shard has {0} in-sync replicas and a write needs {1}: start more data nodes")]
     TooFewReplicas(usize, usize),
-    /// An in-sync replica does not answer, and cannot be removed (yet).
+    /// An in-sync replica is unreachable and has not been removed from the in-sync set.
     #[error("an in-sync replica of the shard does not answer")]
     LeaseLapsed,
 }
 
-/// A message to build for a peer: the entries after `previous`, as many as fit.
+/// Describes an append message that the driver must build for a peer: as many of the entries after `previous`
+/// as fit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// Names the message in [`Shard::acked`].
+    /// Identifies the message in [`Shard::acked`].
     pub ticket: u64,
     /// The shard's epoch.
     pub epoch: Epoch,
@@ -122,7 +127,7 @@ pub struct Plan {
     pub epoch_start: Seq,
     /// The entry before the first one to send.
     pub previous: Position,
-    /// The last one that may be sent; `previous.seq` when there is none to send.
+    /// The last entry that may be sent. Equals `previous.seq` if there are no entries to send.
     pub last: Seq,
     /// Entries up to this one are committed.
     pub committed: Seq,
@@ -140,7 +145,7 @@ impl Shard {
         }
     }
 
-    /// The same primary under a new epoch.
+    /// Moves to a new epoch in which this replica remains the primary.
     pub(crate) fn continue_tenure(&mut self, now_ms: u64, former: &View) {
         let (last, settle_ms) = (self.log.last().seq, self.timing.settle_ms);
         if let Role::Primary(primary) = &self.role {
@@ -163,8 +168,8 @@ impl Shard {
         self.add_peers(now_ms);
     }
 
-    /// Acknowledgements wait until whoever is not in sync any more has stopped answering queries. It counts that time on
-    /// its own clock, which may be the slower one.
+    /// Delays acknowledgements until the read leases of all removed replicas have expired. The delay includes
+    /// the drift allowance, because each replica measures its lease on its own clock, which may be slower.
     pub(crate) fn hold_for_removed(&mut self, now_ms: u64) {
         let drift_ms = self.timing.grace_ms.saturating_sub(self.timing.lease_ms);
         if let Role::Primary(primary) = &mut self.role {
@@ -181,10 +186,10 @@ impl Shard {
         }
     }
 
-    /// Whether a write under `epoch` is taken now.
+    /// Checks that this replica can accept a write under `epoch` now.
     ///
     /// # Errors
-    /// [`Refusal`] with the reason.
+    /// Returns a [`Refusal`] with the reason if it cannot.
     pub fn writable(&self, now_ms: u64, epoch: Epoch) -> Result<(), Refusal> {
         let Role::Primary(primary) = &self.role else { return Err(Refusal::NotPrimary) };
         if self.view.epoch != self.stored_epoch || epoch != self.stored_epoch {
@@ -199,7 +204,8 @@ impl Shard {
         if !primary.is_serving(now_ms) {
             return Err(Refusal::NotReady);
         }
-        // A lease that has only just lapsed will most likely be renewed: the write waits with the others.
+        // A lease that has only just expired will probably be renewed, so accept the write and let it wait
+        // for its acknowledgement.
         let lease_ms = self.timing.lease_ms;
         if now_ms >= primary.lease_until_ms(&self.view, self.node, lease_ms).saturating_add(lease_ms) {
             return Err(Refusal::LeaseLapsed);
@@ -207,7 +213,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Gives the next entry its place. Only after [`Shard::writable`], and in the order of the log.
+    /// Assigns the next log position to a new entry. The caller must call [`Shard::writable`] first, and
+    /// write entries to the WAL in this order.
     pub fn append(&mut self, now_ms: u64) -> Position {
         let place = Position { seq: self.log.last().seq.next(), epoch: self.view.epoch };
         self.log.push(place);
@@ -219,7 +226,7 @@ impl Shard {
         place
     }
 
-    /// The next message to a peer, if there is anything to tell it.
+    /// Returns the next message for a peer, if the peer is ready and there is anything to send.
     pub fn plan(&mut self, now_ms: u64, to: NodeId) -> Option<Plan> {
         let last = self.log.last().seq;
         let (epoch, committed) = (self.view.epoch, self.committed);
@@ -236,7 +243,8 @@ impl Shard {
         primary.next_ticket += 1;
         peer.ticket = Some(ticket);
         let previous = Seq(peer.next.0 - 1);
-        // Without its epoch the entry is trimmed here; a follower takes it then only if it knows it as committed.
+        // The epoch is unknown if the entry is trimmed here. A follower then accepts the message only if it
+        // has committed that entry.
         let previous = Position { seq: previous, epoch: self.log.epoch_at(previous).unwrap_or_default() };
         Some(Plan { ticket, epoch, epoch_start: primary.epoch_start, previous, last, committed })
     }
@@ -246,7 +254,7 @@ impl Shard {
         primary.peers.get_mut(&peer).filter(|progress| progress.ticket == Some(ticket))
     }
 
-    /// The message could not be delivered.
+    /// Records that a message could not be delivered, and schedules a retry.
     pub fn send_failed(&mut self, now_ms: u64, peer: NodeId, ticket: u64) {
         let retry_at_ms = now_ms + self.timing.retry_ms;
         if let Some(progress) = self.peer_of_ticket(peer, ticket) {
@@ -254,7 +262,8 @@ impl Shard {
         }
     }
 
-    /// The entries for the message are trimmed from the log.
+    /// Records that the entries for a message have been trimmed from the WAL. A joining peer then gets a
+    /// snapshot.
     pub fn needs_snapshot(&mut self, peer: NodeId, ticket: u64) {
         let joining = self.view.joining.contains(&peer);
         let last = self.log.last().seq;
@@ -264,8 +273,9 @@ impl Shard {
             if joining {
                 self.actions.push(Action::Snapshot(peer));
             } else {
-                // An in-sync replica that lacks what is trimmed here has lost data: it has to join again. Where it cannot be
-                // left out it is asked again from the end on, as it may have it back.
+                // An in-sync replica that is missing trimmed entries has lost data and must rejoin. In case
+                // it cannot be removed, probe it again from the end of the log, because it may recover the
+                // data.
                 progress.failed = true;
                 progress.announce = true;
                 progress.next = last.next();
@@ -273,7 +283,8 @@ impl Shard {
         }
     }
 
-    /// A snapshot that ends at `end` was installed at the peer, or was not (`None`).
+    /// Records the outcome of a snapshot transfer. `end` is the snapshot's last entry, or `None` if the peer
+    /// did not install it.
     pub fn snapshot_done(&mut self, now_ms: u64, peer: NodeId, end: Option<Seq>) {
         let retry_at_ms = now_ms + self.timing.retry_ms;
         let Role::Primary(primary) = &mut self.role else { return };
@@ -289,7 +300,7 @@ impl Shard {
         }
     }
 
-    /// Takes a peer's answer to the message `ticket`.
+    /// Handles a peer's response to the message `ticket`.
     pub fn acked(&mut self, now_ms: u64, from: NodeId, ticket: u64, ack: Ack) {
         let (epoch, last) = (self.view.epoch, self.log.last().seq);
         let (retry_at_ms, timeout_ms) = (now_ms + self.timing.retry_ms, self.timing.follower_timeout_ms);
@@ -330,7 +341,7 @@ impl Shard {
         }
     }
 
-    /// Goes back to where the peer's log equals this one.
+    /// Moves the peer's send position back to an entry at which both logs match.
     fn rewind(&mut self, now_ms: u64, peer: NodeId, ack: &Ack) {
         let last = self.log.last().seq;
         let joining = self.view.joining.contains(&peer);
@@ -341,7 +352,7 @@ impl Shard {
         let Some(progress) = primary.peers.get_mut(&peer) else { return };
         progress.kept_up_since_ms = None;
         if joining {
-            // It may have lost what it had, by an installation that failed.
+            // A failed snapshot installation may have erased the peer's entries.
             progress.matched = progress.matched.min(ack.durable.seq);
         }
         let hints = [same_end.then_some(ack.durable.seq), Some(ack.committed).filter(|seq| *seq <= last)];
@@ -363,7 +374,7 @@ impl Shard {
         }
     }
 
-    /// Counts again who has what.
+    /// Recomputes which entries are on all required replicas, then commits and acknowledges them if possible.
     pub(crate) fn advance(&mut self, now_ms: u64) {
         let (node, lease_ms) = (self.node, self.timing.lease_ms);
         let (durable, committed) = (self.log.durable(), self.committed);
@@ -403,15 +414,17 @@ impl Shard {
         if primary.must_renew || now_ms < primary.serve_after_ms {
             return false;
         }
-        // While metadata confirms the epoch and the set cannot shrink, no write is acknowledged without this replica:
-        // what it has is all there is, even while the others are away.
+        // While the metadata service confirms the epoch and the in-sync set cannot shrink, no write can be
+        // acknowledged without this replica. Its data is therefore complete, even if the followers are
+        // unreachable.
         let confirmed = now_ms < primary.proposals.confirmed_until_ms && primary.proposals.doubt.is_empty();
         let cannot_shrink = confirmed && self.view.in_sync.len() <= self.min_insync;
         let leased = now_ms < primary.lease_until_ms(&self.view, self.node, self.timing.lease_ms);
         cannot_shrink || (primary.reconciled && leased)
     }
 
-    /// Lets time pass: leases end, messages are tried again, changes are proposed. Every few 10 ms.
+    /// Performs time-based work: handles lease expiry, retries messages and proposes configuration changes.
+    /// Call it every few tens of milliseconds.
     pub fn tick(&mut self, now_ms: u64) {
         self.advance(now_ms);
         self.propose_if_needed(now_ms);
@@ -423,14 +436,15 @@ impl Shard {
         peers.into_iter().for_each(|peer| self.wake(now_ms, peer));
     }
 
-    /// How many entries a peer lacks, for reports.
+    /// Returns a peer's replication lag in entries, for status reports.
     #[must_use]
     pub fn lag(&self, peer: NodeId) -> Option<u64> {
         let Role::Primary(primary) = &self.role else { return None };
         Some(self.log.last().seq.0.saturating_sub(primary.peers.get(&peer)?.matched.0))
     }
 
-    /// Entries after this one may still be needed in memory for sending.
+    /// Returns the last entry that is durable and that all peers have received. The driver should keep later
+    /// entries in memory for sending.
     #[must_use]
     pub fn unsent_after(&self) -> Seq {
         let durable = self.log.durable();

@@ -1,4 +1,4 @@
-//! What a primary knows of one other replica.
+//! The primary's record of each peer's replication progress.
 
 use std::collections::VecDeque;
 
@@ -6,7 +6,7 @@ use tricord_model::Seq;
 
 use crate::pace::Pace;
 
-/// An answered heartbeat.
+/// A heartbeat that the peer has acked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Answered {
     pub(crate) number: u64,
@@ -14,38 +14,40 @@ pub(crate) struct Answered {
     pub(crate) received_ms: u64,
 }
 
-/// A follower or joiner as its primary sees it.
+/// The primary's state for one in-sync follower or joining replica.
 #[derive(Debug)]
 pub(crate) struct Progress {
     /// The next entry to send.
     pub(crate) next: Seq,
-    /// Entries up to this one are known to be durable there.
+    /// Entries up to this one are known to be durable on the peer.
     pub(crate) matched: Seq,
-    /// It has not stored anything under this epoch yet, so it gets a message even when there is no entry to send.
+    /// Set until the peer has accepted a message in this epoch. While set, the peer gets a message even if
+    /// there are no entries to send.
     pub(crate) announce: bool,
-    /// When the epoch was first to be announced to it.
+    /// The time since which the peer has needed that message.
     pub(crate) announced_ms: u64,
-    /// The message on its way, if any: one at a time, so that messages cannot overtake each other.
+    /// The message in flight, if any. Only one is sent at a time, so that messages cannot be reordered.
     pub(crate) ticket: Option<u64>,
     pub(crate) retry_at_ms: u64,
-    /// A snapshot is on its way.
+    /// Whether a snapshot transfer is in progress.
     pub(crate) snapshot: bool,
-    /// It said that it cannot store entries.
+    /// Whether the peer reported that it cannot store entries, or has lost entries.
     pub(crate) failed: bool,
     pub(crate) answered: Option<Answered>,
-    /// It said with its newest answer that it is about to stop.
+    /// Whether the peer's latest heartbeat ack reported that it is shutting down.
     pub(crate) leaving: bool,
-    /// It said with its newest answer that this node takes long, and others do not.
+    /// Whether the peer's latest heartbeat ack reported that this node is slow while another node is fast.
     pub(crate) finds_slow: bool,
-    /// Since when it has had nearly everything that is committed.
+    /// The time since which the peer has been within `MAX_JOIN_LAG` entries of the commit position.
     pub(crate) kept_up_since_ms: Option<u64>,
-    /// How quickly it stores what it is sent …
+    /// Tracks how long the peer takes to store entries.
     pace: Pace,
-    /// … and answers heartbeats, for which it needs no disk.
+    /// Tracks how long the peer takes to ack heartbeats, which does not involve its disk.
     link: Pace,
-    /// It joins, and has asked for the next epoch.
+    /// Whether the peer is joining and has requested a new epoch.
     pub(crate) asks: bool,
-    /// It is about to be proposed as in sync: entries after this one need it already.
+    /// Set when the peer is about to be proposed for the in-sync set. Committing any later entry already
+    /// requires the peer.
     pub(crate) wanted: Option<Seq>,
 }
 
@@ -71,7 +73,7 @@ impl Progress {
         }
     }
 
-    /// A new epoch of the same primary: what is known of the log stays true.
+    /// Starts a new epoch under the same primary. The known state of the peer's log remains valid.
     pub(crate) fn new_epoch(&mut self, now_ms: u64) {
         self.announce = true;
         self.announced_ms = now_ms;
@@ -91,18 +93,18 @@ impl Progress {
         self.failed = false;
     }
 
-    /// Whether the primary has to go on without it: it said so, or has been silent for longer than `timeout_ms`.
+    /// Returns whether the peer should be removed: it has failed, is leaving, or is overdue by more than
+    /// `timeout_ms`.
     pub(crate) fn is_failing(&self, now_ms: u64, marks: &Marks, timeout_ms: u64) -> bool {
         self.failed || self.leaving || self.overdue_ms(now_ms, marks) > timeout_ms
     }
 
-    /// A heartbeat is answered.
     pub(crate) fn answered(&mut self, answered: Answered, timeout_ms: u64) {
         self.link.note(answered.received_ms, answered.sent_ms, timeout_ms);
         self.answered = Some(answered);
     }
 
-    /// Whether it has taken long for everything for as long as a silent replica is waited for, `timeout_ms`.
+    /// Returns whether the peer's appends or heartbeat acks have been consistently slow for `timeout_ms`.
     pub(crate) fn is_slow(&self, now_ms: u64, timeout_ms: u64) -> bool {
         self.pace.is_slow(now_ms, timeout_ms) || self.link.is_slow(now_ms, timeout_ms)
     }
@@ -112,7 +114,8 @@ impl Progress {
         self.retry_at_ms = at_ms;
     }
 
-    /// How long the replica has owed something, in milliseconds.
+    /// Returns how long the peer's oldest outstanding heartbeat, probe or entry has been waiting, in
+    /// milliseconds.
     pub(crate) fn overdue_ms(&self, now_ms: u64, marks: &Marks) -> u64 {
         let heard_ms = self.answered.map_or(self.announced_ms, |answered| answered.sent_ms);
         let mut since_ms = heard_ms.min(now_ms);
@@ -126,7 +129,7 @@ impl Progress {
     }
 }
 
-/// When entries were appended, to within [`Marks::STEP_MS`].
+/// The times at which entries were appended, accurate to [`Marks::STEP_MS`].
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     marks: VecDeque<(Seq, u64)>,
@@ -145,7 +148,7 @@ impl Marks {
         }
     }
 
-    /// Forgets what every replica has.
+    /// Drops the times of the entries up to `matched`, which all required replicas have stored.
     pub(crate) fn settle(&mut self, matched: Seq) {
         if matched >= self.end {
             self.marks.clear();
@@ -155,7 +158,7 @@ impl Marks {
         }
     }
 
-    /// When entry `seq` was appended; `None` where it was not in this tenure.
+    /// Returns when the entry `seq` was appended, or `None` if that was not during this tenure.
     pub(crate) fn appended_ms(&self, seq: Seq) -> Option<u64> {
         if seq > self.end {
             return None;

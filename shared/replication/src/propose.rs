@@ -1,5 +1,5 @@
-//! Changes that a primary asks metadata for: a failing follower out, a joiner that has caught up in, a new epoch
-//! after a restart.
+//! Configuration changes that a primary proposes to the metadata service: removing a failed follower, adding
+//! a joining replica that has caught up, and starting a new epoch after a restart.
 
 use tricord_model::NodeId;
 
@@ -7,34 +7,35 @@ use crate::primary::Primary;
 use crate::progress::Progress;
 use crate::shard::{Action, Role, Shard, View};
 
-/// How many entries a joiner may lack when it begins to be needed for acknowledgements.
+/// Maximum lag, in entries, at which acknowledgements may start to require a joining replica.
 pub(crate) const MAX_JOIN_LAG: u64 = 1024;
-/// Refused proposals are tried again after so many retry intervals.
+/// A rejected proposal is retried after this many retry intervals.
 const REFUSED_RETRIES: u64 = 8;
 
-/// The proposals of one epoch.
+/// The state of the primary's proposals within one epoch.
 #[derive(Debug, Default)]
 pub(crate) struct Proposals {
     in_flight: bool,
-    /// An attempt ended without an answer, so it may still be taken.
+    /// Whether an earlier attempt may have taken effect, or may still do so.
     uncertain: bool,
     next_ms: u64,
     sent_ms: u64,
-    /// Until then metadata has named no other primary, or that one has waited for this one.
+    /// Until this time, no other primary can serve: the metadata service either has not appointed one, or the
+    /// new primary is still waiting.
     pub(crate) confirmed_until_ms: u64,
     /// Replicas that may have been added to the in-sync set.
     pub(crate) doubt: Vec<NodeId>,
 }
 
-/// What came of a proposal.
+/// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposalOutcome {
-    /// Taken: the new configuration comes by [`Shard::configure`].
+    /// The proposal was accepted. The new configuration arrives through [`Shard::configure`].
     Accepted,
-    /// Refused for good, and the epoch is unchanged. Where it is not, the newer configuration has been given to
-    /// [`Shard::configure`] before.
+    /// The proposal was definitively rejected, and the epoch is unchanged. If the epoch has changed, the
+    /// driver must pass the newer configuration to [`Shard::configure`] first.
     Refused,
-    /// No answer.
+    /// The metadata service did not respond.
     Unknown,
 }
 
@@ -59,7 +60,7 @@ impl Shard {
         self.actions.push(Action::Propose(proposed));
     }
 
-    /// The configuration that this primary would rather have, if another than it has.
+    /// Returns the configuration that this primary should propose, if it needs a change.
     fn next_proposal(&self, now_ms: u64) -> Option<View> {
         let Role::Primary(primary) = &self.role else { return None };
         if primary.must_renew {
@@ -86,12 +87,13 @@ impl Shard {
             return Some(View { in_sync: smaller, joining, ..self.view.clone() });
         }
         if ready.is_empty() && primary.peers.values().any(|peer| peer.asks) {
-            // The next epoch, with everybody in the same place; where the joiner is about to be in sync already, one of
-            // the two comes true and the other one to nothing.
+            // Propose the same membership to get a new epoch. If a proposal to add the joining replica is
+            // already pending, only one of the two takes effect.
             return Some(self.view.clone());
         }
         if ready.is_empty() {
-            // Too few would be left, and metadata says so; its refusal also confirms that this epoch still holds.
+            // Too few replicas would remain, so the metadata service will reject this. The rejection confirms
+            // that this epoch is still current.
             let joining = remaining.chain(&failing).copied().collect();
             return (!failing.is_empty()).then(|| View { in_sync: smaller, joining, ..self.view.clone() });
         }
@@ -99,8 +101,8 @@ impl Shard {
         Some(View { in_sync, joining: remaining.copied().collect(), ..self.view.clone() })
     }
 
-    /// Followers that take long for everything, where writes would be quick without them: another follower is, and enough
-    /// copies are left. Where all are slow, nothing is gained.
+    /// Returns the consistently slow followers, if removing them would speed up writes: another follower must
+    /// be fast, and at least `min_insync` replicas must remain.
     fn slow_followers(&self, primary: &Primary, now_ms: u64) -> Vec<NodeId> {
         let timeout_ms = self.timing.follower_timeout_ms;
         let is_slow =
@@ -110,21 +112,23 @@ impl Shard {
         if quick.is_empty() || quick.len() + 1 < self.min_insync { Vec::new() } else { slow }
     }
 
-    /// From here on acknowledgements need the joiners that keep up; one that stops is not waited for.
+    /// Starts to require the joining replicas that keep up for acknowledgements, and stops requiring any that
+    /// start to lag.
     fn want_joiners(&mut self, now_ms: u64) {
         let (timing, last, committed) = (self.timing, self.log.last().seq, self.committed);
-        // With no copy to spare, one that flaps is better than none.
+        // Without a spare replica, a flapping replica is better than none.
         let spare = self.view.in_sync.len() > self.min_insync;
         let Role::Primary(primary) = &mut self.role else { return };
         let is_well = |id: &&NodeId| {
             let peer = primary.peers.get(*id);
             peer.is_some_and(|peer| !peer.is_failing(now_ms, &primary.marks, timing.follower_timeout_ms))
         };
-        // One that is slow is let in where writes would have to stop without it.
+        // A slow replica is admitted if writes would otherwise stop.
         let enough = self.view.in_sync.iter().filter(is_well).count() + 1 >= self.min_insync;
         let serving = primary.is_serving(now_ms);
-        // A primary that cannot reconcile knows only that its whole log holds what was acknowledged. It may replace a
-        // dead replica once that one, if it still lives as a primary, has stopped answering queries.
+        // A primary that cannot reconcile does not know the commit position, only that its log contains every
+        // acknowledged entry. It may replace a dead replica only after waiting long enough that the replica,
+        // if it is in fact alive as a primary, has stopped serving queries.
         let waited = now_ms >= primary.tenure_ms + timing.confirm_ms + timing.confirm_ms / 4;
         for (id, peer) in primary.peers.iter_mut().filter(|(id, _)| self.view.joining.contains(id)) {
             let leased = peer.answered.is_some_and(|answered| now_ms < answered.sent_ms + timing.lease_ms);
@@ -142,21 +146,21 @@ impl Shard {
         }
     }
 
-    /// Whether a joiner holds everything that was acknowledged.
+    /// Returns whether a joining replica has every acknowledged entry.
     fn is_ready(&self, id: NodeId) -> bool {
         let Role::Primary(primary) = &self.role else { return false };
         let has_all = |peer: &Progress| peer.wanted.is_some_and(|seq| peer.matched >= seq);
         primary.peers.get(&id).is_some_and(|peer| !peer.asks && has_all(peer))
     }
 
-    /// Whether a proposal of this epoch that adds a replica to the in-sync set is on its way to metadata, or may have been
-    /// taken.
+    /// Returns whether a proposal to add a replica to the in-sync set in this epoch is in flight or may have
+    /// been accepted.
     #[must_use]
     pub fn may_grow(&self) -> bool {
         matches!(&self.role, Role::Primary(primary) if !primary.proposals.doubt.is_empty())
     }
 
-    /// Takes what came of the last proposal.
+    /// Handles the outcome of the last proposal.
     pub fn proposed(&mut self, now_ms: u64, outcome: ProposalOutcome) {
         let (retry_ms, confirm_ms) = (self.timing.retry_ms, self.timing.confirm_ms);
         let Role::Primary(primary) = &mut self.role else { return };

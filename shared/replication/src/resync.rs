@@ -1,43 +1,51 @@
-//! Resync: when a replica may throw away what it holds, be it for a snapshot or because it is damaged, and how it
-//! comes to where it may.
+//! Decides when a replica may discard its data, either to install a snapshot or because the data is corrupt.
 //!
-//! A primary counts on what a joiner has acknowledged under the primary's epoch: once that is everything, it asks metadata
-//! to let the joiner in, and the answer may come much later, when the joiner has no say any more. So under one epoch a
-//! joiner never goes back behind what it has acknowledged. What this process has acknowledged it knows
-//! (`Follower::is_untouched`, `Follower::verified`). What an earlier process of the node has acknowledged under an epoch it
-//! does not know, but only that this was under no later one than was stored when it started: an epoch is stored before
-//! anything is answered under it. Hence the rule, which all of this file and [`Shard::validate_snapshot`] follow:
+//! A primary relies on what a joining replica has acknowledged in the primary's epoch. Once the replica has
+//! all entries, the primary proposes it for the in-sync set, and the proposal may take effect much later
+//! without the replica's involvement. Within one epoch, a joining replica must therefore never lose entries
+//! that it has acknowledged.
 //!
-//! *Nothing is thrown away under an epoch that was stored already when the process started.*
+//! The current process knows what it has acknowledged (`FollowerState::is_untouched`,
+//! `FollowerState::verified`), but not what the node acknowledged before a restart. It only knows that this
+//! happened no later than the epoch that was stored at startup, because a replica stores an epoch before it
+//! responds under it. This module and [`Shard::validate_snapshot`] therefore follow one rule:
 //!
-//! It is enough. Under an epoch from after the start, whatever was acknowledged to its primary is known here. A primary
-//! that goes on from one epoch to the next remembers what it was told under the former one, but lets nobody in who has not
-//! acknowledged something under the new one (`Progress::announce`), and such an answer says that what is remembered is
-//! there; and a proposal of a former epoch comes to nothing, as metadata compares epochs. Metadata itself counts on in-sync
-//! replicas alone, and those never throw anything away.
+//! *Never discard data under an epoch that was already stored when the process started.*
 //!
-//! A joiner that needs a later epoch says so with its answers to heartbeats, and its primary asks metadata for the same
-//! configuration under the next one. Until then the primary neither lets it in nor begins to count on it.
+//! The rule is sufficient:
+//! - In a later epoch, this process knows everything that the node has acknowledged to the primary.
+//! - A primary that continues into a new epoch retains each peer's progress, but admits no replica that has
+//!   not acknowledged a message in the new epoch (`PeerProgress::needs_probe`). That acknowledgement confirms
+//!   the retained progress.
+//! - A proposal from an earlier epoch fails, because the metadata service compares epochs.
+//! - The metadata service itself relies only on in-sync replicas, which never discard data.
+//!
+//! A joining replica that needs a later epoch requests it in its heartbeat responses, and the primary
+//! proposes the same configuration under the next epoch. Until then, the primary neither admits the replica
+//! nor starts to require it for acknowledgements.
 
 use tricord_model::{Epoch, NodeId};
 
 use crate::shard::{Role, Shard};
 
-/// What a replica whose data is damaged can do about it.
+/// The next step for a replica with corrupt data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
-    /// It is in sync: it asks to be left out, with [`Shard::resign`].
+    /// The replica is in sync. Call [`Shard::resign`] to leave the in-sync set.
     Leave,
-    /// Nobody counts on what it holds: it tells [`Shard::installed`] of the default position, and is copied again.
+    /// No primary relies on the replica's data. Call [`Shard::installed`] with the default position, so that
+    /// the shard is copied again.
     Resync,
-    /// Somebody may count on it: it calls [`Shard::ask_for_epoch`].
+    /// The primary may rely on the replica's data. Call [`Shard::ask_for_epoch`].
     Ask,
-    /// It has begun its resync, or is the only one that has anything, or does not know its place.
+    /// Do nothing: the resync has started, this is the only in-sync replica, or the current configuration is
+    /// unknown.
     Wait,
 }
 
 impl Shard {
-    /// Whether everything that this node has acknowledged under the epoch was acknowledged by this process.
+    /// Returns whether the epoch began after this process started, so that the process knows everything that
+    /// the node has acknowledged in it.
     fn knows_what_it_said(&self) -> bool {
         self.view.epoch > self.boot_epoch
     }
@@ -47,8 +55,8 @@ impl Shard {
         is_current && self.view.joining.contains(&self.node) && !self.view.in_sync.contains(&self.node)
     }
 
-    /// Whether a snapshot may take the place of what is here, if that is not behind what this process has stored. Where it
-    /// may not, the replica asks for an epoch under which it may.
+    /// Returns whether a snapshot may replace this replica, provided that the snapshot covers everything that
+    /// this process has stored. If not, requests a new epoch in which it may.
     pub(crate) fn may_be_replaced(&mut self) -> bool {
         let may = self.knows_what_it_said();
         if !may {
@@ -57,8 +65,9 @@ impl Shard {
         may
     }
 
-    /// Whether this replica may throw away what it holds, and tell it with [`Shard::installed`] of the default position:
-    /// it joins, and this node has stored nothing under this epoch yet, so nobody counts on what it had.
+    /// Returns whether this replica may discard its data and call [`Shard::installed`] with the default
+    /// position. It must be joining and have stored nothing in this epoch, so that no primary relies on its
+    /// data.
     #[must_use]
     pub fn may_resync(&self) -> bool {
         let untouched = match &self.role {
@@ -68,14 +77,15 @@ impl Shard {
         self.joins() && untouched && self.knows_what_it_said()
     }
 
-    /// What this replica does if what it holds is damaged.
+    /// Returns the next step for this replica if its data is corrupt.
     #[must_use]
     pub fn renewal(&self) -> Renewal {
         if self.view.in_sync.contains(&self.node) {
             return if self.view.in_sync.len() > 1 { Renewal::Leave } else { Renewal::Wait };
         }
         let is_empty = self.last().seq.0 == 0;
-        // Where there is nothing to throw away it has only to take back that it leaves, or it would never be let in.
+        // An empty replica has nothing to discard, but must cancel its resignation, or it would never be
+        // admitted.
         let begins = if is_empty { self.resigning && !self.log_failed } else { self.may_resync() };
         match self.joins() {
             true if begins => Renewal::Resync,
@@ -84,25 +94,26 @@ impl Shard {
         }
     }
 
-    /// Whether this replica, if what it holds is damaged, must not look at a message of a primary under `epoch`: its
-    /// place then is not known yet, or it is to resync first. One that is in sync takes entries, or writes would stop.
+    /// Returns whether this replica, if its data is corrupt, must not process an append message of `epoch`
+    /// yet. That is the case if it does not know that epoch's configuration or must resync first. An in-sync
+    /// replica keeps accepting entries, because writes would otherwise stop.
     #[must_use]
     pub fn withholds(&self, epoch: Epoch) -> bool {
         self.view.epoch < epoch || self.joins() && self.last().seq.0 > 0
     }
 
-    /// Asks the primary for an epoch under which this joiner may resync.
+    /// Requests a new epoch from the primary, so that this joining replica may resync.
     pub fn ask_for_epoch(&mut self) {
         self.asks_after = self.asks_after.max(self.view.epoch);
     }
 
-    /// The epoch that this joiner wants to be over, for its answers to heartbeats.
+    /// Returns the epoch that this joining replica wants the primary to replace, for its heartbeat responses.
     #[must_use]
     pub fn asks_after(&self) -> Option<Epoch> {
         (self.joins() && self.asks_after == self.view.epoch).then_some(self.asks_after)
     }
 
-    /// Takes what [`Shard::asks_after`] says at another replica.
+    /// Handles a joining replica's request to replace `epoch`. See [`Shard::asks_after`].
     pub fn asked_after(&mut self, from: NodeId, epoch: Epoch) {
         let Role::Primary(primary) = &mut self.role else { return };
         if self.view.epoch == epoch

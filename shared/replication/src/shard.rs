@@ -1,4 +1,4 @@
-//! One replica of one shard: its configuration, its role, and the passage from one to the next.
+//! The state machine of one shard replica: its configuration, its role and the transitions between roles.
 
 use std::collections::BTreeMap;
 
@@ -9,26 +9,28 @@ use crate::handover::{Before, Flaps, Retired};
 use crate::log::{LogIndex, OlderEpochs, Position};
 use crate::primary::Primary;
 
-/// The epoch under which metadata places a shard for the first time: nobody can hold a lease from before it.
+/// The epoch in which the metadata service first places a shard. No leases exist from before it.
 pub(crate) const FIRST_EPOCH: Epoch = Epoch(1);
 
-/// The times of the protocol, in milliseconds.
+/// The protocol's timeouts and intervals, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// How long an answered heartbeat lets the primary serve, counted from when it left.
+    /// How long the primary may serve after it sent a heartbeat that was acked.
     pub lease_ms: u64,
-    /// How long a new primary waits after the last heartbeat that it answered to another one; longer than `lease_ms` by
-    /// what two clocks may drift apart in that time.
+    /// How long a new primary waits after it last acked another primary's heartbeat. Exceeds `lease_ms` by
+    /// the tolerated clock drift.
     pub grace_ms: u64,
-    /// How far apart heartbeats are sent.
+    /// Interval between heartbeats.
     pub heartbeat_every_ms: u64,
-    /// A follower that neither answers heartbeats nor stores entries for so long is proposed for removal.
+    /// The primary proposes to remove a follower that fails to ack heartbeats or to store entries for this
+    /// long.
     pub follower_timeout_ms: u64,
-    /// How far apart attempts are: messages to a failing peer, proposals that were refused.
+    /// Base interval between retries of failed messages and proposals.
     pub retry_ms: u64,
-    /// How long metadata's word that an epoch holds lets a primary without its followers answer queries.
+    /// How long a primary with unreachable followers may serve queries after the metadata service has
+    /// confirmed its epoch.
     pub confirm_ms: u64,
-    /// How long a replica must have kept up before it is proposed as in sync again.
+    /// How long a joining replica must keep up before it is proposed for the in-sync set.
     pub settle_ms: u64,
 }
 
@@ -46,83 +48,86 @@ impl Default for Timing {
     }
 }
 
-/// A shard's configuration as metadata gave it.
+/// A shard's replica configuration, as published by the metadata service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
-    /// Its version.
+    /// Version of this configuration.
     pub epoch: Epoch,
-    /// Who orders writes.
+    /// The replica that orders writes.
     pub primary: Option<NodeId>,
-    /// The replicas that hold every acknowledged write, the primary among them.
+    /// The replicas that have every acknowledged write, including the primary.
     pub in_sync: Vec<NodeId>,
-    /// Replicas that catch up.
+    /// Replicas that are catching up.
     pub joining: Vec<NodeId>,
 }
 
 impl View {
-    /// Whether a node has a copy, complete or not.
+    /// Returns whether `node` has an in-sync or joining replica.
     #[must_use]
     pub fn holds(&self, node: NodeId) -> bool {
         self.in_sync.contains(&node) || self.joining.contains(&node)
     }
 
-    /// Whether the primary is alone and nobody else can have got entries under this epoch.
+    /// Returns whether the primary is the only replica, so that no other node can have entries of this epoch.
     fn is_sole(&self) -> bool {
         self.in_sync.len() == 1 && self.joining.is_empty()
     }
 }
 
-/// What a driver has to do. Actions are taken with [`Shard::actions`] after each call.
+/// A side effect that the driver must perform. Collect them with [`Shard::actions`] after each call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Entries up to this one are committed: they may be flushed.
+    /// Entries up to this one are committed and may be flushed.
     Commit(Seq),
-    /// Entries up to this one are acknowledged: answer their writers.
+    /// Acknowledge the writes up to this entry to their clients.
     Acknowledge(Seq),
-    /// There is something to send to a peer: ask [`Shard::plan`].
+    /// There is a message for this peer. Get it from [`Shard::plan`].
     Send(NodeId),
-    /// The peer's log is too far back: send it a snapshot, then call [`Shard::snapshot_done`].
+    /// The peer cannot catch up from the WAL. Send it a snapshot, then call [`Shard::snapshot_done`].
     Snapshot(NodeId),
-    /// Ask metadata for this configuration in place of the one with the view's epoch, then call [`Shard::proposed`].
+    /// Propose this configuration to the metadata service as a compare-and-set on its epoch, then call
+    /// [`Shard::proposed`].
     Propose(View),
-    /// A peer knows a newer epoch: fetch the shard map.
+    /// A peer has a newer epoch. Fetch the shard map.
     Refresh,
-    /// Tell this node, the primary from that epoch on, to call [`Shard::released`]. If it does not arrive, it waits.
+    /// Notify this node, the primary of this epoch, so that it calls [`Shard::released`]. If the notification
+    /// is lost, the node waits for the grace period.
     Release(NodeId, Epoch),
-    /// This replica is the primary no more: writers that wait must be told that their outcome is unknown.
+    /// This replica is no longer the primary. Report to pending writers that the outcome of their writes is
+    /// unknown.
     SteppedDown,
 }
 
-/// What a replica found on its disk when it started.
+/// The state that a replica recovered from disk at startup.
 pub struct Boot {
-    /// The node that it is on.
+    /// The local node.
     pub node: NodeId,
     /// The shard.
     pub shard: ShardId,
-    /// Its last durable entry.
+    /// The last durable entry.
     pub end: Position,
-    /// The last entry that it knows as committed.
+    /// The last entry that is known to be committed.
     pub committed: Seq,
-    /// The highest epoch that it has stored; 0 for a new replica.
+    /// The highest stored epoch, or 0 for a new replica.
     pub stored_epoch: Epoch,
-    /// The time.
+    /// The current time on the node's monotonic clock.
     pub now_ms: u64,
     /// Epochs of the entries on disk.
     pub older: Box<dyn OlderEpochs>,
 }
 
-/// What a replica does at the moment.
+/// A replica's current role, as shown in status reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoleName {
-    /// It orders writes and serves.
+    /// Orders writes and serves queries.
     Primary,
-    /// It will, once it has reconciled and older leases have run out.
+    /// A new primary that serves once it has reconciled its followers and older leases have expired.
     Reconciling,
-    /// It stores what the primary sends.
+    /// An in-sync replica that stores the primary's entries.
     Follower,
-    /// It catches up.
+    /// A replica that is catching up.
     Joining,
-    /// It may not answer: its configuration is unknown or it has none.
+    /// Must not serve, because the configuration is unknown or does not include this replica.
     Fenced,
 }
 
@@ -140,18 +145,18 @@ impl RoleName {
     }
 }
 
-/// A replica's state for reports.
+/// A summary of a replica's state, for status reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Status {
     /// The highest stored epoch.
     pub epoch: Epoch,
-    /// What it does.
+    /// The current role.
     pub role: RoleName,
-    /// Its last durable entry.
+    /// The last durable entry.
     pub durable: Seq,
-    /// The last entry that it knows as committed.
+    /// The last entry that is known to be committed.
     pub committed: Seq,
-    /// Its last entry, durable or not.
+    /// The last entry, which may not be durable yet.
     pub last: Seq,
 }
 
@@ -161,7 +166,7 @@ pub(crate) enum Role {
     Primary(Box<Primary>),
 }
 
-/// One replica of one shard.
+/// The protocol state machine for one replica of one shard.
 pub struct Shard {
     pub(crate) node: NodeId,
     pub(crate) id: ShardId,
@@ -169,24 +174,27 @@ pub struct Shard {
     pub(crate) min_insync: usize,
     pub(crate) view: View,
     pub(crate) stored_epoch: Epoch,
-    /// The epoch stored when this process started: it may have appended under it before.
+    /// The epoch that was stored when this process started. The node may have appended under it before the
+    /// restart.
     pub(crate) boot_epoch: Epoch,
     pub(crate) log: LogIndex,
     pub(crate) committed: Seq,
     pub(crate) role: Role,
-    /// When this process last helped another primary's lease, or started with the chance that it had.
+    /// When this replica last acked another primary's heartbeat, which renews that primary's lease. After a
+    /// restart, this is the start time, because it may have done so just before.
     pub(crate) foreign_answer_ms: Option<u64>,
-    /// Until when whom this process, as a primary, has allowed to answer queries, by its own clock. It outlives a tenure:
-    /// who becomes primary again soon must still wait for those that are not in sync any more.
+    /// Expiry times, on the local clock, of the read leases that this process granted as a primary. They
+    /// outlive a tenure, because a replica that soon becomes primary again must still wait for the leases of
+    /// removed followers.
     pub(crate) granted_until_ms: BTreeMap<NodeId, u64>,
-    /// That it was the primary, until it knows who is in sync now.
+    /// Set from when a primary steps down until it receives the new configuration.
     pub(crate) retired: Option<Retired>,
-    /// The epoch that this joiner wants to be over.
+    /// The epoch that this joining replica wants the primary to replace.
     pub(crate) asks_after: Epoch,
-    /// Leases from before this epoch are over everywhere.
+    /// The highest epoch for which the previous primary has released older leases.
     pub(crate) released: Epoch,
     pub(crate) resigning: bool,
-    /// Grants for answers from before this time are void.
+    /// Read leases that are based on acks sent before this time are void.
     pub(crate) grants_from_ms: u64,
     pub(crate) log_failed: bool,
     pub(crate) flaps: Flaps,
@@ -194,7 +202,7 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// A replica as it starts.
+    /// Creates the state machine from the state that was recovered at startup.
     #[must_use]
     pub fn new(boot: Boot, timing: Timing) -> Self {
         Self {
@@ -221,44 +229,45 @@ impl Shard {
         }
     }
 
-    /// The shard.
+    /// Returns the shard ID.
     #[must_use]
     pub fn id(&self) -> ShardId {
         self.id
     }
 
-    /// Takes the actions that the last calls asked for.
+    /// Removes and returns the pending actions.
     #[must_use]
     pub fn actions(&mut self) -> Vec<Action> {
         std::mem::take(&mut self.actions)
     }
 
-    /// The configuration that the replica acts under.
+    /// Returns the configuration that the replica has adopted.
     #[must_use]
     pub fn view(&self) -> &View {
         &self.view
     }
 
-    /// The highest epoch that is stored.
+    /// Returns the highest stored epoch.
     #[must_use]
     pub fn stored_epoch(&self) -> Epoch {
         self.stored_epoch
     }
 
-    /// Whether this replica may be thrown away since the configuration of `epoch` has no place for it: not where it knows of
-    /// a later one, in which it may have a place again, and have stored what others count on.
+    /// Returns whether this replica may be deleted because the configuration of `epoch` excludes it. Returns
+    /// `false` if it has stored a later epoch, in which it may be a replica again and have entries that the
+    /// primary relies on.
     #[must_use]
     pub fn may_leave(&self, epoch: Epoch) -> bool {
         self.view.epoch == epoch && self.stored_epoch <= epoch && !self.view.holds(self.node)
     }
 
-    /// Notes that `epoch` is durable on this node; from now on older ones are refused.
+    /// Records that `epoch` is durable on this node. Older epochs are rejected from now on.
     pub fn epoch_stored(&mut self, epoch: Epoch) {
         self.stored_epoch = self.stored_epoch.max(epoch);
     }
 
-    /// Adopts a configuration; its epoch must have been stored. An older one than the stored is ignored.
-    /// Returns whether the configuration holds now.
+    /// Adopts a configuration and returns whether it is now in effect. The configuration is ignored unless
+    /// its epoch is the highest stored epoch.
     pub fn configure(&mut self, now_ms: u64, view: View, min_insync: usize) -> bool {
         self.min_insync = min_insync.max(1);
         if view.epoch != self.stored_epoch {
@@ -303,7 +312,7 @@ impl Shard {
         self.advance(now_ms);
     }
 
-    /// Becomes the follower of `leader`, or stays it.
+    /// Follows `primary` in the stored epoch. Does nothing if this replica already does.
     pub(crate) fn follow(&mut self, leader: NodeId) {
         let epoch = self.stored_epoch;
         if let Role::Follower(follower) = &self.role
@@ -322,7 +331,7 @@ impl Shard {
         self.role = role;
     }
 
-    /// Notes that entries up to `seq` are durable here.
+    /// Records that entries up to `seq` are durable locally.
     pub fn durable(&mut self, now_ms: u64, seq: Seq) {
         let first = self.log.durable().next();
         self.log.set_durable(seq);
@@ -338,7 +347,8 @@ impl Shard {
         }
     }
 
-    /// As [`Shard::durable`], for who learns late that an entry is: another one may be in its place by then.
+    /// Like [`Shard::durable`], for a notification that may be late. It is ignored if the entry has since
+    /// been truncated or replaced.
     pub fn durable_at(&mut self, now_ms: u64, place: Position) {
         if self.log.epoch_at(place.seq) == Some(place.epoch) {
             self.durable(now_ms, place.seq);
@@ -352,7 +362,7 @@ impl Shard {
         }
     }
 
-    /// What the replica knows, for a failing test's message.
+    /// Formats the replica's state for test failure messages.
     #[must_use]
     pub fn describe(&self) -> String {
         let Role::Primary(primary) = &self.role else {
@@ -361,19 +371,19 @@ impl Shard {
         format!("{:?} {:?} {primary:?}", self.view, self.stored_epoch)
     }
 
-    /// The last entry, durable or not.
+    /// Returns the position of the last entry, which may not be durable yet.
     #[must_use]
     pub fn last(&self) -> Position {
         self.log.last()
     }
 
-    /// The last durable entry.
+    /// Returns the sequence number of the last durable entry.
     #[must_use]
     pub fn durable_seq(&self) -> Seq {
         self.log.durable()
     }
 
-    /// Whether a query may be answered from this replica now, under the stored epoch.
+    /// Returns whether this replica may serve a query under the stored epoch now.
     #[must_use]
     pub fn may_read(&self, now_ms: u64) -> bool {
         self.view.epoch == self.stored_epoch
@@ -386,7 +396,7 @@ impl Shard {
             }
     }
 
-    /// What the replica does, for people and for readiness.
+    /// Returns a summary of the replica's state, for status reports and readiness checks.
     #[must_use]
     pub fn status(&self, now_ms: u64) -> Status {
         let role = match &self.role {

@@ -1,5 +1,4 @@
-//! Mistakes of the protocol that the simulator has found, each as the shortest story that shows it, and the rules by which
-//! a role is handed over.
+//! Minimal regression tests for protocol bugs that the simulator found, and tests of the handover rules.
 
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
 use tricord_replication::{
@@ -17,7 +16,7 @@ const TIMING: Timing = Timing {
     settle_ms: 1_000,
 };
 
-/// A log of which everything is trimmed.
+/// A WAL whose entries have all been trimmed.
 struct Trimmed;
 
 impl OlderEpochs for Trimmed {
@@ -39,7 +38,7 @@ fn accepted(number: u64, sent_ms: u64) -> HeartbeatAnswer {
     HeartbeatAnswer { number, sent_ms, leaving: false, awaits: false, finds_slow: false }
 }
 
-/// A replica on an empty disk, and what drives it.
+/// A state machine with a minimal driver.
 struct Replica {
     machine: Shard,
     heartbeats: u64,
@@ -50,7 +49,7 @@ impl Replica {
         Self::started(node, Position::default(), 0)
     }
 
-    /// One whose process has just started, and found this on its disk.
+    /// Creates a replica whose process has just started with this log end and epoch on disk.
     fn started(node: u64, end: Position, stored_epoch: u64) -> Self {
         let boot = Boot {
             node: NodeId(node),
@@ -69,7 +68,7 @@ impl Replica {
         assert!(self.machine.configure(now_ms, view, 2));
     }
 
-    /// These followers answer a heartbeat, store what there is to store, and are allowed to answer queries.
+    /// Simulates `followers` acking heartbeats, storing all pending entries and receiving read leases.
     fn followers_answer(&mut self, now_ms: u64, followers: &[u64]) {
         for _ in 0..2 {
             self.heartbeats += 1;
@@ -105,7 +104,8 @@ impl Replica {
     }
 }
 
-/// A primary of nodes 1 to 3 that serves at 10,000 ms and has allowed both followers to answer until 12,000.
+/// Returns the primary of nodes 1 to 3. It serves at 10,000 ms and has granted both followers read leases
+/// until 12,000 ms.
 fn primary() -> Replica {
     let mut replica = Replica::new(1);
     replica.configure(10_000, view(1, 1, &[1, 2, 3], &[]));
@@ -132,7 +132,7 @@ fn a_joiner_goes_on_after_a_snapshot_that_ends_within_the_epoch() {
     assert_eq!(joiner.machine.receive(primary, &next), Verdict::Append(0));
     joiner.machine.append_as_follower(&next.entries);
     joiner.machine.durable(10_000, Seq(11));
-    // A copy of that snapshot that was long on its way takes nothing back.
+    // A delayed duplicate of that snapshot must not roll back entries.
     assert_eq!(joiner.machine.validate_snapshot(primary, epoch, Seq(10)), SnapshotVerdict::Held(Seq(11)));
     assert_eq!(joiner.machine.validate_snapshot(primary, epoch, Seq(12)), SnapshotVerdict::Install);
 }
@@ -194,7 +194,7 @@ fn a_successor_does_not_wait_for_leases_that_are_over() {
     waits.followers_answer(10_100, &[1, 3]);
     assert_eq!(waits.role(12_400), RoleName::Reconciling);
     assert_eq!(waits.role(12_500), RoleName::Primary);
-    // The word may come before the configuration or after it.
+    // The release may arrive before or after the configuration.
     let (mut before, mut after) = (successor(), successor());
     before.machine.released(10_050, Epoch(2));
     for replica in [&mut before, &mut after] {
@@ -203,13 +203,13 @@ fn a_successor_does_not_wait_for_leases_that_are_over() {
     }
     after.machine.released(10_150, Epoch(2));
     assert_eq!((before.role(10_150), after.role(10_150)), (RoleName::Primary, RoleName::Primary));
-    // It may miss the epoch that it was told of, since nobody else led in that one.
+    // The successor may miss the released epoch, because no other replica was primary in it.
     let mut missed = successor();
     missed.machine.released(10_050, Epoch(2));
     missed.configure(10_100, view(3, 2, &[1, 2, 3], &[]));
     missed.followers_answer(10_100, &[1, 3]);
     assert_eq!(missed.role(10_150), RoleName::Primary);
-    // The word of an older handover says nothing.
+    // A release from an older handover is ignored.
     let mut stale = successor();
     stale.machine.released(10_050, Epoch(2));
     stale.configure(10_100, view(4, 2, &[1, 2, 3], &[]));
@@ -244,7 +244,7 @@ fn who_stops_asks_for_a_successor_and_leaves_without_a_wait() {
         matches!(&proposals[..], [proposed] if proposed.primary != Some(NodeId(1)) && proposed.in_sync.len() == 2)
     );
 
-    // A follower that says that it leaves may not answer any more, so nothing waits for its lease.
+    // A follower that reports that it is leaving serves no more queries, so writes do not wait for its lease.
     let mut primary = self::primary();
     let leaves = HeartbeatAnswer { leaving: true, ..accepted(9, 10_100) };
     primary.machine.heartbeat_answered(10_100, NodeId(3), leaves);
@@ -301,7 +301,7 @@ fn a_joiner_may_be_in_sync_until_that_is_refused_or_void() {
     assert!(!primary.machine.may_grow(), "its epoch is over");
 }
 
-/// The successor's first heartbeat is often there before metadata's word.
+/// The successor's first heartbeat often arrives before the new configuration does.
 #[test]
 fn a_primary_that_hears_of_its_successor_from_that_one_releases_it_all_the_same() {
     for (in_sync, releases) in [(&[1, 2, 3][..], true), (&[1, 2][..], false)] {
@@ -318,7 +318,7 @@ fn a_primary_that_hears_of_its_successor_from_that_one_releases_it_all_the_same(
         assert_ne!(replica.role(10_120), RoleName::Primary);
         drop(replica.machine.actions());
         assert!(replica.machine.configure(10_200, view(2, 2, in_sync, &[]), 2));
-        // Node 3 may answer queries for a while still, and need not hear of entries where it is not in sync.
+        // Node 3 still holds a read lease. If it is not in sync, writes could be acknowledged without it.
         let released = replica.machine.actions().contains(&Action::Release(NodeId(2), Epoch(2)));
         assert_eq!(released, releases, "{in_sync:?}");
         replica.machine.epoch_stored(Epoch(3));
@@ -347,7 +347,7 @@ fn acknowledgements_wait_no_longer_for_a_removed_follower_than_until_it_has_hear
     }
 }
 
-/// A node hears late that it has a place again, from a primary that sends entries, and not from metadata.
+/// A node may learn that it is a replica again from the primary's entries, before its shard map is updated.
 #[test]
 fn what_was_stored_under_a_later_epoch_than_that_of_the_map_is_not_dropped() {
     let mut replica = Replica::new(3);
@@ -370,7 +370,7 @@ fn what_was_stored_under_a_later_epoch_than_that_of_the_map_is_not_dropped() {
     assert!(!replica.machine.may_leave(Epoch(5)));
 }
 
-/// What the follower has been sent is stored after a while.
+/// Sends the pending entries to `follower`, which acks them after `latency_ms`.
 fn stores(replica: &mut Replica, sent_ms: u64, took_ms: u64, follower: u64) {
     let follower = NodeId(follower);
     let Some(plan) = replica.machine.plan(sent_ms, follower) else { panic!("there is something to send") };
@@ -379,7 +379,8 @@ fn stores(replica: &mut Replica, sent_ms: u64, took_ms: u64, follower: u64) {
     replica.machine.acked(sent_ms + took_ms, follower, plan.ticket, ack);
 }
 
-/// The configuration that the primary asks for after so many entries with which followers take so long.
+/// Returns the primary's proposal, if any, after `entries` writes that the two followers store with the given
+/// latencies.
 fn propose_after(entries: u64, took_ms: [u64; 2]) -> Option<View> {
     let mut replica = primary();
     for n in 0..entries {
@@ -427,7 +428,7 @@ fn a_primary_that_all_others_find_slow_lets_another_one_lead() {
 fn a_primary_whose_disk_is_slow_lets_another_one_lead() {
     let mut primary = primary();
     let mut proposed = None;
-    // Each entry takes 700 ms here, and no time at the others.
+    // Each entry takes 700 ms to sync on the primary, and almost no time on the followers.
     for at_ms in (10_100..14_000).step_by(750) {
         assert_eq!(primary.machine.writable(at_ms, Epoch(1)), Ok(()));
         let seq = primary.machine.append(at_ms).seq;
@@ -441,14 +442,15 @@ fn a_primary_whose_disk_is_slow_lets_another_one_lead() {
     assert!(proposed.primary != Some(NodeId(1)) && proposed.in_sync == [NodeId(2), NodeId(3)]);
 }
 
-/// What an earlier process has acknowledged this one does not know: the primary may have asked metadata to let it in.
+/// The replica does not know what it acknowledged before the restart, and the primary may already have
+/// proposed to admit it.
 #[test]
 fn a_joiner_throws_nothing_away_under_an_epoch_from_before_its_process_started() {
     let mut joiner = Replica::started(3, at(9, 4), 4);
     joiner.configure(10_000, view(4, 1, &[1, 2], &[3]));
     assert!(!joiner.machine.may_resync());
     assert_eq!((joiner.machine.renewal(), joiner.machine.asks_after()), (Renewal::Ask, None));
-    // A snapshot from before those entries may come late.
+    // A snapshot that predates those entries may arrive late.
     assert_eq!(joiner.machine.validate_snapshot(NodeId(1), Epoch(4), Seq(5)), SnapshotVerdict::Refused);
     assert_eq!(joiner.machine.asks_after(), Some(Epoch(4)));
     assert!(joiner.machine.withholds(Epoch(4)), "what is damaged must not be let in");
@@ -458,7 +460,7 @@ fn a_joiner_throws_nothing_away_under_an_epoch_from_before_its_process_started()
     joiner.machine.installed(Position::default());
     assert_eq!(joiner.machine.renewal(), Renewal::Wait);
     assert!(!joiner.machine.withholds(Epoch(5)));
-    // In sync it is let in already, and leaves first.
+    // An in-sync replica must leave the in-sync set first.
     let mut member = Replica::started(3, at(9, 4), 4);
     member.configure(10_000, view(4, 1, &[1, 2, 3], &[]));
     assert_eq!((member.machine.renewal(), member.machine.asks_after()), (Renewal::Leave, None));
@@ -503,7 +505,7 @@ fn a_primary_asks_for_the_epoch_that_a_joiner_needs_and_does_not_let_it_in_befor
     assert!(lets_in, "the next epoch is as any other");
 }
 
-/// The one that asks may be the one that is to come in the place of a dead one.
+/// The replica that requests the epoch may be the replacement for the failed one.
 #[test]
 fn a_joiner_gets_its_epoch_also_while_a_replica_fails_that_cannot_be_left_out() {
     let mut primary = Replica::new(1);
@@ -515,7 +517,7 @@ fn a_joiner_gets_its_epoch_also_while_a_replica_fails_that_cannot_be_left_out() 
     assert_eq!(proposals(&mut primary), [view(1, 1, &[1, 2], &[3])]);
 }
 
-/// Once a follower has said that it leaves, its primary does not wait for what it had granted it.
+/// Once a follower has reported that it is leaving, the primary no longer waits for its read lease.
 #[test]
 fn who_stays_after_all_answers_no_queries_by_what_it_was_granted_before() {
     let mut follower = Replica::new(2);
@@ -547,8 +549,8 @@ fn who_stays_after_all_answers_no_queries_by_what_it_was_granted_before() {
     assert!(heartbeat(10_400, 10_300), "for an answer that it stays");
 }
 
-/// The former primary lets its successor know that older leases are over but for those of who is in sync, as they have to
-/// follow before anything is acknowledged: unless they are left out before they do.
+/// A release does not cover the leases of in-sync replicas, because they must follow the new primary before
+/// any write is acknowledged. If one is removed before it does, the new primary must wait for its lease.
 #[test]
 fn who_is_left_out_before_it_has_heard_of_a_released_primary_is_waited_for() {
     let successor = || {
@@ -570,19 +572,19 @@ fn who_is_left_out_before_it_has_heard_of_a_released_primary_is_waited_for() {
         replica.machine.released(10_050, Epoch(2));
         replica.configure(10_100, view(2, 2, &[1, 2, 3], &[]));
         replica.followers_answer(10_100, if has_heard { &[1, 3] } else { &[1] });
-        // It answered that it cannot store anything, under the epoch before.
+        // Node 3 reported a storage failure in the previous epoch.
         replica.configure(10_150, view(3, 2, &[1, 2], &[3]));
         let expected_ms = if has_heard { 10_200 } else { 12_600 };
         let at_ms = acknowledges_at(&mut replica, 1).expect("in the end");
-        // What this primary has granted itself it waits for as ever.
+        // The primary still waits for the leases that it granted itself.
         assert!(if has_heard { at_ms >= expected_ms } else { at_ms == expected_ms }, "{at_ms} {has_heard}");
     }
-    // It missed the epoch in which it was named, and with it that node 3 was in sync until then.
+    // The successor missed the epoch in which it was appointed, and in which node 3 was still in sync.
     let mut missed = successor();
     missed.machine.released(10_050, Epoch(2));
     missed.configure(10_100, view(3, 2, &[1, 2], &[]));
     assert_eq!(acknowledges_at(&mut missed, 1), Some(12_600));
-    // Once it hears, there is nothing to wait for.
+    // The wait ends once node 3 has stored the new epoch.
     let mut heard = successor();
     heard.machine.released(10_050, Epoch(2));
     heard.configure(10_100, view(3, 2, &[1, 2], &[]));
@@ -590,7 +592,8 @@ fn who_is_left_out_before_it_has_heard_of_a_released_primary_is_waited_for() {
     assert_eq!(acknowledges_at(&mut heard, 1), Some(10_200));
 }
 
-/// An earlier process may have led in the epoch of the word, and what it has granted nobody knows any more.
+/// The node may have been the primary in the released epoch before it restarted, and granted leases that are
+/// now unknown.
 #[test]
 fn a_word_of_a_handover_to_an_earlier_process_says_nothing() {
     for (stored, role) in [(1, RoleName::Primary), (2, RoleName::Reconciling)] {
@@ -603,7 +606,7 @@ fn a_word_of_a_handover_to_an_earlier_process_says_nothing() {
     }
 }
 
-/// The task that waits for an append may get its turn late.
+/// The task that waits for an append to become durable may be scheduled late.
 #[test]
 fn an_entry_that_was_cut_does_not_make_durable_what_is_in_its_place() {
     let mut follower = Replica::new(2);
@@ -618,7 +621,7 @@ fn an_entry_that_was_cut_does_not_make_durable_what_is_in_its_place() {
     assert_eq!(follower.machine.durable_seq(), Seq(2));
 }
 
-/// Within its epoch, and where nobody writes, it would hear nothing of its primary otherwise.
+/// Without a new epoch or a write, the follower would otherwise get no append message to reconcile with.
 #[test]
 fn a_follower_that_was_started_again_is_told_where_it_stands() {
     let mut primary = primary();
@@ -630,7 +633,7 @@ fn a_follower_that_was_started_again_is_told_where_it_stands() {
     let plan = primary.machine.plan(10_220, NodeId(3)).expect("a word to the one that awaits it");
     assert_eq!((plan.previous.seq, plan.last), (seq, seq));
     assert!(primary.machine.plan(10_220, NodeId(2)).is_none());
-    // To a follower that has just started it says all that it needs.
+    // The probe is enough for the restarted follower to reconcile.
     let mut follower = Replica::started(3, at(1, 1), 1);
     follower.configure(10_150, view(1, 1, &[1, 2, 3], &[]));
     assert_eq!(
@@ -649,7 +652,8 @@ fn a_follower_that_was_started_again_is_told_where_it_stands() {
     assert!(!follower.machine.awaits_primary());
 }
 
-/// It has lost what is trimmed here, and cannot be left out: should it have that back, nothing else would tell.
+/// The follower has lost entries that the primary has trimmed, and cannot be removed. Only a probe can detect
+/// that it has recovered them.
 #[test]
 fn a_member_that_lacks_what_is_trimmed_is_asked_again_from_the_end_on() {
     let mut primary = primary();

@@ -1,4 +1,4 @@
-//! Sorted files that are gone, not whole, or in which something cannot be read, and how they are let go.
+//! Finds and drops SST files that are missing, truncated or unreadable.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,42 +8,43 @@ use rocksdb::WaitForCompactOptions;
 
 use crate::{Error, LAST_KEY, Rocks};
 
-/// How long a compaction that runs already is waited for, at each attempt to let go of files.
+/// How long each attempt to drop files waits for running compactions.
 const COMPACTION_MICROSECONDS: u64 = 1_000_000;
 const ATTEMPTS: u32 = 20;
 
-/// A sorted file that the database names, and that is not there any more, not whole, or damaged inside.
+/// An SST file that the MANIFEST lists, but that is missing, truncated or has corrupt contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broken {
-    /// Its name in the database's directory.
+    /// File name within the database directory.
     pub name: String,
-    /// What RocksDB calls its family.
+    /// RocksDB's name for the file's column family.
     pub family: String,
-    /// Its level; RocksDB never lets go of a file of the first one, 0.
+    /// LSM level. RocksDB cannot drop L0 files.
     pub level: u32,
-    /// The lowest key that was in it.
+    /// Smallest key in the file.
     pub first: Vec<u8>,
-    /// The highest.
+    /// Largest key in the file.
     pub last: Vec<u8>,
-    /// Its size when it was whole.
+    /// File size according to the MANIFEST.
     pub bytes: u64,
-    /// Whether it is there as a whole, and only damaged inside: others may still be answered from it.
+    /// Whether the file exists with the expected size. If so, its intact blocks may still serve reads.
     pub is_there: bool,
 }
 
-/// What is known of damaged files since the database was opened, by their names.
+/// The SST files in which reads have found corruption since the database was opened.
 #[derive(Default)]
 pub(crate) struct Suspects {
-    /// Something in them could not be read.
+    /// Names of the files that corruption errors have mentioned.
     found: Mutex<BTreeSet<String>>,
-    /// Something could not be read, and RocksDB did not say in which file.
+    /// Whether a corruption error did not mention any file.
     has_unnamed: AtomicBool,
-    /// They were let go, and are there still.
+    /// Names of the L0 files that were dropped but that RocksDB still lists.
     passed_over: Mutex<BTreeSet<String>>,
 }
 
 impl Suspects {
-    /// Notes the file that an error speaks of. RocksDB names it with its path.
+    /// Records the SST files that a corruption error mentions, and returns the error. RocksDB includes their
+    /// paths in its message.
     pub(crate) fn note(&self, error: Error) -> Error {
         if let Error::Corruption { message, .. } = &error {
             let names = message.split(|c: char| !c.is_ascii_alphanumeric() && c != '.');
@@ -58,11 +59,12 @@ impl Suspects {
 }
 
 impl Rocks {
-    /// The files of a family that are not there any more or not whole, so that what was in them is gone and each read nearby
-    /// fails; and those in which something could not be read since the database was opened. Not those that were let go.
+    /// Returns the corrupt files of a column family, except those that were already dropped. These are the
+    /// missing or truncated files, which fail every read of their key range, and the files in which a read
+    /// has failed since the database was opened.
     ///
     /// # Errors
-    /// [`Error`] when RocksDB cannot tell.
+    /// Returns an [`Error`] if RocksDB cannot list the files.
     pub fn broken(&self, family: &str) -> Result<Vec<Broken>, Error> {
         let mut files = self.every_file(family)?;
         let mut suspects = self.suspects();
@@ -73,14 +75,16 @@ impl Rocks {
         Ok(files)
     }
 
-    /// The files below the first level at whose first key reading fails without a word of the file, as where its properties
-    /// are damaged. One that lies over or under such a file may be among them: nobody can read it there either.
+    /// Returns the files below L0 for which reading the first key fails with an error that mentions no file,
+    /// as happens with a corrupt properties block. The result may include intact files that overlap a corrupt
+    /// one, because they are unreadable at that key too.
     fn unnamed(&self, family: &str, files: &[Broken]) -> Result<Vec<String>, Error> {
         let fails = |key: &[u8]| -> Result<bool, Error> {
             let cursor = self.cursor(family, key, &[key, &[0]].concat())?;
             Ok(cursor.status().is_err_and(|error| error.names_no_file()))
         };
-        // Behind all keys only a file of the first level can fail, and that fails readers everywhere.
+        // A read past the last key can only fail because of an L0 file, and such a file would make every
+        // probe fail.
         if !self.suspects.has_unnamed.load(Ordering::Relaxed) || fails(&[&LAST_KEY[..], &[0]].concat())? {
             return Ok(Vec::new());
         }
@@ -93,7 +97,7 @@ impl Rocks {
         Ok(found)
     }
 
-    /// The files of a family, as if all were broken.
+    /// Returns a descriptor for every file of a column family, whether or not it is corrupt.
     pub(crate) fn every_file(&self, family: &str) -> Result<Vec<Broken>, Error> {
         let of = |file: rocksdb::LiveFile| {
             let name = file.name.trim_start_matches('/').to_owned();
@@ -111,17 +115,18 @@ impl Rocks {
         Ok(self.live_files(family)?.into_iter().filter_map(of).collect())
     }
 
-    /// The names of files in which something could not be read since the database was opened.
+    /// Returns the names of the files in which a read has failed since the database was opened.
     pub(crate) fn suspects(&self) -> BTreeSet<String> {
         self.suspects.found.lock().clone()
     }
 
-    /// Lets go of files that are broken: nothing is found any more between their first and their last keys. RocksDB keeps
-    /// those of the first level until they are unlisted ([`crate::unlist`]): what is newer hides them from readers, as far
-    /// as these need not look at their beginnings.
+    /// Drops corrupt files, which loses the data in their key ranges.
+    ///
+    /// RocksDB keeps L0 files until they are removed from the MANIFEST ([`crate::unlist`]). Until then, a
+    /// range tombstone hides them from all reads that do not need the start of the file.
     ///
     /// # Errors
-    /// [`Error`] when the disk fails.
+    /// Returns an [`Error`] on I/O failure.
     pub fn drop_broken(&self, family: &str, files: &[Broken]) -> Result<(), Error> {
         self.without_compactions(family, &mut || self.drop_lower(family, files))?;
         let mut hidden = self.batch();
@@ -136,8 +141,8 @@ impl Rocks {
         Ok(())
     }
 
-    /// Lets go of those that are below the first level. RocksDB passes over a file that a compaction has in hand, and one that
-    /// cannot be read is tried again and again.
+    /// Drops the files below L0. This may take several attempts, because RocksDB skips files that are being
+    /// compacted and keeps retrying a compaction that fails.
     fn drop_lower(&self, family: &str, files: &[Broken]) -> Result<(), Error> {
         let handle = self.family(family)?;
         let mut running = WaitForCompactOptions::default();
@@ -150,7 +155,7 @@ impl Rocks {
             if left.peek().is_none() {
                 return Ok(());
             }
-            // What it could not read is no news.
+            // The compaction is expected to fail on the corrupt files.
             let _ = self.db.wait_for_compact(&running);
             for Broken { first, last, .. } in left {
                 self.wrap(self.db.delete_file_in_range_cf(&handle, first, last))?;
@@ -160,10 +165,10 @@ impl Rocks {
         Ok(())
     }
 
-    /// Does something while no compaction of a family begins.
+    /// Calls `run` with automatic compactions disabled for a column family.
     ///
     /// # Errors
-    /// [`Error`] when the family is unknown or the disk fails, or what `run` answers.
+    /// Returns the error of `run`, or an [`Error`] if the column family is unknown or I/O fails.
     pub fn without_compactions<E: From<Error>>(
         &self,
         family: &str,

@@ -1,39 +1,39 @@
-//! What RocksDB reports, told so that a person knows what to do.
+//! Classifies RocksDB errors and gives them actionable messages.
 
 use std::path::Path;
 
-/// Why RocksDB refused or failed.
+/// An error from RocksDB or from the validation of its files.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The directory is in use.
+    /// Another process has locked the directory.
     #[error("{path} is locked by another process: stop it, or use another data directory")]
     Locked {
         /// The directory.
         path: String,
     },
-    /// No space is left.
+    /// The disk is full.
     #[error("the disk of {path} is full: free space, then restart")]
     DiskFull {
         /// The directory.
         path: String,
     },
-    /// Stored bytes fail their checksum or cannot be read back.
+    /// Stored data is missing, fails its checksum or cannot be decoded.
     #[error("{path} is damaged: {message}")]
     Corruption {
-        /// The directory.
+        /// The directory or file.
         path: String,
-        /// What was found, and in which file.
+        /// Description of the corruption, including the file if it is known.
         message: String,
     },
-    /// A caller's mistake.
+    /// The caller passed an invalid argument.
     #[error("{0}")]
     Invalid(String),
-    /// Anything else.
+    /// Any other failure.
     #[error("{path}: {message}")]
     Other {
-        /// The directory.
+        /// The directory or file.
         path: String,
-        /// RocksDB's text.
+        /// The underlying error message.
         message: String,
     },
 }
@@ -47,7 +47,7 @@ impl Error {
         if message.contains("No space left on device") {
             return Self::DiskFull { path };
         }
-        // A file that the database names is not there.
+        // A file that the MANIFEST lists is missing.
         let is_missing = message.contains("No such file or directory");
         match error.kind() {
             _ if is_missing => Self::Corruption { path, message },
@@ -56,19 +56,19 @@ impl Error {
         }
     }
 
-    /// Whether stored data is damaged.
+    /// Returns whether stored data is corrupt.
     #[must_use]
     pub fn is_corruption(&self) -> bool {
         matches!(self, Self::Corruption { .. })
     }
 
-    /// Whether stored data is damaged and RocksDB does not say in which sorted file.
+    /// Returns whether this is a corruption error that does not mention an SST file.
     #[must_use]
     pub fn names_no_file(&self) -> bool {
         matches!(self, Self::Corruption { message, .. } if !message.contains(".sst"))
     }
 
-    /// Whether space is missing.
+    /// Returns whether the disk is full.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::DiskFull { .. })

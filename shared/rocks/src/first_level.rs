@@ -1,7 +1,9 @@
-//! Files of the first level that hold up readers, found while nobody has the database open. That level has what RocksDB's
-//! memory was written out to, and what was ingested above that. Its files may overlap, so every reader of a family begins in
-//! all of them: one that cannot be opened, or that cannot be read at the next of its keys, fails readers of what lies before
-//! that key. RocksDB never lets go of such a file; [`crate::unlist`] does.
+//! Finds corrupt level 0 (L0) files while the database is closed.
+//!
+//! L0 holds flushed memtables and the ingested files that overlap them. Its files may overlap each other, so
+//! every iterator over a column family seeks in all of them. A file that cannot be opened, or cannot be read
+//! at its next key, therefore also fails reads of smaller keys. RocksDB never drops such a file, but
+//! [`crate::unlist`] can.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,15 +13,17 @@ use rocksdb::ReadOptions;
 use crate::logs::{manifest, unreadable};
 use crate::{Broken, Error, Options, Rocks, unlist};
 
-/// Finds files of the first level of some families that are gone, not whole, cannot be opened or read at their beginning, or
-/// are among those that were `let_go`. The smallest, of `most_bytes` together, are read as a whole, and count when they are
-/// damaged anywhere: what RocksDB wrote out of its memory is small, and its keys lie far apart, while damage inside of a large
-/// file concerns little beside it.
+/// Returns the L0 files of `families` that are missing, truncated, unreadable at their start, or listed in
+/// `dropped`.
 ///
-/// All that is in a database of links to these files that is made in `aside`; nothing else is read or changed.
+/// The smallest files, up to a total of `max_scan_bytes`, are scanned completely and returned if any part is
+/// corrupt. Flushed memtables are small and span a wide key range, whereas corruption inside a large file
+/// affects few other keys.
+///
+/// The reads use a temporary database of hard links in `scratch_dir`. The original database is not modified.
 ///
 /// # Errors
-/// [`Error`] when the database cannot be opened, or the disk fails.
+/// Returns an [`Error`] if the database cannot be opened or I/O fails.
 pub fn broken_in_first_level(
     path: &Path,
     options: &Options,
@@ -57,7 +61,7 @@ pub fn broken_in_first_level(
     Ok(broken)
 }
 
-/// Links files into a directory, with a list that names them.
+/// Hard-links `files` into `scratch_dir`, and copies the MANIFEST and `CURRENT` there.
 fn link(path: &Path, aside: &Path, files: &[Broken]) -> Result<(), Error> {
     let made = std::fs::create_dir_all(aside);
     made.map_err(|error| unreadable(aside, &error))?;
@@ -80,7 +84,7 @@ fn clear(aside: &Path) -> Result<(), Error> {
     }
 }
 
-/// A database of files of the first level alone.
+/// A temporary database that contains only the L0 files to check.
 struct Aside<'a> {
     path: &'a Path,
     options: &'a Options,
@@ -104,13 +108,14 @@ impl Aside<'_> {
         Ok(found)
     }
 
-    /// Reads what is listed, as a whole or only where it begins, again and again without those that have failed.
+    /// Repeatedly reads the database and removes the files that fail, until a read succeeds. Returns the
+    /// removed files.
     fn failing(&self, files: &mut Vec<Broken>, as_a_whole: bool) -> Result<Vec<Broken>, Error> {
         let mut found = Vec::new();
         while !files.is_empty()
             && let Some(failed) = self.read(as_a_whole)?
         {
-            // Where no file is named, any of them may be it.
+            // If the error mentions no file, all remaining files are suspect.
             let is_named = files.iter().any(|file| failed.contains(&file.name));
             let out: Vec<Broken> =
                 files.extract_if(.., |file| !is_named || failed.contains(&file.name)).collect();
@@ -120,7 +125,8 @@ impl Aside<'_> {
         Ok(found)
     }
 
-    /// Answers the files that errors have named, or `None` where there was no error.
+    /// Reads all column families. Returns the files that corruption errors mentioned, or `None` if no error
+    /// occurred.
     fn read(&self, as_a_whole: bool) -> Result<Option<BTreeSet<String>>, Error> {
         let rocks = Rocks::open_read_only(self.path, self.options)?;
         let mut has_failed = false;
@@ -135,7 +141,8 @@ impl Aside<'_> {
 }
 
 impl Rocks {
-    /// Reads the beginning of a family, or all of it; also what is removed, of which readers may meet the blocks.
+    /// Reads the first entry of a column family, or all entries if `full_scan` is set. Includes range-deleted
+    /// entries, because other reads may still load their blocks.
     fn read_hidden(&self, family: &str, as_a_whole: bool) -> Result<(), Error> {
         let mut options = ReadOptions::default();
         options.set_verify_checksums(true);

@@ -1,7 +1,10 @@
-//! A thin face of RocksDB: what Tricord uses of it, with bounded memory and errors that say what to do.
+//! A thin, synchronous wrapper around RocksDB, with bounded memory use and actionable errors.
 //!
-//! It owns options, error texts and the borrowing of column families; keys and values are its callers'. Every read
-//! verifies checksums. Everything is synchronous.
+//! This crate owns the RocksDB options, the error messages and the column family handles. Callers define the
+//! keys and values, and refer to column families by name. Every read verifies checksums.
+//!
+//! It also provides the repairs that RocksDB does not offer: finding and dropping corrupt SST files,
+//! verifying and editing the MANIFEST, and rewriting a column family.
 
 mod broken;
 mod error;
@@ -32,16 +35,17 @@ pub use options::{Family, Options};
 pub use renew::{Fresh, LAST_KEY};
 pub use sorted_file::SortedFile;
 
-/// RocksDB, with families that can be made and dropped while it is in use.
+/// RocksDB in multi-threaded mode, which allows column families to be created and dropped through a shared
+/// reference.
 type Db = DBWithThreadMode<MultiThreaded>;
 
-/// A value that lies in RocksDB's memory while it is held.
+/// A value that stays pinned in RocksDB's memory until it is dropped.
 pub type Pinned<'a> = rocksdb::DBPinnableSlice<'a>;
 
-/// Visits a pair; answers whether to go on.
+/// A callback for each key-value pair of a scan. Returns whether to continue.
 pub type Visit<'v, E> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<bool, E>;
 
-/// An open database. The handle is shared by reference; closing is dropping it.
+/// An open database. Share it by reference, and drop it to close it.
 pub struct Rocks {
     db: Db,
     path: PathBuf,
@@ -49,7 +53,7 @@ pub struct Rocks {
     suspects: Suspects,
 }
 
-/// Writes that become visible, and durable, together.
+/// A batch of writes that is applied atomically.
 #[derive(Default)]
 pub struct Batch<'a> {
     inner: rocksdb::WriteBatch,
@@ -57,7 +61,8 @@ pub struct Batch<'a> {
     failed: Option<Error>,
 }
 
-/// RocksDB's families for those of the code.
+/// Expands each logical column family into its physical column families. A rewrite creates a physical column
+/// family with a new name.
 fn own_families(
     families: &[(&'static str, rocksdb::Options)],
     listed: &[String],
@@ -71,10 +76,10 @@ fn own_families(
 }
 
 impl Rocks {
-    /// Opens a database, making it and its families where missing.
+    /// Opens a database. Creates missing column families, and the database itself if `options.create` is set.
     ///
     /// # Errors
-    /// [`Error`] when another process holds it, it is damaged, or the disk fails.
+    /// Returns an [`Error`] if another process has locked the database, it is corrupt, or I/O fails.
     pub fn open(path: &Path, options: &Options) -> Result<Self, Error> {
         if options.create {
             is_new(path)?;
@@ -87,10 +92,11 @@ impl Rocks {
         Ok(rocks)
     }
 
-    /// Opens a database that nothing is written to, not even a log of its own.
+    /// Opens a database without writing anything, not even RocksDB's info log.
     ///
     /// # Errors
-    /// [`Error`] when there is none, a family is missing, its logs are damaged, or the disk fails.
+    /// Returns an [`Error`] if the database or a column family is missing, the MANIFEST or WAL is corrupt, or
+    /// I/O fails.
     pub fn open_read_only(path: &Path, options: &Options) -> Result<Self, Error> {
         let (mut db_options, families) = options::build(options);
         db_options.create_if_missing(false);
@@ -98,7 +104,8 @@ impl Rocks {
         let own = own_families(&families, &listed);
         let db = Db::open_cf_with_opts_for_read_only(&db_options, path, own, false);
         let db = db.map_err(|error| match Error::at(path, &error) {
-            // Nobody has opened it to write without making them: its list of files was cut.
+            // Every read-write open creates all column families, so a missing one means that the MANIFEST was
+            // truncated.
             Error::Other { path, message } if message.contains("Column family not found") => {
                 Error::Corruption { path, message }
             }
@@ -113,7 +120,7 @@ impl Rocks {
         Self { db, path: path.to_owned(), families, suspects: Suspects::default() }
     }
 
-    /// Where it lies.
+    /// Returns the database directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
@@ -129,7 +136,7 @@ impl Rocks {
         handle.ok_or_else(|| Error::Invalid(format!("no column family {name:?}")))
     }
 
-    /// The files of a family.
+    /// Returns the SST files of a column family.
     fn live_files(&self, family: &str) -> Result<Vec<rocksdb::LiveFile>, Error> {
         let own = self.open_family(family)?.own_name();
         let mut files = self.wrap(self.db.live_files())?;
@@ -141,27 +148,27 @@ impl Rocks {
         result.map_err(|error| self.suspects.note(Error::at(&self.path, &error)))
     }
 
-    /// The value of a key.
+    /// Returns the value of a key.
     ///
     /// # Errors
-    /// [`Error`] when the stored block is damaged or the disk fails.
+    /// Returns an [`Error`] if the block is corrupt or I/O fails.
     pub fn get(&self, family: &str, key: &[u8]) -> Result<Option<Pinned<'_>>, Error> {
         self.wrap(self.db.get_pinned_cf(&self.family(family)?, key))
     }
 
-    /// The values of ascending keys, read in one batch.
+    /// Returns the values of `keys` in one batched read. The keys must be in ascending order.
     ///
     /// # Errors
-    /// The first error of any key.
+    /// Returns the first error for any key.
     pub fn get_sorted(&self, family: &str, keys: &[Vec<u8>]) -> Result<Vec<Option<Pinned<'_>>>, Error> {
         let found = self.db.batched_multi_get_cf(&self.family(family)?, keys.iter(), true);
         found.into_iter().map(|value| self.wrap(value)).collect()
     }
 
-    /// Visits pairs of `[from, to)` in order, until the visitor answers `false`.
+    /// Visits the key-value pairs in `[from, to)` in order, until the visitor returns `false`.
     ///
     /// # Errors
-    /// [`Error`] when a stored block is damaged or the disk fails, or the visitor's own.
+    /// Returns the visitor's error, or an [`Error`] if a block is corrupt or I/O fails.
     pub fn scan<E: From<Error>>(
         &self,
         family: &str,
@@ -172,10 +179,10 @@ impl Rocks {
         self.cursor(family, from, to)?.visit(visit)
     }
 
-    /// As [`Rocks::scan`], of what is not read again soon: it takes no room in the cache.
+    /// Like [`Rocks::scan`], but does not fill the block cache. Use it for data that is not read again soon.
     ///
     /// # Errors
-    /// As [`Rocks::scan`].
+    /// See [`Rocks::scan`].
     pub fn scan_once<E: From<Error>>(
         &self,
         family: &str,
@@ -186,10 +193,10 @@ impl Rocks {
         self.cursor_caching(family, from, to, false)?.visit(visit)
     }
 
-    /// A cursor on the first pair of `[from, to)`.
+    /// Returns a cursor at the first key-value pair in `[from, to)`.
     ///
     /// # Errors
-    /// [`Error`] when the family is unknown.
+    /// Returns an [`Error`] if the column family is unknown.
     pub fn cursor(&self, family: &str, from: &[u8], to: &[u8]) -> Result<Cursor<'_>, Error> {
         self.cursor_caching(family, from, to, true)
     }
@@ -210,16 +217,16 @@ impl Rocks {
         Ok(Cursor { inner, path: &self.path, suspects: &self.suspects })
     }
 
-    /// A batch for [`Rocks::write`].
+    /// Creates an empty batch for [`Rocks::write`].
     #[must_use]
     pub fn batch(&self) -> Batch<'_> {
         Batch { inner: rocksdb::WriteBatch::default(), db: Some(self), failed: None }
     }
 
-    /// Writes a batch; with `sync` it is on disk when this returns.
+    /// Writes a batch. If `sync` is set, the batch is durable on return.
     ///
     /// # Errors
-    /// [`Error`] when the disk is full or fails.
+    /// Returns an [`Error`] if the batch uses an unknown column family, the disk is full or I/O fails.
     pub fn write(&self, batch: Batch<'_>, sync: bool) -> Result<(), Error> {
         if let Some(error) = batch.failed {
             return Err(error);
@@ -229,29 +236,31 @@ impl Rocks {
         self.wrap(self.db.write_opt(batch.inner, &options))
     }
 
-    /// Begins a sorted file for a family, to be ingested later.
+    /// Creates a writer for an SST file that will be ingested into a column family.
     ///
     /// # Errors
-    /// [`Error`] when the file cannot be made.
+    /// Returns an [`Error`] if the column family is unknown.
     pub fn sorted_file(&self, family: &str, path: &Path) -> Result<SortedFile, Error> {
         SortedFile::create(&self.open_family(family)?.options, path)
     }
 
-    /// Moves finished sorted files into a family; all of them become visible at once and durably.
+    /// Moves finished SST files into a column family, atomically and durably.
     ///
     /// # Errors
-    /// [`Error`] when a file is damaged or the disk fails.
+    /// Returns an [`Error`] if a file is corrupt or I/O fails.
     pub fn ingest(&self, family: &str, paths: &[PathBuf]) -> Result<(), Error> {
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
         self.wrap(self.db.ingest_external_file_cf_opts(&self.family(family)?, &options, paths.to_vec()))
     }
 
-    /// Removes `[from, to)`: whole files at once, then what is left by a tombstone, where anything is left: tombstones end
-    /// up in files of the first level, which reach over all that they cover. Durable on return.
+    /// Deletes `[from, to)`. The deletion is durable on return.
+    ///
+    /// Drops entire files first, and writes a range tombstone only if keys remain. Tombstones are worth
+    /// avoiding because they end up in L0 files that span the entire deleted range.
     ///
     /// # Errors
-    /// [`Error`] when the disk fails.
+    /// Returns an [`Error`] on I/O failure.
     pub fn delete_range(&self, family: &str, from: &[u8], to: &[u8]) -> Result<(), Error> {
         let handle = self.family(family)?;
         self.wrap(self.db.delete_file_in_range_cf(&handle, from, to))?;
@@ -265,34 +274,36 @@ impl Rocks {
         self.wrap(self.db.delete_range_cf_opt(&handle, from, to, &options))
     }
 
-    /// Writes the memtable of a family out.
+    /// Flushes the memtable of a column family.
     ///
     /// # Errors
-    /// [`Error`] when the disk fails.
+    /// Returns an [`Error`] on I/O failure.
     pub fn flush(&self, family: &str) -> Result<(), Error> {
         self.wrap(self.db.flush_cf(&self.family(family)?))
     }
 
-    /// A consistent copy in another directory, by hard links where the file system allows.
+    /// Creates a consistent copy of the database in `into`, using hard links if the file system allows.
     ///
     /// # Errors
-    /// [`Error`] when the directory exists or the disk fails.
+    /// Returns an [`Error`] if the directory exists or I/O fails.
     pub fn checkpoint(&self, into: &Path) -> Result<(), Error> {
         let checkpoint = self.wrap(Checkpoint::new(&self.db))?;
         self.wrap(checkpoint.create_checkpoint(into))
     }
 
-    /// An integer property of a family, such as `rocksdb.total-sst-files-size`; 0 where RocksDB has none.
+    /// Returns an integer property of a column family, such as `rocksdb.total-sst-files-size`, or 0 if it is
+    /// unavailable.
     #[must_use]
     pub fn property(&self, family: &str, name: &str) -> u64 {
         let Ok(handle) = self.family(family) else { return 0 };
         self.db.property_int_value_cf(&handle, name).ok().flatten().unwrap_or(0)
     }
 
-    /// Path and size in bytes of each file of a family, those with the highest keys first.
+    /// Returns the path and size in bytes of each SST file of a column family, in descending order of their
+    /// last keys.
     ///
     /// # Errors
-    /// [`Error`] when RocksDB cannot tell.
+    /// Returns an [`Error`] if RocksDB cannot list the files.
     pub fn paths(&self, family: &str) -> Result<Vec<(PathBuf, u64)>, Error> {
         let mut own = self.live_files(family)?;
         own.sort_by(|a, b| b.end_key.cmp(&a.end_key));
@@ -300,29 +311,29 @@ impl Rocks {
         Ok(own.into_iter().map(|file| (path(&file.name), file.size as u64)).collect())
     }
 
-    /// Path and first key of each file of a family.
+    /// Returns the path and first key of each SST file of a column family.
     ///
     /// # Errors
-    /// [`Error`] when RocksDB cannot tell.
+    /// Returns an [`Error`] if RocksDB cannot list the files.
     pub fn first_keys(&self, family: &str) -> Result<Vec<(PathBuf, Vec<u8>)>, Error> {
         let own = self.live_files(family)?.into_iter();
         let path = |name: &str| self.path.join(name.trim_start_matches('/'));
         Ok(own.map(|file| (path(&file.name), file.start_key.unwrap_or_default())).collect())
     }
 
-    /// The names of all files that hold pairs, those of all families.
+    /// Returns the names of the SST files of all column families.
     ///
     /// # Errors
-    /// [`Error`] when RocksDB cannot tell.
+    /// Returns an [`Error`] if RocksDB cannot list the files.
     pub fn file_names(&self) -> Result<HashSet<String>, Error> {
         let files = self.wrap(self.db.live_files())?;
         Ok(files.into_iter().map(|file| file.name.trim_start_matches('/').to_owned()).collect())
     }
 
-    /// Size in bytes, level and number of pairs of each file of a family.
+    /// Returns the size in bytes, the level and the entry count of each SST file of a column family.
     ///
     /// # Errors
-    /// [`Error`] when RocksDB cannot tell.
+    /// Returns an [`Error`] if RocksDB cannot list the files.
     pub fn files(&self, family: &str) -> Result<Vec<(u64, i32, u64)>, Error> {
         let own = self.live_files(family)?.into_iter();
         Ok(own.map(|file| (file.size as u64, file.level, file.num_entries)).collect())
@@ -342,35 +353,35 @@ impl Batch<'_> {
         }
     }
 
-    /// Sets a key.
+    /// Sets the value of a key.
     pub fn put(&mut self, family: &str, key: &[u8], value: &[u8]) {
         self.with(family, |batch, handle| batch.put_cf(handle, key, value));
     }
 
-    /// Removes a key.
+    /// Deletes a key.
     pub fn delete(&mut self, family: &str, key: &[u8]) {
         self.with(family, |batch, handle| batch.delete_cf(handle, key));
     }
 
-    /// Removes `[from, to)`.
+    /// Deletes `[from, to)`.
     pub fn delete_range(&mut self, family: &str, from: &[u8], to: &[u8]) {
         self.with(family, |batch, handle| batch.delete_range_cf(handle, from, to));
     }
 
-    /// How many bytes the batch has.
+    /// Returns the size of the batch in bytes.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.inner.size_in_bytes()
     }
 
-    /// Whether nothing is in it.
+    /// Returns whether the batch has no operations.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.inner.is_empty()
     }
 }
 
-/// A place in a range of a family.
+/// An iterator over a key range of a column family.
 pub struct Cursor<'a> {
     inner: DBRawIteratorWithThreadMode<'a, Db>,
     path: &'a Path,
@@ -388,31 +399,32 @@ impl Cursor<'_> {
         Ok(self.status()?)
     }
 
-    /// The pair at the cursor; `None` at the end or after an error, which [`Cursor::status`] tells.
+    /// Returns the current key and value, or `None` at the end or after an error. [`Cursor::status`]
+    /// distinguishes the two.
     #[must_use]
     pub fn item(&self) -> Option<(&[u8], &[u8])> {
         self.inner.item()
     }
 
-    /// Goes to the next pair.
+    /// Moves to the next key.
     pub fn advance(&mut self) {
         self.inner.next();
     }
 
-    /// Goes to the first pair at or after a key.
+    /// Moves to the first key at or after `key`.
     pub fn seek(&mut self, key: &[u8]) {
         self.inner.seek(key);
     }
 
-    /// Goes to the last pair at or before a key.
+    /// Moves to the last key at or before `key`.
     pub fn seek_back(&mut self, key: &[u8]) {
         self.inner.seek_for_prev(key);
     }
 
-    /// Whether the cursor stopped for a reason other than the end.
+    /// Checks whether the cursor stopped because of an error.
     ///
     /// # Errors
-    /// [`Error`] when a stored block is damaged or the disk fails.
+    /// Returns an [`Error`] if a block is corrupt or I/O fails.
     pub fn status(&self) -> Result<(), Error> {
         self.inner.status().map_err(|error| self.suspects.note(Error::at(self.path, &error)))
     }

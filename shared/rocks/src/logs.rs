@@ -1,8 +1,9 @@
-//! RocksDB's own logs, looked at without RocksDB: the list of files (`MANIFEST-…`), which `CURRENT` names, and the logs of
-//! what is not in sorted files yet (`….log`).
+//! Verifies RocksDB's log-format files without opening the database: the MANIFEST that `CURRENT` names, and
+//! RocksDB's WAL files (`*.log`).
 //!
-//! Both are blocks of 32 KiB with checksummed fragments of records. A log may end in the middle of a record, as a crash
-//! leaves it; anything else that does not fit is damage. Whether a log ends too early cannot be seen here.
+//! Both consist of 32 KiB blocks of checksummed record fragments. A crash may leave a partial record at the
+//! end of a file; any other inconsistency is corruption. This check cannot detect that a file has been
+//! truncated.
 
 use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read};
@@ -11,24 +12,24 @@ use std::path::{Path, PathBuf};
 use crate::Error;
 
 pub(crate) const BLOCK_BYTES: usize = 32 << 10;
-/// Checksum, length and type of a fragment.
+/// Size of a fragment header: checksum, length and type.
 pub(crate) const HEADER_BYTES: usize = 7;
-/// Fragments of reused files also say which log they are of.
+/// Fragments in recyclable log files also carry the log number.
 const REUSED_HEADER_BYTES: usize = HEADER_BYTES + 4;
 
-/// What a log holds.
+/// The result of verifying a log file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogReport {
-    /// Whole records.
+    /// Number of complete records.
     pub records: u64,
-    /// Bytes behind the last whole record, which do not count.
+    /// Number of bytes after the last complete record, which RocksDB ignores.
     pub torn_bytes: u64,
 }
 
-/// Looks at the logs of a database.
+/// Verifies the MANIFEST and all WAL files of a database.
 ///
 /// # Errors
-/// [`Error::Corruption`] with the file and the place, [`Error::Other`] when a file cannot be read.
+/// Returns [`Error::Corruption`] with the file and offset, or [`Error::Other`] if a file cannot be read.
 pub fn verify_logs(dir: &Path) -> Result<(), Error> {
     verify_log(&manifest(dir)?)?;
     let entries = std::fs::read_dir(dir).map_err(|error| unreadable(dir, &error))?;
@@ -41,11 +42,12 @@ pub fn verify_logs(dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether there is no database in a directory yet. RocksDB takes one without `CURRENT` for that, and would remove it.
+/// Returns whether `dir` contains no database yet. RocksDB would treat a database without `CURRENT` as new
+/// and delete its files.
 ///
 /// # Errors
-/// [`Error::Corruption`] when `CURRENT` is missing beside files of a database, [`Error::Other`] when the directory cannot
-/// be read.
+/// Returns [`Error::Corruption`] if database files exist but `CURRENT` is missing, or [`Error::Other`] if the
+/// directory cannot be read.
 pub fn is_new(dir: &Path) -> Result<bool, Error> {
     let path = dir.join("CURRENT");
     if path.exists() {
@@ -74,7 +76,7 @@ pub fn is_new(dir: &Path) -> Result<bool, Error> {
     Err(damaged(&path, &why))
 }
 
-/// The list of files that is in use.
+/// Returns the path of the MANIFEST that `CURRENT` names.
 pub(crate) fn manifest(dir: &Path) -> Result<PathBuf, Error> {
     let path = dir.join("CURRENT");
     let text = match std::fs::read(&path) {
@@ -105,10 +107,10 @@ pub(crate) fn unreadable(path: &Path, error: &std::io::Error) -> Error {
     Error::Other { path: path.display().to_string(), message: format!("cannot be read: {error}") }
 }
 
-/// Looks at every record of a log.
+/// Verifies the framing and checksum of every record in a log file.
 ///
 /// # Errors
-/// As [`verify_logs`].
+/// See [`verify_logs`].
 pub fn verify_log(path: &Path) -> Result<LogReport, Error> {
     let file = File::open(path).map_err(|error| match error.kind() {
         ErrorKind::NotFound => damaged(path, "it is missing"),
@@ -135,9 +137,9 @@ pub fn verify_log(path: &Path) -> Result<LogReport, Error> {
 
 #[derive(Default)]
 struct Walk {
-    /// Where the block begins.
+    /// File offset of the current block.
     at: u64,
-    /// Behind the last whole record.
+    /// File offset of the end of the last complete record.
     whole: u64,
     records: u64,
     in_record: bool,
@@ -152,14 +154,14 @@ impl Walk {
             let [c0, c1, c2, c3, len_low, len_high, kind] = *header;
             let len = usize::from(u16::from_le_bytes([len_low, len_high]));
             if kind == 0 && len == 0 {
-                // Room that was allocated ahead: nothing more of this block counts.
+                // Preallocated space. The rest of the block must be zero.
                 return if rest.iter().all(|byte| *byte == 0) { Ok(()) } else { Err((at, "it is zeroed")) };
             }
             let header_bytes = if is_reused(kind) { REUSED_HEADER_BYTES } else { HEADER_BYTES };
             let Some(fragment) = rest.get(..header_bytes + len) else {
                 return if is_last { Ok(()) } else { Err((at, "a record's length is impossible")) };
             };
-            // The checksum is over everything from the type on.
+            // The checksum covers everything from the type byte onward.
             let covered = fragment.get(HEADER_BYTES - 1..).unwrap_or_default();
             if mask(crc32c::crc32c(covered)) != u32::from_le_bytes([c0, c1, c2, c3]) {
                 return Err((at, "a record's checksum does not match"));
@@ -168,7 +170,7 @@ impl Walk {
                 (1 | 5, false) | (4 | 8, true) => false,
                 (2 | 6, false) | (3 | 7, true) => true,
                 (1..=8, _) => return Err((at, "a piece of a record is missing")),
-                // Notes between records.
+                // Other types are metadata between records.
                 (_, in_record) => in_record,
             };
             at += fragment.len();
@@ -184,7 +186,7 @@ fn is_reused(kind: u8) -> bool {
     matches!(kind, 5..=8 | 11 | 131)
 }
 
-/// RocksDB changes checksums that it stores, so that data with checksums in it can be checksummed.
+/// Masks a CRC as RocksDB does before storing it, so that data with embedded CRCs can itself be checksummed.
 pub(crate) fn mask(crc: u32) -> u32 {
     crc.rotate_right(15).wrapping_add(0xa282_ead8)
 }
@@ -194,7 +196,7 @@ mod tests {
     use super::*;
     use crate::{Family, Options, Rocks};
 
-    /// A database of which something is in the log still.
+    /// Creates a database with unflushed writes in its WAL.
     fn database(dir: &Path) {
         let family = Family { name: "plain", compress: false, bloom: false, block_bytes: 16 << 10 };
         let options = Options { families: vec![family], ..Options::default() };

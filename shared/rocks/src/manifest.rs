@@ -1,9 +1,9 @@
-//! Taking sorted files out of the list of files, while nobody has the database open.
+//! Removes SST files from the MANIFEST while the database is closed.
 //!
-//! RocksDB itself lets go of files of the lower levels alone (`DeleteFilesInRange`). One of the first level that is gone or
-//! damaged would stay, and as those files may overlap, each reader opens all of them: everything in the family fails then,
-//! whatever is asked for. So the list of files (`MANIFEST-…`) gets one more record, of the kind that RocksDB writes when a
-//! compaction has replaced files.
+//! RocksDB's `DeleteFilesInRange` only drops files below L0, so a missing or corrupt L0 file would stay
+//! forever. L0 files may overlap, so every iterator opens all of them, and one bad file fails all reads of
+//! its column family. This module appends the same kind of MANIFEST record that RocksDB writes when a
+//! compaction deletes files.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use tricord_model::codec::{Reader, Writer};
 use crate::logs::{BLOCK_BYTES, HEADER_BYTES, damaged, manifest, mask, unreadable, verify_log};
 use crate::{Broken, Error};
 
-/// Fields of a record of the list, by their tags.
+/// Field tags of a MANIFEST record (RocksDB's `VersionEdit`).
 const COMPARATOR: u64 = 1;
 const LOG_NUMBER: u64 = 2;
 const NEXT_FILE: u64 = 3;
@@ -24,16 +24,17 @@ const MIN_LOG: u64 = 10;
 const FAMILY: u64 = 200;
 const FAMILY_ADDED: u64 = 201;
 const MAX_FAMILY: u64 = 203;
-/// Fields whose tags have this bit may be passed over: their length comes first.
+/// A field whose tag has this bit is length-prefixed and can be skipped.
 const IGNORABLE: u64 = 1 << 13;
 
-/// Takes files out of the list of a database that nobody has open. After a crash the list is the former one or this one.
-/// What was in the files is gone, what they had hidden of older files is seen again, and RocksDB removes the files
-/// themselves when it is opened next.
+/// Atomically removes `files` from the MANIFEST of a closed database.
+///
+/// Their data is lost, and older entries that they overwrote or deleted become visible again. RocksDB deletes
+/// the files themselves the next time it opens the database.
 ///
 /// # Errors
-/// [`Error::Corruption`] when the list is damaged or does not have the files' families, [`Error::Other`] when it cannot be
-/// written.
+/// Returns [`Error::Corruption`] if the MANIFEST is corrupt or does not have the files' column families, or
+/// [`Error::Other`] if it cannot be written.
 pub fn unlist(dir: &Path, files: &[Broken]) -> Result<(), Error> {
     let path = manifest(dir)?;
     let torn = verify_log(&path)?.torn_bytes as usize;
@@ -58,7 +59,7 @@ pub fn unlist(dir: &Path, files: &[Broken]) -> Result<(), Error> {
     })
 }
 
-/// Appends a record to a log.
+/// Appends a record in RocksDB's log format, splitting it into fragments at block boundaries.
 fn append(log: &mut Vec<u8>, record: &[u8]) {
     let mut rest = record;
     let mut is_first = true;
@@ -69,7 +70,7 @@ fn append(log: &mut Vec<u8>, record: &[u8]) {
             continue;
         }
         let (fragment, after) = rest.split_at(rest.len().min(left - HEADER_BYTES));
-        // Whole, the first piece, one in the middle, the last one.
+        // RocksDB's fragment types: full, first, middle and last.
         let kind = match (is_first, after.is_empty()) {
             (true, true) => 1,
             (true, false) => 2,
@@ -88,7 +89,7 @@ fn append(log: &mut Vec<u8>, record: &[u8]) {
     }
 }
 
-/// The numbers of families by their names, from a list whose checksums are right.
+/// Returns the column family IDs by name. The caller must have verified the MANIFEST's checksums.
 fn families(list: &[u8]) -> HashMap<String, u64> {
     let mut found = HashMap::from([("default".to_owned(), 0)]);
     let mut record = Vec::new();
@@ -109,8 +110,8 @@ fn families(list: &[u8]) -> HashMap<String, u64> {
     found
 }
 
-/// The family that a record adds, with its number. Such a record has no files. RocksDB writes integers and byte strings as
-/// our codec does.
+/// Returns the name and ID of the column family that a record adds, if any. Such a record lists no files.
+/// RocksDB encodes integers and byte strings in the same way as Tricord's codec.
 fn family(record: &[u8]) -> Option<(String, u64)> {
     let mut rest = Reader::new(record);
     let (mut name, mut number) = (None, None);

@@ -1,48 +1,52 @@
-//! Options: one shared block cache and one write buffer bound for all families of a database.
+//! RocksDB options. All column families of a database share one block cache and one write buffer limit.
 
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ChecksumType, DBCompressionType, DBRecoveryMode, LogLevel,
     WriteBufferManager,
 };
 
-/// Small files that may wait for compaction where it may be held up by damage.
+/// Number of L0 files at which writes slow down if corruption is tolerated. It is high because a corrupt file
+/// can block compaction.
 const MANY_FILES: i32 = 1000;
 
-/// A column family: fixed at the time of writing the code, never one per tenant, shard or window.
+/// The definition of a column family. Column families are fixed at compile time, and never created per
+/// tenant, shard or window.
 #[derive(Clone, Copy, Debug)]
 pub struct Family {
-    /// Its name.
+    /// Name by which callers refer to the column family.
     pub name: &'static str,
-    /// Whether blocks are compressed; off where values are compressed already.
+    /// Whether blocks are compressed. Disable it if the values are already compressed.
     pub compress: bool,
-    /// Whether whole keys are put into a Bloom filter, for point reads that mostly miss.
+    /// Whether to build a whole-key Bloom filter, for point reads that mostly miss.
     pub bloom: bool,
     /// Size of a block before compression, in bytes.
     pub block_bytes: usize,
 }
 
-/// How a database is opened.
+/// Options for opening a database.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The families beside RocksDB's own default one.
+    /// The column families, in addition to RocksDB's default one.
     pub families: Vec<Family>,
-    /// Those of them whose files are kept small, so that compaction rewrites little beside what has changed.
+    /// Names of the column families that use small SST files, so that compaction rewrites little unchanged
+    /// data.
     pub small_files: &'static [&'static str],
-    /// Block cache for all families, in bytes.
+    /// Size of the shared block cache, in bytes.
     pub block_cache_bytes: usize,
-    /// Write buffers for all families, in bytes.
+    /// Total size of the write buffers of all column families, in bytes.
     pub write_buffer_bytes: usize,
-    /// Files kept open at once.
+    /// Maximum number of files that RocksDB keeps open.
     pub max_open_files: i32,
-    /// Background write rate, in bytes per second; 0 for no bound.
+    /// Rate limit for background writes, in bytes per second. 0 means unlimited.
     pub rate_bytes_per_second: i64,
-    /// Whether a database is made where there is none.
+    /// Whether to create the database if it does not exist.
     pub create: bool,
-    /// Whether it is opened though sorted files are damaged or missing: what needs them fails then, and the rest goes
-    /// on. Damage of its logs is not reported then; [`crate::verify_logs`] looks for it.
+    /// Whether to open the database even if SST files are corrupt or missing. Only the reads that need those
+    /// files then fail. In this mode RocksDB does not report a corrupt MANIFEST or WAL; check them with
+    /// [`crate::verify_logs`].
     pub tolerant: bool,
-    /// Whether writes without a sync stay in this process, so that an end without closing loses them as a power cut would.
-    /// For tests.
+    /// Whether unsynced writes stay in process memory, so that exiting without closing the database loses
+    /// them as a power failure would. For tests.
     pub holds_unsynced: bool,
 }
 
@@ -68,11 +72,12 @@ pub(crate) fn build(options: &Options) -> (rocksdb::Options, Vec<(&'static str, 
     db.create_if_missing(options.create);
     db.create_missing_column_families(true);
     db.set_paranoid_checks(!options.tolerant);
-    // A crash may leave the end of RocksDB's log half written; anything else is damage and is not passed over.
+    // A crash may leave a partial record at the end of RocksDB's WAL. Anything else is corruption and must
+    // not be skipped.
     db.set_manual_wal_flush(options.holds_unsynced);
     db.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     db.set_max_open_files(options.max_open_files);
-    // RocksDB allocates its log in advance up to this size, and the list of files with 4 MiB unless told otherwise.
+    // RocksDB preallocates its WAL up to this size, and by default preallocates 4 MiB for the MANIFEST.
     db.set_max_total_wal_size((options.write_buffer_bytes as u64 / 4).max(2 << 20));
     db.set_manifest_preallocation_size(64 << 10);
     db.set_keep_log_file_num(4);
@@ -80,7 +85,7 @@ pub(crate) fn build(options: &Options) -> (rocksdb::Options, Vec<(&'static str, 
     db.set_log_level(LogLevel::Warn);
     db.set_stats_dump_period_sec(0);
     db.set_skip_stats_update_on_db_open(true);
-    // Blocks of neighbouring series lie behind one another: the kernel may read ahead.
+    // Blocks of neighboring series are adjacent on disk, so kernel readahead helps.
     db.set_advise_random_on_open(false);
     db.set_max_background_jobs(2);
     db.set_bytes_per_sync(1 << 20);
@@ -119,7 +124,7 @@ fn family_options(family: &Family, cache: &Cache, options: &Options) -> rocksdb:
     });
     own.set_level_compaction_dynamic_level_bytes(true);
     if options.tolerant {
-        // What compaction cannot read it tries again and again: writes must not wait for it.
+        // Compaction retries unreadable files forever, and writes must not stall on it.
         own.set_level_zero_slowdown_writes_trigger(MANY_FILES);
         own.set_level_zero_stop_writes_trigger(2 * MANY_FILES);
         own.set_soft_pending_compaction_bytes_limit(0);

@@ -1,9 +1,9 @@
-//! Rewriting a family, for one of which files are damaged: RocksDB keeps such files, and every read and compaction beside
-//! them fails.
+//! Rewrites a column family to get rid of corrupt files. RocksDB keeps such files, and every read or
+//! compaction that touches them fails.
 //!
-//! The new family is one of RocksDB's own, `NAME~2` after `NAME` and so on. It counts once it has its last key, which is
-//! synced behind all others; from then on the former one does not count, and is dropped. Callers know the family by its
-//! name alone.
+//! Callers use a logical name, and each rewrite creates a new physical column family for it: `NAME`, then
+//! `NAME~2`, and so on. The new one becomes active when its end marker, [`LAST_KEY`], is synced after all
+//! other keys. The previous one is then dropped.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,21 +13,21 @@ use rocksdb::{BoundColumnFamily, WriteBatch, WriteOptions};
 
 use crate::{Db, Error, Rocks};
 
-/// The key that a family has which was rewritten to its end; no other key may be as high.
+/// The key that marks a rewrite as complete. All other keys must be smaller.
 pub const LAST_KEY: [u8; 8] = [0xff; 8];
 
-/// Bytes that are handed to RocksDB at once.
+/// A rewrite writes its batch to RocksDB when the batch reaches this size.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// A family as it is open.
+/// A logical column family of an open database.
 pub(crate) struct Open {
     pub(crate) name: &'static str,
     pub(crate) options: rocksdb::Options,
-    /// Which one of RocksDB's families it is.
+    /// Version of the active physical column family, starting at 1.
     number: AtomicU32,
 }
 
-/// A family that is being rewritten.
+/// The writer for the new contents of a column family.
 pub struct Fresh<'a> {
     db: &'a Db,
     path: &'a Path,
@@ -35,12 +35,13 @@ pub struct Fresh<'a> {
     batch: WriteBatch,
 }
 
-/// What RocksDB calls a family.
+/// Returns RocksDB's name for a version of a logical column family.
 fn own_name(name: &str, number: u32) -> String {
     if number <= 1 { name.to_owned() } else { format!("{name}~{number}") }
 }
 
-/// The number of a family by what RocksDB calls it; `None` for one of another name.
+/// Parses the version from a physical name. Returns `None` if it does not belong to the logical column family
+/// `name`.
 fn number_of(name: &str, own: &str) -> Option<u32> {
     match own.strip_prefix(name)? {
         "" => Some(1),
@@ -48,12 +49,13 @@ fn number_of(name: &str, own: &str) -> Option<u32> {
     }
 }
 
-/// The families that there are, or `None` where RocksDB will say why it cannot open them.
+/// Returns the physical column families on disk. Returns an empty list on failure, because opening the
+/// database then reports the error.
 pub(crate) fn listed(options: &rocksdb::Options, path: &Path) -> Vec<String> {
     if path.join("CURRENT").exists() { Db::list_cf(options, path).unwrap_or_default() } else { Vec::new() }
 }
 
-/// What RocksDB calls those of a family that there are, or is to call it.
+/// Returns the existing physical names of a logical column family, or the name to create if there are none.
 pub(crate) fn own_names(name: &'static str, listed: &[String]) -> Vec<String> {
     let mut found: Vec<String> =
         listed.iter().filter(|own| number_of(name, own).is_some()).cloned().collect();
@@ -64,8 +66,8 @@ pub(crate) fn own_names(name: &'static str, listed: &[String]) -> Vec<String> {
 }
 
 impl Open {
-    /// The one that counts of a family's; the highest that was written to its end. One that cannot be read counts, too:
-    /// what it lacks shows.
+    /// Selects the highest version that has its end marker. A version whose marker is unreadable also counts
+    /// as complete, because reads will reveal any missing data.
     pub(crate) fn choose(db: &Db, name: &'static str, options: rocksdb::Options, listed: &[String]) -> Self {
         let mut numbers: Vec<u32> =
             own_names(name, listed).iter().filter_map(|own| number_of(name, own)).collect();
@@ -80,12 +82,12 @@ impl Open {
         Self { name, options, number: AtomicU32::new(number) }
     }
 
-    /// What RocksDB calls it.
+    /// Returns RocksDB's name for the active version.
     pub(crate) fn own_name(&self) -> String {
         own_name(self.name, self.number.load(Ordering::Acquire))
     }
 
-    /// The handle of the one that counts.
+    /// Returns the handle of the active version.
     pub(crate) fn handle<'a>(&self, db: &'a Db) -> Option<Arc<BoundColumnFamily<'a>>> {
         loop {
             let number = self.number.load(Ordering::Acquire);
@@ -93,7 +95,7 @@ impl Open {
                 1 => db.cf_handle(self.name),
                 number => db.cf_handle(&own_name(self.name, number)),
             };
-            // It may just have been rewritten.
+            // Retry if a concurrent rewrite has just replaced this version.
             if handle.is_some() || number == self.number.load(Ordering::Acquire) {
                 return handle;
             }
@@ -102,7 +104,7 @@ impl Open {
 }
 
 impl Rocks {
-    /// Drops families that do not count any more, or not yet: a crash has left them.
+    /// Drops the superseded or incomplete versions that remain after a crash.
     pub(crate) fn drop_leftovers(&self, listed: &[String]) -> Result<(), Error> {
         for family in &self.families {
             let counts = family.own_name();
@@ -114,11 +116,12 @@ impl Rocks {
         Ok(())
     }
 
-    /// Rewrites a family: then it has what `fill` has put and nothing else, and its former files are gone. Nobody else
-    /// may write to it meanwhile. After a crash there is all that was there before, or all that was put.
+    /// Replaces the contents of a column family with the entries that `fill` writes, and drops its old files.
+    /// The replacement is atomic across crashes. The caller must prevent concurrent writes to the column
+    /// family.
     ///
     /// # Errors
-    /// What `fill` answers, or [`Error`] when the disk fails; the family is as before then.
+    /// Returns the error of `fill`, or an [`Error`] on I/O failure. The column family is then unchanged.
     pub fn renew<E: From<Error>>(
         &self,
         family: &str,
@@ -128,7 +131,7 @@ impl Rocks {
         let (former, number) = (open.own_name(), open.number.load(Ordering::Acquire) + 1);
         let own = own_name(open.name, number);
         if self.db.cf_handle(&own).is_some() {
-            // An earlier attempt could not even be taken back.
+            // An earlier attempt failed and could not clean up.
             self.wrap(self.db.drop_cf(&own))?;
         }
         self.wrap(self.db.create_cf(&own, &open.options))?;
@@ -140,7 +143,7 @@ impl Rocks {
             return Err(error);
         }
         open.number.store(number, Ordering::Release);
-        // Whoever still reads the former one goes on with what it holds of it.
+        // Existing readers keep their handles to the previous version and can continue.
         if let Err(error) = self.db.drop_cf(&former) {
             tracing::warn!(family = former, %error, "a family that was rewritten is dropped with the next start");
         }
@@ -163,10 +166,10 @@ impl Rocks {
 }
 
 impl Fresh<'_> {
-    /// Puts a pair, its key lower than [`LAST_KEY`].
+    /// Writes a key-value pair. The key must be smaller than [`LAST_KEY`].
     ///
     /// # Errors
-    /// [`Error`] when the disk is full or fails.
+    /// Returns an [`Error`] if the disk is full or I/O fails.
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         self.batch.put_cf(&self.handle, key, value);
         if self.batch.size_in_bytes() >= BATCH_BYTES { self.write(false) } else { Ok(()) }

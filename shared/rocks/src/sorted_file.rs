@@ -1,4 +1,4 @@
-//! A sorted file that is written beside the database and ingested when it is complete.
+//! Writes an SST file outside the database, to be ingested when it is complete.
 
 use std::path::{Path, PathBuf};
 
@@ -6,10 +6,10 @@ use rocksdb::SstFileWriter;
 
 use crate::Error;
 
-/// Pairs not yet handed to RocksDB; the file is written when it is finished.
+/// Buffers key-value pairs in memory and writes them as one SST file.
 ///
-/// RocksDB's writer borrows its options, so pairs are kept until [`SortedFile::finish`] in order to own nothing
-/// borrowed in between; callers bound how much they put into one file.
+/// RocksDB's writer borrows its options, so it is only created in [`SortedFile::finish`]. Callers must limit
+/// how much data they add to one file.
 pub struct SortedFile {
     options: rocksdb::Options,
     path: PathBuf,
@@ -21,26 +21,27 @@ impl SortedFile {
         Ok(Self { options: options.clone(), path: path.to_owned(), pairs: Vec::new() })
     }
 
-    /// Adds a pair; in any order, each key once.
+    /// Adds a key-value pair. Keys may arrive in any order, but must be unique.
     pub fn put(&mut self, key: Vec<u8>, value: Vec<u8>) {
         self.pairs.push((key, value));
     }
 
-    /// Whether nothing was put.
+    /// Returns whether no pairs were added.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.pairs.is_empty()
     }
 
-    /// Sorts, writes and syncs the file; answers its size in bytes.
+    /// Sorts the pairs, writes and syncs the file, and returns its size in bytes.
     ///
     /// # Errors
-    /// [`Error`] when the disk is full or fails, when a key was put twice, or when nothing was put.
+    /// Returns an [`Error`] if the disk is full, I/O fails, a key was added twice, or no pairs were added.
     pub fn finish(mut self) -> Result<u64, Error> {
         self.pairs.sort_unstable();
         let failed = |error: rocksdb::Error| Error::at(&self.path, &error);
         let mut writer = SstFileWriter::create(&self.options);
-        // The writer's `open` borrows it for its own lifetime; a scope keeps that borrow apart from the puts.
+        // `SstFileWriter::open` borrows the writer for its entire lifetime. The helper keeps that borrow
+        // separate from the writes.
         open(&writer, &self.path)?;
         for (key, value) in &self.pairs {
             writer.put(key, value).map_err(failed)?;

@@ -1,3 +1,5 @@
+//! Tests of reads, writes and ingestion, and of recovery from corrupt SST files.
+
 use std::collections::BTreeSet;
 
 use super::*;
@@ -103,7 +105,7 @@ fn a_flipped_byte_is_found() {
     assert!(rocks.get("plain", &[0]).err().unwrap().is_corruption());
 }
 
-/// Makes a database of four files below the first level, each with one key, and answers where the third is.
+/// Creates a database with four single-key files below L0, and returns the path of the third.
 fn four_files(dir: &Path) -> PathBuf {
     let rocks = open(&dir.join("db"));
     for window in 0..4u8 {
@@ -141,7 +143,7 @@ fn a_file_that_is_gone_costs_only_its_keys() {
     third_is_dropped(&Rocks::open(&dir.path().join("db"), &options).unwrap());
 }
 
-/// Of four files the third is found to be broken, and dropped.
+/// Asserts that the third of the four files is reported as corrupt and can be dropped.
 fn third_is_dropped(rocks: &Rocks) {
     assert!(keys_of(rocks, "plain").is_err());
     let broken = rocks.broken("plain").unwrap();
@@ -156,7 +158,7 @@ fn a_file_is_found_that_cannot_be_opened_and_is_not_named() {
     let dir = tempfile::tempdir().unwrap();
     let third = four_files(dir.path());
     let mut bytes = std::fs::read(&third).unwrap();
-    // The name of the first property, which is now behind the next one.
+    // Corrupt the name of the first property, so that the properties are out of order.
     let at = bytes.windows(10).position(|part| part == b"index.type").unwrap();
     bytes[at] = b'y';
     std::fs::write(&third, bytes).unwrap();
@@ -167,7 +169,7 @@ fn a_file_is_found_that_cannot_be_opened_and_is_not_named() {
     third_is_dropped(&rocks);
 }
 
-/// Sorted files of a database, with what is to become of them.
+/// Applies a function to every SST file of a database.
 fn harm(dir: &Path, harm: impl Fn(&Path)) {
     let files = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension().is_some_and(|end| end == "sst")).for_each(|path| harm(&path));
@@ -184,7 +186,7 @@ fn a_family_that_is_written_anew_is_rid_of_damaged_files() {
             batch.put("plain", &[1, n], &[round]);
             batch.put("packed", &[1], &[round]);
             rocks.write(batch, true).unwrap();
-            // Both are files of the first level, of which RocksDB lets nobody drop one.
+            // Both flushes create L0 files, which RocksDB cannot drop.
             rocks.flush("plain").unwrap();
         }
         assert!(rocks.files("plain").unwrap().iter().all(|(_, level, _)| *level == 0));
@@ -230,7 +232,7 @@ fn a_family_counts_only_when_it_was_written_anew_to_its_end() {
     });
     assert_eq!(failed, Err(Error::Invalid("no".to_owned())));
     assert_eq!(keys(&rocks, "plain"), [b"a".to_vec()]);
-    // As a crash before the end leaves it, and then one behind it.
+    // Simulate a crash before the end marker is written, and then a crash after it.
     drop(rocks);
     for (last, expected) in [(None, b"a"), (Some(LAST_KEY), b"b")] {
         let rocks = open(dir.path());
@@ -247,7 +249,7 @@ fn a_family_counts_only_when_it_was_written_anew_to_its_end() {
     }
 }
 
-/// Files above each other: the second deletes what the first has, and the third is written over both.
+/// Creates three L0 files. The second has a range tombstone that deletes all keys of the first.
 fn layers(dir: &Path) -> Rocks {
     let rocks = open(dir);
     for n in 0..3u8 {

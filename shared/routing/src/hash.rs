@@ -1,19 +1,21 @@
-//! The sharding rule, version 1. Changing what is hashed is a format break.
+//! The sharding rule, version 1. Changing the hashed bytes is a breaking format change.
 //!
-//! The hash is xxh3-64 (seed 0) over fields, each written as its length in 4 little-endian bytes and then its bytes:
+//! The hash is xxh3-64 (seed 0) over a kind byte and a list of fields. Each field is written as its length (4
+//! bytes, little-endian) followed by its bytes:
 //!
-//! - a series with non-empty `job` and `instance`: the byte `1`, the tenant, the job, the instance;
-//! - any other series: the byte `2`, the tenant, then name and value of every label but `__name__` and `le`, sorted by
-//!   name;
-//! - a span: the byte `3`, the tenant, the 16 bytes of the trace id.
+//! - A series with non-empty `job` and `instance`: the byte `1`, the tenant, the job and the instance.
+//! - Any other series: the byte `2`, the tenant, and the name and value of every label except `__name__` and
+//!   `le`, sorted by name.
+//! - A span: the byte `3`, the tenant and the 16 bytes of the trace ID.
 //!
-//! The shard is the hash modulo the number of shards. So a target's series lie together, and two series that differ
-//! only in `__name__` or `le` are always on one shard: the planner relies on that.
+//! The shard is the hash modulo the number of shards. A target's series are therefore stored together, and
+//! two series that differ only in `__name__` or `le` are always on the same shard. The query planner relies
+//! on this.
 
 use tricord_model::{Labels, METRIC_NAME, ShardId, Tenant, TraceId};
 use xxhash_rust::xxh3::Xxh3;
 
-/// The version of the rule that this build writes.
+/// The version of the sharding rule that this release uses.
 pub const RULE_VERSION: u32 = 1;
 
 struct Hasher(Xxh3);
@@ -36,14 +38,14 @@ impl Hasher {
     }
 }
 
-/// The shard of a series.
+/// Returns the shard of a series.
 #[must_use]
 pub fn series_shard(tenant: &Tenant, labels: &Labels, shards: u32) -> ShardId {
     let pairs: Vec<_> = labels.iter().collect();
     shard_of_pairs(tenant, &pairs, target(&pairs), shards)
 }
 
-/// The shard of all series of a target, whose job and instance are not empty.
+/// Returns the shard of all series of a target. `job` and `instance` must not be empty.
 #[must_use]
 pub fn target_shard(tenant: &Tenant, job: &str, instance: &str, shards: u32) -> ShardId {
     let mut hasher = Hasher::new(1, tenant);
@@ -52,7 +54,7 @@ pub fn target_shard(tenant: &Tenant, job: &str, instance: &str, shards: u32) -> 
     hasher.shard(shards)
 }
 
-/// Job and instance, where neither is empty.
+/// Returns the `job` and `instance` values if both are non-empty.
 fn target<'a>(pairs: &[(&'a str, &'a str)]) -> Option<(&'a str, &'a str)> {
     let (mut job, mut instance) = ("", "");
     for (name, value) in pairs {
@@ -82,8 +84,8 @@ fn shard_of_pairs(
     hasher.shard(shards)
 }
 
-/// Finds the shards of many series of one tenant. Senders write a target's series one after another, so the last target
-/// is remembered.
+/// Computes shards for many series of one tenant. Caches the last target, because clients send a target's
+/// series consecutively.
 #[derive(Clone, Debug)]
 pub struct Sharder {
     tenant: Tenant,
@@ -94,14 +96,14 @@ pub struct Sharder {
 }
 
 impl Sharder {
-    /// For a tenant in a cluster with so many shards.
+    /// Creates a resolver for `tenant` in a cluster with `shards` shards.
     #[must_use]
     pub fn new(tenant: Tenant, shards: u32) -> Self {
-        // No target has an empty job, so this is the memory of none.
+        // No target has an empty job, so the cache starts out matching nothing.
         Self { tenant, shards, job: String::new(), instance: String::new(), shard: ShardId(0) }
     }
 
-    /// The shard of a series with these labels, sorted by name: that of [`series_shard`].
+    /// Returns the same shard as [`series_shard`] for label pairs that are sorted by name.
     pub fn series(&mut self, pairs: &[(&str, &str)]) -> ShardId {
         let target = target(pairs);
         let Some((job, instance)) = target else {
@@ -115,14 +117,14 @@ impl Sharder {
         self.shard
     }
 
-    /// The shard of a trace of the tenant.
+    /// Returns the shard of one of the tenant's traces.
     #[must_use]
     pub fn trace(&self, trace: &TraceId) -> ShardId {
         trace_shard(&self.tenant, trace, self.shards)
     }
 }
 
-/// The shard of a trace.
+/// Returns the shard of a trace.
 #[must_use]
 pub fn trace_shard(tenant: &Tenant, trace: &TraceId, shards: u32) -> ShardId {
     let mut hasher = Hasher::new(3, tenant);
@@ -140,7 +142,8 @@ mod tests {
         assert_eq!(series_shard(&Tenant::default(), &labels, 64), ShardId(expected));
     }
 
-    /// Test vectors from another implementation of xxh3: if one of these changes, data already written is no longer found.
+    /// The test vectors come from an independent xxh3 implementation. If a result changes, existing data can
+    /// no longer be found.
     #[test]
     fn the_rule_does_not_drift() {
         check(&[("__name__", "up"), ("job", "node"), ("instance", "host-1:9100")], 11);

@@ -1,4 +1,7 @@
-//! From labels and trace ids to shards, and from shards to the nodes that hold them.
+//! Maps labels and trace IDs to shards, and shards to the nodes that store them.
+//!
+//! The first step is a fixed hash function, which is part of the storage format. The second is the
+//! [`ShardMap`], which the metadata service publishes and every process watches.
 
 mod hash;
 mod map;

@@ -1,41 +1,41 @@
-//! The shard map: which nodes hold a shard, under which epoch.
+//! The shard map: the nodes and the current epoch of each shard, and other cluster-wide state.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tricord_model::{Credentials, Epoch, NodeId, ShardId, TenantOverrides};
 
-/// Versions of the map that one metadata group may use, and epochs of each shard. A group that is formed anew, after the
-/// old one was lost, begins with the next range: what the old one may have said last, and nobody who is left has heard,
-/// stays below, and so does whatever it says if it returns.
+/// Size of the range of map versions that one metadata group may use. A group that is created to replace a
+/// lost group starts at the next range. Every version from the old group is therefore lower, including
+/// versions that no surviving node has seen and any that the old group publishes if it returns.
 pub const VERSIONS_EACH: u64 = 1_000_000_000;
-/// See [`VERSIONS_EACH`].
+/// Size of the range of epochs that one metadata group may use for each shard. See [`VERSIONS_PER_GROUP`].
 pub const EPOCHS_EACH: u64 = 1_000_000;
 
-/// How many times the metadata group had been formed anew when it made a version of the map.
+/// Returns how many times the metadata group had been recreated when it published the map `version`.
 #[must_use]
 pub fn generation(version: u64) -> u64 {
     version / VERSIONS_EACH
 }
 
-/// What a process is.
+/// The role of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeRole {
-    /// Raft member.
+    /// Member of the metadata Raft group.
     Metadata,
     /// Data node.
     Querier,
-    /// Takes writes.
+    /// Receives writes.
     Ingester,
-    /// Answers queries.
+    /// Serves queries.
     Proxy,
     /// All roles in one process.
     All,
 }
 
 impl NodeRole {
-    /// The role's name, which is also its subcommand.
+    /// Returns the role's name, which is also its subcommand.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -47,7 +47,7 @@ impl NodeRole {
         }
     }
 
-    /// The role of that name.
+    /// Parses a role name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Metadata, Self::Querier, Self::Ingester, Self::Proxy, Self::All]
@@ -56,13 +56,14 @@ impl NodeRole {
     }
 }
 
-/// The newest formats that this build knows, of what metadata members agree on and of what data nodes tell each other. The
-/// cluster uses those that all of them know, so that they can be upgraded in any order. Builds that name none have 1.
+/// The highest format level that this version supports. The level covers the metadata group's state and the
+/// data that data nodes exchange. A cluster uses the highest level that all of these processes support, so
+/// they can be upgraded in any order. Versions that report no level have level 1.
 ///
-/// | level | brought |
+/// | Level | Adds |
 /// |---|---|
-/// | 2 | tokens, limits beside rate and labels, and groups of rules |
-/// | 3 | dense columns in merged windows |
+/// | 2 | tokens, rule groups, and tenant limits other than rate and label limits |
+/// | 3 | dense columns in compacted windows |
 /// | 4 | [`RestoreState`] |
 pub const FORMAT_LEVEL: u32 = 4;
 
@@ -84,68 +85,68 @@ impl RestoreState {
 /// A registered process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
-    /// Its identity, from its disk.
+    /// Node ID, which is stored with the node's data.
     pub id: NodeId,
-    /// What it is.
+    /// Role of the process.
     pub role: NodeRole,
     /// `host:port` of its gRPC listener.
     pub rpc: String,
     /// `host:port` of its HTTP listener.
     pub http: String,
-    /// Its failure domain, or empty.
+    /// Failure domain, or empty if not set.
     pub zone: String,
-    /// Its build.
+    /// Tricord version of the process.
     pub version: String,
-    /// Whether its heartbeats arrive.
+    /// Whether the metadata service receives its heartbeats.
     pub alive: bool,
-    /// Whether it is being emptied.
+    /// Whether its replicas are being moved to other nodes.
     pub draining: bool,
 }
 
-/// One shard's place. Every change raises the epoch.
+/// The replica configuration of one shard. Every change increments the epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardConfig {
     /// The shard.
     pub shard: ShardId,
     /// The version of this configuration.
     pub epoch: Epoch,
-    /// Who orders writes; none only before the first placement.
+    /// The replica that orders writes. `None` only before the shard is first placed.
     pub primary: Option<NodeId>,
-    /// The replicas that hold every acknowledged write, the primary among them.
+    /// The replicas that have every acknowledged write, including the primary.
     pub in_sync: Vec<NodeId>,
     /// Replicas that are catching up.
     pub joining: Vec<NodeId>,
 }
 
 impl ShardConfig {
-    /// Whether a node has a copy, complete or not.
+    /// Returns whether `node` has an in-sync or joining replica.
     #[must_use]
     pub fn holds(&self, node: NodeId) -> bool {
         self.in_sync.contains(&node) || self.joining.contains(&node)
     }
 }
 
-/// The whole map as metadata publishes it.
+/// The shard map, as published by the metadata service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardMap {
-    /// Raised by every change of anything in the map.
+    /// Increases with every change to the map.
     pub version: u64,
-    /// Minted once, checked by every node.
+    /// Generated when the cluster is created, and verified by every node.
     pub cluster_id: String,
-    /// All shards, by their number.
+    /// All shards, indexed by shard number.
     pub shards: Vec<ShardConfig>,
-    /// All registered processes, by id.
+    /// All registered processes, ordered by ID.
     pub nodes: Vec<NodeInfo>,
-    /// How many copies are wanted.
+    /// Target number of replicas per shard.
     pub replicas: u32,
-    /// How many in-sync copies a write needs at least.
+    /// Minimum number of in-sync replicas that a write requires.
     pub min_insync: u32,
-    /// What tenants may send, where that differs from the settings.
+    /// Per-tenant limits that override the settings.
     pub limits: TenantOverrides,
-    /// Which formats everybody can read who stores anything: see [`FORMAT_LEVEL`].
+    /// The highest format level that all metadata members and data nodes support. See [`FORMAT_LEVEL`].
     #[serde(default)]
     pub format_level: u32,
-    /// Tokens that are kept for all processes.
+    /// Authentication tokens that all processes accept.
     #[serde(default)]
     pub credentials: Credentials,
     /// The current or last restore.
@@ -154,25 +155,25 @@ pub struct ShardMap {
 }
 
 impl ShardMap {
-    /// How many shards the cluster has.
+    /// Returns the number of shards in the cluster.
     #[must_use]
     pub fn shard_count(&self) -> u32 {
         self.shards.len() as u32
     }
 
-    /// A shard's configuration.
+    /// Returns the configuration of `shard`.
     #[must_use]
     pub fn shard(&self, shard: ShardId) -> Option<&ShardConfig> {
         self.shards.get(shard.0 as usize)
     }
 
-    /// A registered process.
+    /// Looks up a registered process by ID.
     #[must_use]
     pub fn node(&self, id: NodeId) -> Option<&NodeInfo> {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    /// Whether the map has shards and each has a primary, so that writes can be routed.
+    /// Returns whether the map has shards and each has a primary, so that writes can be routed.
     #[must_use]
     pub fn is_placed(&self) -> bool {
         !self.shards.is_empty() && self.shards.iter().all(|shard| shard.primary.is_some())

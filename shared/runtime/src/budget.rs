@@ -1,6 +1,8 @@
-//! The global memory bound: what is in flight reserves bytes here first, and is refused rather than killed with the
-//! whole process. Long-lived stores keep bounds of their own and report here through [`MemoryBudget::set_held`]. Work of
-//! one kind can be held to a part of the whole ([`MemoryBudget::part`]), so that it never takes the room of another.
+//! The process-wide memory limit. In-flight requests reserve bytes before they allocate them, so that an
+//! overload rejects single requests instead of getting the process killed.
+//!
+//! Long-lived stores enforce their own limits and report their usage through [`MemoryBudget::set_held`]. A
+//! child budget ([`MemoryBudget::child_budget`]) caps one kind of work so that it cannot starve the others.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +15,7 @@ use crate::metrics::Metrics;
 
 #[derive(Debug)]
 struct Inner {
-    /// What this is a part of: whatever is reserved here is reserved there too.
+    /// The enclosing budget, to which every reservation is also charged.
     whole: Option<MemoryBudget>,
     limit_bytes: u64,
     reserved: AtomicU64,
@@ -22,19 +24,19 @@ struct Inner {
     gauge: Gauge,
 }
 
-/// A bound on bytes in memory, shared by clones.
+/// A limit on memory use, in bytes. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget(Arc<Inner>);
 
 impl MemoryBudget {
-    /// A budget of a number of bytes.
+    /// Creates a budget of `limit_bytes` that exports no metrics.
     #[must_use]
     pub fn new(limit_bytes: u64) -> Self {
         Self::build(None, limit_bytes, Counter::default(), Gauge::default())
     }
 
-    /// A part of this budget, whose use and refusals show under `name`, as `tricord_proxy`: what is reserved there counts
-    /// here as well, and is refused where either bound would be passed.
+    /// Creates a child budget. Its reservations also count against this budget, and fail if they would exceed
+    /// either limit. `name` is the prefix of its metrics, such as `tricord_proxy`.
     #[must_use]
     pub fn part(&self, limit_bytes: u64, name: &str, metrics: &Metrics) -> Self {
         let refused = metrics.counter(
@@ -46,7 +48,7 @@ impl MemoryBudget {
         Self::build(Some(self.clone()), limit_bytes, refused, gauge)
     }
 
-    /// A budget whose use and refusals show in the metrics.
+    /// Creates a budget that exports its limit, usage and rejections as metrics.
     #[must_use]
     pub fn observed(limit_bytes: u64, metrics: &Metrics) -> Self {
         let limit =
@@ -68,20 +70,20 @@ impl MemoryBudget {
         Self(Arc::new(Inner { whole, limit_bytes, reserved, held, refused, gauge }))
     }
 
-    /// Reserves bytes until the returned guard is dropped; `None` when they would pass the bound.
+    /// Reserves `bytes` until the returned guard is dropped. Returns `None` if that would exceed the limit.
     #[must_use]
     pub fn try_reserve(&self, bytes: u64) -> Option<Reservation> {
         let mut reservation = self.empty();
         reservation.try_grow(bytes).then_some(reservation)
     }
 
-    /// A reservation of nothing, for whoever learns bit by bit how much it takes.
+    /// Returns a reservation of zero bytes, for callers that grow it incrementally.
     #[must_use]
     pub fn empty(&self) -> Reservation {
         Reservation { budget: self.clone(), bytes: 0 }
     }
 
-    /// Counts a request that is refused after [`Reservation::try_resize`].
+    /// Counts a request that the caller rejects after [`MemoryReservation::try_resize`] failed.
     pub fn count_refusal(&self) {
         self.0.refused.inc();
     }
@@ -114,25 +116,25 @@ impl MemoryBudget {
         self.0.gauge.dec_by(bytes as i64);
     }
 
-    /// Says how many bytes long-lived stores hold, which shrinks the room for everything else.
+    /// Sets the number of bytes that long-lived stores use, which reduces the capacity for reservations.
     pub fn set_held(&self, bytes: u64) {
         self.0.held.store(bytes, Ordering::Relaxed);
     }
 
-    /// Bytes reserved or held now.
+    /// Returns the bytes currently reserved by requests or used by long-lived stores.
     #[must_use]
     pub fn usage(&self) -> u64 {
         self.0.reserved.load(Ordering::Relaxed).saturating_add(self.0.held.load(Ordering::Relaxed))
     }
 
-    /// The bound in bytes.
+    /// Returns the limit in bytes.
     #[must_use]
     pub fn limit(&self) -> u64 {
         self.0.limit_bytes
     }
 }
 
-/// Bytes taken from a [`MemoryBudget`], given back on drop.
+/// Bytes reserved from a [`MemoryBudget`], released on drop.
 #[derive(Debug)]
 pub struct Reservation {
     budget: MemoryBudget,
@@ -140,7 +142,8 @@ pub struct Reservation {
 }
 
 impl Reservation {
-    /// Grows the reservation; `false` (and nothing changes) when the bound would be passed.
+    /// Grows the reservation by `more_bytes`. If that would exceed the limit, leaves it unchanged, counts a
+    /// rejection and returns `false`.
     #[must_use]
     pub fn try_grow(&mut self, more_bytes: u64) -> bool {
         let taken = self.try_resize(self.bytes.saturating_add(more_bytes));
@@ -150,8 +153,8 @@ impl Reservation {
         taken
     }
 
-    /// Makes the reservation as large as what is held now; `false` (and nothing changes) when that passes the bound. This
-    /// counts no refusal, since whoever can wait for room tries again.
+    /// Sets the reservation to `bytes`. If that would exceed the limit, leaves it unchanged and returns
+    /// `false`. A failure is not counted as a rejection, because the caller may wait and retry.
     #[must_use]
     pub fn try_resize(&mut self, bytes: u64) -> bool {
         if bytes <= self.bytes {
@@ -163,20 +166,20 @@ impl Reservation {
         taken
     }
 
-    /// Gives a part back, or all where there is no more than that.
+    /// Releases `bytes`, or the entire reservation if it is smaller.
     pub fn shrink(&mut self, bytes: u64) {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
         self.budget.give_back(bytes);
     }
 
-    /// Takes over what another reservation of the same budget holds.
+    /// Absorbs another reservation from the same budget.
     pub fn join(&mut self, mut other: Self) {
         debug_assert!(Arc::ptr_eq(&self.budget.0, &other.budget.0), "reservations of two budgets are joined");
         self.bytes += std::mem::take(&mut other.bytes);
     }
 
-    /// How many bytes it holds.
+    /// Returns the number of reserved bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
@@ -189,12 +192,13 @@ impl Drop for Reservation {
     }
 }
 
-/// What the control groups of this process allow: its own, as of a systemd service, and those around it.
+/// Returns the lowest memory limit of the process's cgroup (for example, that of a systemd service) and its
+/// ancestors.
 fn group_memory_bytes() -> Option<u64> {
     let root = Path::new("/sys/fs/cgroup");
     let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let own = own.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
-    // In a container the own group is the root.
+    // In a container, the process's cgroup is the root.
     let groups = root.join(own);
     let groups = groups.ancestors().take_while(|group| group.starts_with(root));
     let limit =
@@ -202,8 +206,8 @@ fn group_memory_bytes() -> Option<u64> {
     groups.filter_map(limit).min()
 }
 
-/// The memory this process may use, in bytes: the control groups' limit where there is one, else the machine's memory.
-/// One GiB where neither can be read.
+/// Returns the memory available to this process, in bytes: the lower of the cgroup limit and the machine's
+/// memory, or 1 GiB if neither can be read.
 #[must_use]
 pub fn machine_memory_bytes() -> u64 {
     let machine = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| {

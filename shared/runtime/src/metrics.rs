@@ -1,5 +1,5 @@
-//! The process' metrics registry. Roles register what they count; a metric asked for twice under one name is the same
-//! metric, since in a single process several roles may share a library.
+//! The process-wide metrics registry. Registering a name twice returns the same metric, because several roles
+//! in one process may use the same library.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -36,13 +36,13 @@ pub const SIZE_BUCKETS: [f64; 10] = [
     67_108_864.0,
 ];
 
-/// A histogram over [`LATENCY_BUCKETS`]; observe seconds. Fits `metrics.family_with`.
+/// Creates a histogram of seconds with [`LATENCY_BUCKETS`]. Can be passed to [`Metrics::family_with`].
 #[must_use]
 pub fn latency_histogram() -> Histogram {
     Histogram::new(LATENCY_BUCKETS)
 }
 
-/// A histogram over [`SIZE_BUCKETS`]; observe bytes. Fits `metrics.family_with`.
+/// Creates a histogram of bytes with [`SIZE_BUCKETS`]. Can be passed to [`Metrics::family_with`].
 #[must_use]
 pub fn size_histogram() -> Histogram {
     Histogram::new(SIZE_BUCKETS)
@@ -54,24 +54,25 @@ struct Inner {
     known: Mutex<HashMap<String, Box<dyn Any + Send>>>,
 }
 
-/// The registry, shared by clones.
+/// A handle to the metrics registry. Clones share the same registry.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics(Arc<Inner>);
 
 impl Metrics {
-    /// An empty registry.
+    /// Creates an empty registry.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The registry itself, for collectors and for metrics made elsewhere. Hold the guard briefly: a scrape waits.
+    /// Locks the underlying registry, to register collectors or metrics that were created elsewhere. Hold the
+    /// guard briefly, because it blocks scrapes.
     pub fn registry(&self) -> MutexGuard<'_, Registry> {
         self.0.registry.lock()
     }
 
-    /// The metric of this name, made and registered at the first call. Names are as they appear in the exposition
-    /// except that a counter may be named with or without its `_total`.
+    /// Returns the metric called `name`, creating and registering it on the first call. Use the name from the
+    /// exposition format; a counter's `_total` suffix is optional.
     pub fn register<M: Metric + Clone>(&self, name: &str, help: &str, make: impl FnOnce() -> M) -> M {
         let name = name.strip_suffix("_total").unwrap_or(name);
         let mut known = self.0.known.lock();
@@ -79,28 +80,29 @@ impl Metrics {
             return metric.clone();
         }
         let metric = make();
-        // The encoder ends help texts with a full stop of its own.
+        // The encoder appends its own period to the help string.
         self.registry().register(name, help.trim_end_matches('.'), metric.clone());
         known.insert(name.to_owned(), Box::new(metric.clone()));
         metric
     }
 
-    /// A counter; `_total` is appended to its name in the exposition.
+    /// Registers a counter. The exposition appends `_total` to its name.
     pub fn counter(&self, name: &str, help: &str) -> Counter {
         self.register(name, help, Counter::default)
     }
 
-    /// A gauge of whole numbers.
+    /// Registers an integer gauge.
     pub fn gauge(&self, name: &str, help: &str) -> Gauge {
         self.register(name, help, Gauge::default)
     }
 
-    /// A histogram with its upper bounds; `_bucket`, `_sum` and `_count` are appended.
+    /// Registers a histogram with the given upper bucket bounds. The exposition appends `_bucket`, `_sum` and
+    /// `_count` to its name.
     pub fn histogram(&self, name: &str, help: &str, bounds: &[f64]) -> Histogram {
         self.register(name, help, || Histogram::new(bounds.iter().copied()))
     }
 
-    /// A family of counters or gauges by a label set.
+    /// Registers a family of counters or gauges with the label set `L`.
     pub fn family<L, M>(&self, name: &str, help: &str) -> Family<L, M>
     where
         L: Clone + Hash + Eq + EncodeLabelSet + Debug + Send + Sync + 'static,
@@ -110,7 +112,7 @@ impl Metrics {
         self.register(name, help, Family::default)
     }
 
-    /// A family whose members need a constructor: histograms, with [`latency_histogram`] for instance.
+    /// Registers a metric family whose members need a constructor, such as [`latency_histogram`].
     pub fn family_with<L, M>(&self, name: &str, help: &str, constructor: fn() -> M) -> Family<L, M, fn() -> M>
     where
         L: Clone + Hash + Eq + EncodeLabelSet + Debug + Send + Sync + 'static,
@@ -121,11 +123,11 @@ impl Metrics {
         self.register(name, help, || Family::new_with_constructor(constructor))
     }
 
-    /// The exposition in the OpenMetrics text format, which ends in `# EOF`.
+    /// Encodes all metrics in the OpenMetrics text format, which ends with `# EOF`.
     #[must_use]
     pub fn encode(&self) -> String {
         let mut text = String::with_capacity(16 << 10);
-        // Writing to a string cannot fail; a collector that does leaves a shorter exposition.
+        // Writing to a string cannot fail, so an error comes from a collector. It truncates the output.
         if prometheus_client::encoding::text::encode(&mut text, &self.registry()).is_err() {
             tracing::warn!("a metrics collector failed");
         }

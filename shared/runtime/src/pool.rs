@@ -1,5 +1,5 @@
-//! Blocking work (RocksDB, files, heavy computing) off the async threads, with a bound on how much runs at once and a
-//! count of what waits.
+//! Runs blocking work (RocksDB, file I/O, expensive computation) off the async threads, with a concurrency
+//! limit and queue metrics.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -13,8 +13,8 @@ use crate::fair_scheduler::{self, TenantContext};
 use crate::gauge_guard::GaugeGuard;
 use crate::metrics::Metrics;
 
-/// A bounded pool over tokio's blocking threads. Separate kinds of work take separate pools, so that queries cannot
-/// starve writes.
+/// A concurrency-limited pool on top of Tokio's blocking threads. Each kind of work has its own pool, so that
+/// queries cannot starve writes.
 #[derive(Clone, Debug)]
 pub struct Pool {
     permits: Arc<Semaphore>,
@@ -24,7 +24,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// A pool that runs at most `threads` pieces of work at once.
+    /// Creates a pool that runs at most `threads` tasks concurrently.
     #[must_use]
     pub fn new(threads: usize) -> Self {
         Self {
@@ -35,7 +35,8 @@ impl Pool {
         }
     }
 
-    /// A pool whose waiting and running work show as `tricord_pool_<name>_waiting` and `…_running`.
+    /// Creates a pool that exports the gauges `tricord_pool_<name>_waiting` and
+    /// `tricord_pool_<name>_running`.
     #[must_use]
     pub fn observed(name: &str, threads: usize, metrics: &Metrics) -> Self {
         let pool = Self::new(threads);
@@ -52,14 +53,14 @@ impl Pool {
         metrics.register(&running, "Pieces of blocking work that run", || self.running_gauge.clone());
     }
 
-    /// How many pieces of work wait for a thread.
+    /// Returns the number of tasks that are waiting for a thread.
     #[must_use]
     pub fn waiting(&self) -> usize {
         usize::try_from(self.waiting.load(Ordering::Relaxed)).unwrap_or(0)
     }
 
-    /// Runs work on a blocking thread and waits for it. A caller that goes away does not stop work that has begun. A
-    /// panic of the work becomes a panic of the caller.
+    /// Runs `work` on a blocking thread and waits for its result. Dropping the future does not stop work that
+    /// has started. A panic in `work` propagates to the caller.
     pub async fn run<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
         self.run_for(Submitter::current(), work).await
     }
@@ -78,14 +79,15 @@ impl Pool {
             Ok(result) => result,
             Err(error) => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
-                // The runtime is being torn down: there is nobody left to answer.
+                // The runtime is shutting down, so the result is no longer needed.
                 Err(_) => std::future::pending().await,
             },
         }
     }
 
-    /// As [`Pool::run`] for short work, but on the caller's thread where it can begin at once: nobody waits until another
-    /// thread wakes up, and then this one again. Other tasks go on elsewhere meanwhile; nothing else of the caller's does.
+    /// Like [`BlockingPool::run`], but runs short work on the caller's thread if a permit is free, which
+    /// saves two thread wakeups. Other Tokio tasks move to another thread in the meantime, but other futures
+    /// of the calling task are blocked.
     pub async fn run_in_place<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
         let has_threads = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
         let submitter = Submitter::current();
@@ -95,8 +97,9 @@ impl Pool {
         }
     }
 
-    /// Runs work for a tenant right here that takes a few milliseconds at most and waits for nothing, so that it may keep an async thread. It
-    /// is not begun where it would have to wait for its turn.
+    /// Runs `work` directly on the current thread, which may be an async thread. The work must not block and
+    /// must finish within a few milliseconds. Returns `None` without running it if the tenant is throttled or
+    /// no permit is free.
     pub fn run_at_once<R>(&self, tenant: Option<&TenantContext>, work: impl FnOnce() -> R) -> Option<R> {
         if tenant.and_then(TenantContext::throttled_permits).is_some() {
             return None;
@@ -106,7 +109,7 @@ impl Pool {
         Some(fair_scheduler::run_short(tenant, work))
     }
 
-    /// Begins work that nobody waits for. Within a tokio runtime.
+    /// Starts `work` in the background without waiting for it. Must be called within a Tokio runtime.
     pub fn spawn(&self, work: impl FnOnce() + Send + 'static) {
         let submitter = Submitter::current();
         if let Some(permit) = self.permit_at_once(&submitter) {
@@ -139,7 +142,7 @@ impl Pool {
     }
 }
 
-/// The tenant that submits work, and its throttling state at that moment.
+/// The tenant that submits work, and its throttling state at submission.
 struct Submitter {
     tenant: Option<TenantContext>,
     /// The permits that replace the pool's own while the tenant is throttled.
@@ -169,19 +172,20 @@ impl Drop for QueuedGuard<'_> {
     }
 }
 
-/// The process' common pool, for short pieces of work.
+/// Returns the process-wide pool for short tasks.
 fn common() -> &'static Pool {
     static COMMON: OnceLock<Pool> = OnceLock::new();
     COMMON.get_or_init(|| Pool::new(available_parallelism().map_or(4, |n| n.get() * 4).max(8)))
 }
 
-/// Runs short blocking work on the process' common pool and waits for it; see [`Pool::run`].
+/// Runs short blocking work on the process-wide pool and waits for its result. See [`BlockingPool::run`].
 pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> R {
     common().run(work).await
 }
 
-/// Runs work on the common pool where it is heavy, and right here where handing it over would take longer than doing it. For
-/// somebody greedy none is light: others wait for this thread.
+/// Runs `work` on the process-wide pool if `is_expensive` is set, and otherwise inline, because the handoff
+/// would cost more than the work. A throttled tenant's work always goes to the pool, because other tenants
+/// need the async thread.
 pub async fn blocking_when<R: Send + 'static>(
     is_heavy: bool,
     work: impl FnOnce() -> R + Send + 'static,
@@ -190,7 +194,7 @@ pub async fn blocking_when<R: Send + 'static>(
     if is_heavy || submitter.throttled.is_some() { common().run_for(submitter, work).await } else { work() }
 }
 
-/// Shows the common pool in a registry.
+/// Registers the metrics of the process-wide pool.
 pub(crate) fn observe_blocking_pool(metrics: &Metrics) {
     common().observe("blocking", metrics);
 }

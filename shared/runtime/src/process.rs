@@ -1,4 +1,4 @@
-//! What the operating system says about this process, read at each scrape from `/proc/self`.
+//! Process metrics, read from `/proc/self` on each scrape.
 
 use std::fmt;
 
@@ -10,9 +10,9 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use crate::clock::since_epoch;
 use crate::metrics::Metrics;
 
-/// Clock ticks per second in `/proc`: fixed by the kernel's interface to user space.
+/// Clock ticks per second in `/proc`, fixed by the kernel's user-space ABI.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// The page size that `/proc/self/statm` counts in on the machines that we build for.
+/// The page size, which is the unit of `/proc/self/statm`, on the supported platforms.
 const PAGE_BYTES: u64 = 4096;
 
 #[derive(Debug)]
@@ -20,7 +20,8 @@ struct Process {
     start_seconds: f64,
 }
 
-/// Adds the process' metrics (`process_…`), the common blocking pool and the build's version to a registry; once.
+/// Registers the `process_*` metrics, the metrics of the process-wide blocking pool and the build info. Call
+/// it once per registry.
 pub fn observe_process(metrics: &Metrics) {
     let start_seconds = since_epoch().as_secs_f64();
     let version = vec![("version".to_owned(), env!("CARGO_PKG_VERSION").to_owned())];
@@ -31,14 +32,15 @@ pub fn observe_process(metrics: &Metrics) {
     registry.register_collector(Box::new(Process { start_seconds }));
 }
 
-/// Resident memory of this process in bytes, 0 where the system does not say.
+/// Returns the resident memory of this process in bytes, or 0 if it is unavailable.
 #[must_use]
 pub fn resident_bytes() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * PAGE_BYTES
 }
 
-/// Seconds of processor time used, from the fields after the parenthesised command name.
+/// Returns the user and system CPU time in seconds. Fields are counted from the end of the parenthesized
+/// command name, which may contain spaces.
 fn cpu_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let after_name = stat.rsplit(')').next().unwrap_or_default();

@@ -3,11 +3,12 @@
 /// Replaces a password, as in Go's `URL.Redacted`.
 const PLACEHOLDER: &str = "xxxxx";
 
-/// Returns `url` with its password replaced by a placeholder. A user name without a password is replaced too, because
-/// it is usually a token.
+/// Returns `url` with its password replaced by a placeholder. A user name without a password is replaced too,
+/// because it is usually a token.
 ///
-/// The text is not parsed as a URL: error messages show invalid URLs, and an unescaped `/` or `#` in a password would
-/// make a parser take the rest of the password for the path. The credentials therefore extend to the last `@`.
+/// The text is not parsed as a URL: error messages show invalid URLs, and an unescaped `/` or `#` in a
+/// password would make a parser take the rest of the password for the path. The credentials therefore extend
+/// to the last `@`.
 #[must_use]
 pub fn redact_url(url: &str) -> String {
     let Some((before, host)) = url.rsplit_once('@') else { return url.to_owned() };

@@ -1,35 +1,36 @@
-//! The one way to tell every task of a process that it should finish. What a task does then is its own business.
+//! The shutdown signal for all tasks of a process. Each task decides how to finish its work.
 
 use tokio_util::sync::CancellationToken;
 
-/// A clonable token: triggered once, seen by all clones and children.
+/// A cancellation token. Triggering it affects all its clones and children.
 #[derive(Clone, Debug, Default)]
 pub struct Shutdown(CancellationToken);
 
 impl Shutdown {
-    /// A token that nobody has triggered.
+    /// Creates a token that is not triggered.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Tells everybody to finish. Doing so again changes nothing.
+    /// Signals all tasks to finish. Idempotent.
     pub fn trigger(&self) {
         self.0.cancel();
     }
 
-    /// Returns once the token is triggered, at once if it already is.
+    /// Waits until the token is triggered. Returns immediately if it already is.
     pub async fn cancelled(&self) {
         self.0.cancelled().await;
     }
 
-    /// Whether the token is triggered.
+    /// Returns whether the token is triggered.
     #[must_use]
     pub fn is_triggered(&self) -> bool {
         self.0.is_cancelled()
     }
 
-    /// A token that follows this one and can be triggered alone, for stopping parts in order.
+    /// Creates a token that is triggered with this one, but can also be triggered separately to stop
+    /// components in order.
     #[must_use]
     pub fn child(&self) -> Self {
         Self(self.0.child_token())

@@ -1,28 +1,28 @@
-//! A bound on bytes per second, for all that share it: snapshots on their way, windows that are merged, backups.
+//! A shared limit on bytes per second, used for snapshot transfers, compaction and backups.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How far work may run ahead of the rate after a pause.
+/// Maximum idle time that is credited toward a burst.
 const BURST: Duration = Duration::from_millis(250);
 
-/// The bound; work asks it for leave chunk by chunk.
+/// A byte rate limiter. Callers reserve each chunk before they process it.
 #[derive(Debug)]
 pub struct Throttle {
     bytes_per_s: u64,
-    /// When everything taken so far is paid for.
+    /// The time at which the rate has covered all bytes reserved so far.
     paid: Mutex<Option<Instant>>,
 }
 
 impl Throttle {
-    /// So many bytes per second; 0 is without bound.
+    /// Creates a throttle of `bytes_per_s`. 0 means unlimited.
     #[must_use]
     pub fn new(bytes_per_s: u64) -> Self {
         Self { bytes_per_s, paid: Mutex::new(None) }
     }
 
-    /// Takes room for a chunk. Tells how long to wait before it.
+    /// Reserves `bytes` and returns how long the caller must wait before it processes them.
     pub fn take(&self, now: Instant, bytes: usize) -> Duration {
         if self.bytes_per_s == 0 {
             return Duration::ZERO;
@@ -45,7 +45,7 @@ mod tests {
         let start = Instant::now();
         let waits = |now| throttle.take(now, 500).as_millis();
         assert_eq!((waits(start), waits(start), waits(start)), (0, 500, 1_000));
-        // A second later one of them is still owed; after a long pause only a burst is free.
+        // One second later, one chunk is still outstanding. After a long idle time, only the burst is free.
         assert_eq!(waits(start + Duration::from_secs(1)), 500);
         let later = start + Duration::from_secs(60);
         assert_eq!((waits(later), waits(later)), (0, 250));

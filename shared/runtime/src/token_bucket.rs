@@ -25,7 +25,7 @@ impl Rate {
     }
 }
 
-/// The available tokens as of `at`.
+/// The available tokens as of `refilled_at`.
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
     tokens: f64,

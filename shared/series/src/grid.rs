@@ -14,7 +14,8 @@ pub fn step_count(start: i64, end: i64, step: i64) -> usize {
 
 /// Evenly spaced evaluation timestamps, in nanoseconds since the Unix epoch.
 ///
-/// The bucket of a point is the left-open interval of one step that ends at the point. Timestamp arithmetic saturates.
+/// The bucket of a point is the left-open interval of one step that ends at the point. Timestamp arithmetic
+/// saturates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StepGrid {
@@ -31,8 +32,8 @@ pub struct StepGrid {
 impl StepGrid {
     /// Creates the grid from `start_ns` up to and including `end_ns`.
     ///
-    /// The grid has at most `u32::MAX` points, so that an index fits in 32 bits. It is empty if the length of the range is
-    /// negative or overflows.
+    /// The grid has at most `u32::MAX` points, so that an index fits in 32 bits. It is empty if the length of
+    /// the range is negative or overflows.
     #[must_use]
     pub fn from_range(start_ns: i64, end_ns: i64, step_ns: i64) -> Self {
         let overflows = end_ns.checked_sub(start_ns).is_none();

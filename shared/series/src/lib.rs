@@ -1,7 +1,9 @@
-//! Series mechanics shared by PromQL, LogQL and TraceQL: the step grid, binary operators on floats, and top-k selection.
+//! Series mechanics shared by PromQL, LogQL and TraceQL: the step grid, binary operators on floats, and top-k
+//! selection.
 //!
-//! This crate knows no labels and no syntax. Each language maps its own syntax tree to these types and passes in the rules
-//! in which the languages differ, such as division by zero and tie-breaking.
+//! This crate is independent of labels and syntax. Each language maps its own syntax tree to these types, and
+//! passes the rules that differ between the languages, such as division by zero and tie-breaking, as
+//! parameters.
 
 mod grid;
 mod operator;

@@ -39,9 +39,10 @@ impl Arithmetic {
     }
 }
 
-/// A comparison operator. If an operand is NaN, only `!=` holds.
+/// A comparison operator. If an operand is NaN, only `!=` is true.
 ///
-/// LogQL's public syntax tree re-exports this type, so its variants and their order must not change.
+/// LogQL's public syntax tree re-exports this type, so its methods, its variants and their order must not
+/// change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Comparison {
     /// `==`
@@ -92,9 +93,9 @@ impl Comparison {
 pub enum FloatOperator {
     /// Computes a new value.
     Arithmetic(Arithmetic),
-    /// Keeps the sample if the comparison holds and drops it otherwise.
+    /// Keeps the sample if the comparison is true and drops it otherwise.
     Filter(Comparison),
-    /// Returns 1 if the comparison holds and 0 otherwise.
+    /// Returns 1 if the comparison is true and 0 otherwise.
     Bool(Comparison),
 }
 
@@ -108,7 +109,8 @@ impl FloatOperator {
 
     /// Applies the operator, or returns `None` if a filter drops the sample.
     ///
-    /// A filter that holds returns `sample`: the operand that belongs to the series, which may be on either side.
+    /// A filter that matches returns `sample`: the operand that belongs to the series, which may be on either
+    /// side.
     #[must_use]
     #[inline]
     pub fn apply(self, left: f64, right: f64, sample: f64) -> Option<f64> {

@@ -26,8 +26,8 @@ impl Ranking {
 
     /// Splits `candidates` into the `k` that rank first and the rest, in linear time. Neither part is sorted.
     ///
-    /// `tie_break` orders candidates of equal rank. It must never return `Equal` for two different candidates, or the result
-    /// would depend on their initial order.
+    /// `tie_break` orders candidates of equal rank. It must never return `Equal` for two different
+    /// candidates, or the result would depend on their initial order.
     #[inline]
     pub fn split_top_k<T>(
         self,

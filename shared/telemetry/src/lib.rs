@@ -1,6 +1,9 @@
-//! Logging and self-monitoring. Logs go to stderr. With self-monitoring on, the process also buffers its
-//! request spans and log lines and writes them, with its metrics, to a [`SelfMonitoringSink`] that the binary
-//! supplies.
+//! Logging and self-monitoring.
+//!
+//! Logs go to stderr, as text or JSON. If self-monitoring is enabled, the process also collects its request
+//! spans and log lines in bounded buffers, and periodically writes them and its metrics to a
+//! [`SelfMonitoringSink`] that the binary supplies. [`current_traceparent`] propagates the trace context to
+//! other processes.
 
 mod logging;
 mod self_monitoring;

@@ -11,7 +11,7 @@ use tracing_subscriber::{Layer, fmt};
 
 use crate::self_monitoring::{LineLayer, SpanLayer, TelemetryBuffers};
 
-/// A log filter that cannot be parsed.
+/// Error for a log filter that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
 #[error("log filter {filter:?}: {reason}; write it as `info` or `info,tricord_querier=debug`")]
 pub struct LogFilterError {
@@ -19,23 +19,23 @@ pub struct LogFilterError {
     reason: String,
 }
 
-/// How log lines look.
+/// The output format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people at a terminal.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
 /// Sets up logging to stderr for the process. `filter` has the form `info` or `info,tricord_querier=debug`.
-/// If `collected` is given, it receives the same log lines, and finished request spans regardless of the
+/// If `buffers` is given, it receives the same log lines, and finished request spans regardless of the
 /// filter. A second call keeps the first setup.
 ///
 /// # Errors
-/// If the filter cannot be parsed.
+/// Fails if the filter cannot be parsed.
 pub fn init_logging(
     format: LogFormat,
     filter: &str,
@@ -67,7 +67,7 @@ pub fn init_logging(
 /// Validates a log filter.
 ///
 /// # Errors
-/// If the filter cannot be parsed.
+/// Fails if the filter cannot be parsed.
 pub fn check_log_filter(filter: &str) -> Result<(), LogFilterError> {
     parse_filter(filter).map(|_| ())
 }

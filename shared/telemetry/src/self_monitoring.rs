@@ -29,9 +29,9 @@ const LOG_TARGET: &str = "tricord_runtime::telemetry";
 
 /// The target of spans that are collected: `info_span!(target: "tricord::request", …)`.
 ///
-/// Fields with a meaning: `traceparent` (W3C; continues the caller's trace), `tenant` (no span is made for the tenant
-/// `tricord`), `otel.name` (the span's name), `otel.kind` (`server`, `client`), `otel.status` (`error`) and
-/// `otel.status_message`. All other fields become attributes.
+/// These fields are special: `traceparent` (W3C; continues the caller's trace), `tenant` (spans of the tenant
+/// `tricord` are not collected), `otel.name` (the span's name), `otel.kind` (`server`, `client`),
+/// `otel.status` (`error`) and `otel.status_message`. All other fields become attributes.
 pub const TARGET: &str = "tricord::request";
 
 /// The tenant that stores the self-monitoring data.
@@ -54,7 +54,8 @@ impl TelemetryBuffers {
     }
 }
 
-/// The destination of self-monitoring data. The sink logs its own failures, and collection continues after them.
+/// The destination of self-monitoring data. The sink logs its own failures, and collection continues after
+/// them.
 #[async_trait::async_trait]
 pub trait SelfMonitoringSink: Send + Sync + 'static {
     /// Writes a current snapshot of the metrics, in the text exposition format without timestamps.
@@ -68,7 +69,8 @@ pub trait SelfMonitoringSink: Send + Sync + 'static {
 /// The identity of the monitored process.
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// The `job` label and `service.name` attribute: `tricord-<role>`, or `tricord` if the process runs all roles.
+    /// The `job` label and `service.name` attribute: `tricord-<role>`, or `tricord` if the process runs all
+    /// roles.
     pub service: String,
     /// The role of the process, or `all` if it runs all roles.
     pub role: String,
@@ -78,7 +80,8 @@ pub struct Source {
 
 /// The maximum number of spans or log lines in one request to the sink.
 const ITEMS_PER_REQUEST: usize = 1_000;
-/// The maximum flush interval for log lines. Users tail them, so they do not wait for the next metrics snapshot.
+/// The maximum flush interval for log lines. Users tail them, so they do not wait for the next metrics
+/// snapshot.
 const LINES_EVERY: Duration = Duration::from_secs(1);
 /// The timeout for the last writes at shutdown.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);

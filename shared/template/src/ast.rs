@@ -35,7 +35,7 @@ pub(crate) enum Node<D: Dialect> {
     Continue,
 }
 
-/// `{{ template "name" pipe }}`
+/// A template invocation: `{{ template "name" pipeline }}`.
 #[derive(Debug)]
 pub(crate) struct Call<D: Dialect> {
     pub(crate) at: usize,
@@ -50,23 +50,26 @@ pub(crate) struct Branch<D: Dialect> {
     pub(crate) otherwise: List<D>,
 }
 
+/// Commands separated by `|`, optionally preceded by a variable declaration or assignment.
 #[derive(Debug)]
 pub(crate) struct Pipe<D: Dialect> {
     pub(crate) at: usize,
-    /// The variables that take the value, with their `$`.
+    /// The variables that receive the result. Names include the `$`.
     pub(crate) variables: Vec<Box<str>>,
     /// Whether the variables are assigned with `=` instead of declared with `:=`.
     pub(crate) assigns: bool,
     pub(crate) commands: Vec<Command<D>>,
 }
 
+/// One stage of a pipeline.
 #[derive(Debug)]
 pub(crate) struct Command<D: Dialect> {
     pub(crate) at: usize,
-    /// Never empty.
+    /// The function or value, followed by its arguments. Never empty.
     pub(crate) words: Vec<Word<D>>,
 }
 
+/// An element of a command, with its byte offset in the source.
 #[derive(Debug)]
 pub(crate) struct Word<D: Dialect> {
     pub(crate) at: usize,

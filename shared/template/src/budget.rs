@@ -1,5 +1,5 @@
-//! Limits on the time and memory of one execution. Without them, a short template with a loop or a wide `printf` could
-//! use any amount of either.
+//! Limits on the time and memory of one execution. Without them, a short template with a loop or a wide
+//! `printf` could use any amount of either.
 
 use std::cell::Cell;
 
@@ -8,7 +8,7 @@ const MAX_WORK_BYTES: usize = 64 << 20;
 /// The cost in bytes of a command, template call or loop iteration, which allows 262,144 of them.
 pub const STEP_COST: usize = 256;
 
-/// The limits and costs that depend on the dialect.
+/// Execution limits and costs that depend on the dialect.
 #[derive(Debug)]
 pub struct Limits {
     /// The maximum length of the output and of any string that a function returns.
@@ -19,7 +19,7 @@ pub struct Limits {
     pub slice_element_cost: usize,
     /// The error message for exceeding `max_text_bytes`. The limit is appended to it.
     pub text_limit_message: &'static str,
-    /// The error message for an exhausted [`Budget`].
+    /// The error message for an exhausted [`WorkBudget`].
     pub work_limit_message: &'static str,
 }
 
@@ -36,7 +36,7 @@ impl Limits {
     }
 }
 
-/// The work that remains for one execution.
+/// The remaining work of one execution, measured in bytes.
 #[derive(Debug)]
 pub struct Budget {
     remaining_bytes: Cell<usize>,
@@ -58,7 +58,7 @@ impl Budget {
     }
 }
 
-/// A byte buffer that cannot grow beyond [`Limits::max_text_bytes`].
+/// A byte buffer that cannot grow beyond [`TemplateLimits::max_text_bytes`].
 #[derive(Debug)]
 pub struct TextBuilder {
     bytes: Vec<u8>,

@@ -1,4 +1,4 @@
-//! The parameters of the engine: everything in which Prometheus' and Loki's templates differ.
+//! The [`Dialect`] trait, which captures all differences between Prometheus' and Loki's templates.
 
 mod function;
 
@@ -12,37 +12,40 @@ use crate::value::Value;
 pub(crate) use function::Body;
 pub use function::{Args, Env, Function, FunctionResult, Implementation, Kind};
 
-/// A template language built on Go's `text/template`. Dialects are unit types and are resolved at compile time.
+/// A template language built on Go's `text/template`. Dialects are unit types and are resolved at compile
+/// time.
 pub trait Dialect: Debug + Sized + 'static {
-    /// The input of one execution, which functions read from [`Env::context`].
+    /// The input of one execution, which functions read from [`FunctionEnv::context`].
     type Context<'a>;
 
     /// The limits of one execution.
     const LIMITS: &'static Limits;
     /// The wording and location of errors.
     const ERROR_STYLE: ErrorStyle;
-    /// Whether strings that functions return are reference-counted. That costs one more allocation per string, but
-    /// variables can then be read without a copy.
+    /// Whether strings that functions return are reference-counted. That costs one more allocation per
+    /// string, but variables can then be read without a copy.
     const SHARES_TEXT: bool;
     /// Whether each `else if` and `else with` counts toward the nesting limits.
     const NESTS_ELSE_IF: bool;
-    /// Whether `break` in the `else` branch of a `range` ends the enclosing loop, instead of only that branch.
+    /// Whether `break` in the `else` branch of a `range` ends the enclosing loop, instead of only that
+    /// branch.
     const ELSE_BREAKS_OUTER_LOOP: bool;
     /// The result of `gt` and `ge` if an operand is NaN.
     const NAN_IS_GREATER: bool;
     /// Whether `js` escapes U+007F.
     const JS_ESCAPES_DELETE: bool;
 
-    /// Looks up a function that is not among [`Function::BUILTINS`].
+    /// Looks up a function that is not among [`TemplateFunction::BUILTINS`].
     fn function(name: &str) -> Option<&'static Function<Self>>;
 
     /// Looks up a method of `receiver`.
     fn method(receiver: &Value<'_>, name: &str) -> Option<&'static Function<Self>>;
 
-    /// Compiles the argument for a [`Kind::Regex`] parameter.
+    /// Compiles the argument for a [`ParameterType::Regex`] parameter.
     fn compile_regex(pattern: &str) -> Result<Regex, String>;
 
-    /// Returns an entry of [`Value::Labels`], or the empty string. Only dialects that use that value implement this.
+    /// Returns an entry of [`Value::Labels`], or the empty string. Only dialects that use that value
+    /// implement this.
     fn label<'a>(_env: &Env<'a, Self>, _name: &str) -> &'a str {
         ""
     }
@@ -51,14 +54,14 @@ pub trait Dialect: Debug + Sized + 'static {
     fn visit_labels(_env: &Env<'_, Self>, _visit: &mut dyn FnMut(&str, &str)) {}
 }
 
-/// Selects between two sets of error messages. Both are user-visible: Loki's become the `__error_details__` label, and
-/// Prometheus' become the text of an alert's label or annotation.
+/// Selects between two sets of error messages. Both are user-visible: Loki's become the `__error_details__`
+/// label, and Prometheus' become the text of an alert's label or annotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorStyle {
     /// The messages of alert templates, which are tested against Go 1.26.
     Prometheus,
-    /// The messages of LogQL templates, which are tested against Go 1.19. Limit errors have no source location, and an
-    /// integer literal that overflows `int` is a parse error.
+    /// The messages of LogQL templates, which are tested against Go 1.19. Limit errors have no source
+    /// location, and an integer literal that overflows `int` is a parse error.
     Loki,
 }
 

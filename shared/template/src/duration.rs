@@ -2,7 +2,7 @@
 
 const SECOND: i64 = 1_000_000_000;
 
-/// The length in units of so many nanoseconds, in Go's way to round.
+/// Converts `ns` to a unit that is `unit` nanoseconds long, with the same floating-point rounding as Go.
 pub(crate) fn units(ns: i64, unit: i64) -> f64 {
     (ns / unit) as f64 + (ns % unit) as f64 / unit as f64
 }
@@ -11,12 +11,12 @@ pub(crate) fn seconds(ns: i64) -> f64 {
     units(ns, SECOND)
 }
 
-/// Without the part that is no multiple of a step.
+/// Rounds toward zero to a multiple of `step`. Returns `ns` unchanged if `step` is not positive.
 pub(crate) fn truncate(ns: i64, step: i64) -> i64 {
     if step <= 0 { ns } else { ns - ns % step }
 }
 
-/// The nearest multiple of a step; halves go away from zero.
+/// Rounds to the nearest multiple of `step`, with ties away from zero. Saturates on overflow.
 pub(crate) fn round(ns: i64, step: i64) -> i64 {
     if step <= 0 {
         return ns;
@@ -28,7 +28,7 @@ pub(crate) fn round(ns: i64, step: i64) -> i64 {
     i64::try_from(rounded).unwrap_or(if ns < 0 { i64::MIN } else { i64::MAX })
 }
 
-/// `1h2m3.5s`, and below a second `1.5ms`.
+/// Formats a duration as Go does: `1h2m3.5s`, or with a smaller unit below one second, such as `1.5ms`.
 pub(crate) fn show(ns: i64) -> String {
     let size = ns.unsigned_abs();
     let sign = if ns < 0 { "-" } else { "" };

@@ -8,22 +8,24 @@ use crate::text::characters;
 const QUERY_ESCAPES: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
 
-/// Whether Go shows a character as it is.
+/// Returns whether Go prints `character` without escaping it.
 pub(crate) fn is_printable(character: char) -> bool {
     if character.is_ascii() {
         return matches!(character, ' '..='~');
     }
-    // Behind another character a combining mark is printable, as it is in Go.
+    // Go treats combining marks as printable. Rust escapes them only at the start of a string, so prepend a
+    // letter.
     let pair = String::from_iter(['a', character]);
     pair.escape_debug().count() == 2
 }
 
-/// Whether a text can stand between backticks.
+/// Returns whether `text` can be written as a raw string literal between backticks.
 pub(crate) fn may_be_raw(text: &str) -> bool {
     !text.contains(|c: char| c == '`' || c != '\t' && (c < ' ' || c == '\u{7f}' || c == '\u{feff}'))
 }
 
-/// Encloses `text` in `quote`, with Go's escapes. If `ascii` is set, non-ASCII characters are escaped too.
+/// Encloses `text` in `quote`, with Go's escapes. If `ascii_only` is set, non-ASCII characters are escaped
+/// too.
 pub fn quote(text: &[u8], quote: char, ascii: bool) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push(quote);

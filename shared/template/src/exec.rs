@@ -1,4 +1,5 @@
-//! The executor: renders text, conditionals, loops and template calls. Submodules evaluate pipelines and fields.
+//! The executor: renders text, conditionals, loops and template calls. Submodules evaluate pipelines and
+//! fields.
 
 mod eval;
 mod fields;
@@ -27,8 +28,8 @@ type RenderResult<T> = Result<T, TemplateError>;
 /// Renders `program` with `root` as `.` and `$`, and appends the result to `out`.
 ///
 /// # Errors
-/// [`TemplateError`] if a function fails, a value has the wrong type or a limit is exceeded. The caller must then
-/// discard the appended text.
+/// [`TemplateError`] if a function fails, a value has the wrong type or a limit is exceeded. The caller must
+/// then discard the appended text.
 pub fn execute<'a, D: Dialect>(
     program: &'a Program<D>,
     context: D::Context<'a>,
@@ -50,7 +51,7 @@ pub fn execute<'a, D: Dialect>(
     Ok(())
 }
 
-/// How a list of nodes ended.
+/// How execution continues after a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flow {
     Next,
@@ -297,7 +298,7 @@ impl<'a, D: Dialect> Executor<'a, '_, D> {
         for (key, item) in elements {
             has_elements = true;
             self.spend(STEP_COST)?;
-            // The last variable takes the element. Declared loop variables are the innermost in scope.
+            // The last variable receives the element. Declared loop variables are the innermost in scope.
             let values = [key, if pipe.variables.is_empty() { Value::Missing } else { item.clone() }];
             for (index, (name, value)) in
                 pipe.variables.iter().zip(values.into_iter().skip(2 - pipe.variables.len())).enumerate()

@@ -1,9 +1,10 @@
 //! Float formatting, as in Go's `strconv.FormatFloat`.
 
-/// Digits beyond this are zeros for any float.
+/// No `f64` has nonzero digits beyond this precision.
 const MAX_DIGITS: usize = 1100;
 
-/// Formats a float in one of Go's formats (`e E f g G x X b`). Without a precision, uses the fewest digits that round-trip.
+/// Formats a float in one of Go's formats (`e E f g G x X b`). Without a precision, uses the fewest digits
+/// that round-trip.
 pub fn format(value: f64, form: char, precision: Option<usize>) -> String {
     if value.is_nan() {
         return "NaN".into();
@@ -36,7 +37,8 @@ fn fixed(value: f64, precision: Option<usize>) -> String {
     text
 }
 
-/// `%g`: an exponent only where the number is very small or has more digits before the point than it shows.
+/// Formats as `%g` does: in scientific notation if the exponent is below -4 or reaches the precision, and in
+/// fixed-point notation otherwise.
 fn general(value: f64, precision: Option<usize>, form: char) -> String {
     let (sign, digits, exponent) = decompose(value, precision.map(|digits| digits.max(1)));
     let digits = match digits.trim_end_matches('0') {
@@ -75,7 +77,8 @@ fn general(value: f64, precision: Option<usize>, form: char) -> String {
     text
 }
 
-/// The sign, so many digits (all that are needed if none are asked for), and the exponent of the first.
+/// Returns the sign, `digits` significant digits and the decimal exponent of the first digit. If `digits` is
+/// `None`, returns the fewest digits that round-trip.
 fn decompose(value: f64, digits: Option<usize>) -> (&'static str, String, i32) {
     let text = match digits {
         Some(digits) => format!("{:.*e}", digits.min(MAX_DIGITS) - 1, value.abs()),
@@ -98,7 +101,7 @@ fn scientific(sign: &str, digits: &str, exponent: i32, after_point: usize, form:
     text
 }
 
-/// The mantissa as a whole number, and the power of two that belongs to it.
+/// Returns the integer mantissa and the exponent, such that the absolute value is `mantissa * 2^exponent`.
 fn parts(value: f64) -> (u64, i32) {
     let bits = value.to_bits();
     let exponent = i32::try_from(bits >> 52 & 0x7ff).unwrap_or_default();

@@ -3,7 +3,7 @@
 use crate::dialect::ErrorStyle;
 use crate::escape::{is_printable, quote};
 
-/// What a token is.
+/// The type of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Text between actions.
@@ -15,7 +15,7 @@ pub(crate) enum Kind {
     Space,
     /// `|`
     Bar,
-    /// `,` and whatever has no meaning.
+    /// `,` or any other printable ASCII character without a token type.
     Mark,
     /// `(`
     OpenParen,
@@ -38,14 +38,14 @@ pub(crate) enum Kind {
     Char,
     /// `"…"`
     Quoted,
-    /// Between backticks.
+    /// A string between backticks.
     Raw,
-    /// Nothing behind it can be read; the reason is kept beside the tokens.
+    /// A lexical error, which is always the last token. [`lex`] returns the message separately.
     Broken,
     End,
 }
 
-/// A piece of a template, and where it begins.
+/// A token and its byte offset in the template.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Token<'t> {
     pub(crate) kind: Kind,
@@ -57,7 +57,8 @@ const SPACES: [char; 4] = [' ', '\t', '\r', '\n'];
 const KEYWORDS: [&str; 11] =
     ["block", "break", "continue", "define", "else", "end", "if", "nil", "range", "template", "with"];
 
-/// Cuts a template; what cannot be cut ends in a [`Kind::Broken`] token, whose reason is the second part.
+/// Splits a template into tokens. On an error, the last token is [`TokenKind::Error`] and the returned string
+/// is the error message. Otherwise the string is empty.
 pub(crate) fn lex(text: &str, style: ErrorStyle) -> (Vec<Token<'_>>, String) {
     let mut lexer = Lexer { text, style, at: 0, parens: 0, tokens: Vec::new() };
     let broken = lexer.outside().err();
@@ -118,7 +119,7 @@ impl<'t> Lexer<'t> {
         }
     }
 
-    /// Skips a comment and the end of its action; true where that trims what follows.
+    /// Skips a comment and its right delimiter. Returns whether the delimiter trims the following whitespace.
     fn comment(&mut self) -> Result<bool, String> {
         let rest = self.rest();
         let Some(end) = rest[2..].find("*/") else { return Err("unclosed comment".into()) };
@@ -129,7 +130,8 @@ impl<'t> Lexer<'t> {
         Ok(trims)
     }
 
-    /// Reads an action to its end; true where that trims what follows.
+    /// Lexes an action up to and including its right delimiter. Returns whether the delimiter trims the
+    /// following whitespace.
     fn inside(&mut self) -> Result<bool, String> {
         loop {
             let rest = self.rest();
@@ -173,14 +175,14 @@ impl<'t> Lexer<'t> {
                     self.parens = self.parens.checked_sub(1).ok_or("unexpected right paren")?;
                 }
                 _ if is_word(first) => self.word(Kind::Identifier)?,
-                // The parser says where it does not belong.
+                // The parser reports punctuation that is misplaced.
                 _ if first.is_ascii_graphic() => self.push(Kind::Mark, 1),
                 _ => return Err(format!("unrecognized character in action: {}", unicode(first))),
             }
         }
     }
 
-    /// Spaces end before one that belongs to ` -}}`.
+    /// Lexes a run of whitespace, except for a last character that belongs to the delimiter ` -}}`.
     fn space(&mut self) {
         let rest = self.rest();
         let mut length = rest.len() - rest.trim_start_matches(SPACES).len();
@@ -206,7 +208,7 @@ impl<'t> Lexer<'t> {
         Err(format!("unterminated {what}"))
     }
 
-    /// A name, with its `.` or `$` if it has one.
+    /// Lexes an identifier, keyword, field or variable, including any leading `.` or `$`.
     fn word(&mut self, kind: Kind) -> Result<(), String> {
         let rest = self.rest();
         let sign = usize::from(kind != Kind::Identifier);
@@ -226,7 +228,7 @@ impl<'t> Lexer<'t> {
         Ok(())
     }
 
-    /// What may be a number. Whether it is one is found when it is read.
+    /// Lexes a token that looks like a number. The parser validates it.
     fn number(&mut self) -> Result<(), String> {
         let rest = self.rest();
         let mut length = number_length(rest)?;
@@ -242,7 +244,7 @@ impl<'t> Lexer<'t> {
     }
 }
 
-/// The length of the action's end if the text begins with it, and whether it trims what follows.
+/// If `rest` starts with a right delimiter, returns its length and whether it trims the following whitespace.
 fn closing(rest: &str) -> Option<(usize, bool)> {
     if rest.starts_with("}}") {
         return Some((2, false));
@@ -299,7 +301,7 @@ fn is_word(character: char) -> bool {
     character == '_' || character.is_alphanumeric()
 }
 
-/// A character as Go names it in errors.
+/// Formats a character as in Go's error messages, such as `U+0041 'A'`.
 fn unicode(character: char) -> String {
     let number = format!("U+{:04X}", u32::from(character));
     if is_printable(character) { format!("{number} '{character}'") } else { number }

@@ -26,7 +26,7 @@ pub enum NumberError {
     Range,
 }
 
-/// A number in a template. An integer has no point and no exponent.
+/// Parses a number literal. It is an integer if it has neither a decimal point nor an exponent.
 pub(crate) fn number(text: &str, style: ErrorStyle) -> Result<Constant, String> {
     let wide = integer(text);
     if let Some(value) = wide.and_then(|value| i64::try_from(value).ok()) {
@@ -46,7 +46,8 @@ pub(crate) fn number(text: &str, style: ErrorStyle) -> Result<Constant, String> 
     }
 }
 
-/// Underscores may stand between digits, and between a prefix and digits.
+/// Removes digit separators. Returns `None` if an underscore is doubled, starts or ends `text`, or is next to
+/// a sign or decimal point.
 fn without_underscores(text: &str) -> Option<Cow<'_, str>> {
     if !text.contains('_') {
         return Some(text.into());
@@ -107,7 +108,7 @@ fn hex_float(digits: &str) -> Option<f64> {
     Some(mantissa as f64 * 2f64.powi(shift))
 }
 
-/// What a text in quotes or backticks stands for.
+/// Returns the bytes of a quoted or raw string literal. `source` includes the quotes.
 pub(crate) fn text(written: &str) -> Result<Vec<u8>, String> {
     let inner = &written[1..written.len() - 1];
     if written.starts_with('`') {
@@ -131,7 +132,7 @@ pub(crate) fn text(written: &str) -> Result<Vec<u8>, String> {
     Ok(out)
 }
 
-/// A character is its number.
+/// Parses a character literal, which evaluates to its code point.
 pub(crate) fn character(written: &str) -> Result<Constant, String> {
     let inner = &written[1..written.len() - 1];
     let (value, rest) = match inner.strip_prefix('\\') {
@@ -151,7 +152,8 @@ pub(crate) fn character(written: &str) -> Result<Constant, String> {
     }
 }
 
-/// What stands behind a backslash: its number, whether that is a byte and not a character, and what follows.
+/// Parses the escape sequence after a backslash. Returns its value, whether the value is a byte instead of a
+/// code point, and the remaining text.
 fn escape(text: &str, quote: char) -> Option<(u32, bool, &str)> {
     let first = text.chars().next()?;
     let (skipped, digits, base) = match first {

@@ -1,7 +1,8 @@
 //! The parser: builds the syntax tree, and rejects the templates that Go rejects.
 //!
-//! Go lexes on demand, and its errors name the line of the last token that it read. [`Parser::furthest`] tracks that
-//! token, so changing where the parser looks ahead changes error messages.
+//! Go lexes on demand, and its errors name the line of the last token that it read.
+//! [`TemplateParser::furthest`] tracks that token, so changing where the parser looks ahead changes error
+//! messages.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::escape::quote;
 use crate::lex::{Kind, Token, lex};
 use crate::literal::{self, Constant};
 
-/// How deep parentheses and blocks may lie in each other.
+/// The maximum nesting depth of blocks and parentheses.
 const MAX_NESTING: usize = 50;
 
 /// Parses a template. Errors refer to it by `name`.
@@ -40,7 +41,7 @@ pub fn parse<D: Dialect>(name: &str, text: &str) -> Result<Program<D>, TemplateE
     Ok(Program { name: name.into(), text: text.into(), templates: parser.templates })
 }
 
-/// What ended a list.
+/// The token or action that ends a node list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ListTerminator {
     Text,
@@ -54,7 +55,7 @@ impl ListTerminator {
     }
 }
 
-/// What stands between `{{` and `}}`.
+/// The result of parsing the tokens between `{{` and `}}`.
 enum Action<D: Dialect> {
     Node(Node<D>),
     Terminator(ListTerminator),
@@ -65,13 +66,13 @@ struct Parser<'t, D: Dialect> {
     text: &'t str,
     tokens: &'t [Token<'t>],
     next: usize,
-    /// The last token that was looked at.
+    /// The index of the furthest token that the parser has peeked at.
     furthest: usize,
-    /// Why the text ends in a broken token.
+    /// The lexer's error message, if the last token is an error.
     broken: String,
-    /// Where the action began that is being read.
+    /// The byte offset of the action that is being parsed.
     action: Option<usize>,
-    /// Those that can be seen here.
+    /// The variables in scope.
     variables: Vec<Box<str>>,
     loops: usize,
     nesting: usize,
@@ -96,7 +97,8 @@ impl<'t, D: Dialect> Parser<'t, D> {
         self.tokens[self.next]
     }
 
-    /// The last token stays: it says that the text has ended.
+    /// Consumes a token. Never advances past the last token, which marks the end of the input or a lexical
+    /// error.
     fn take(&mut self) -> Token<'t> {
         let token = self.peek();
         self.next = (self.next + 1).min(self.tokens.len() - 1);
@@ -115,7 +117,7 @@ impl<'t, D: Dialect> Parser<'t, D> {
         self.take()
     }
 
-    /// The next word if it is this keyword.
+    /// Consumes the next non-space token if it is `keyword`, and returns whether it did.
     fn take_keyword(&mut self, word: &str) -> bool {
         let token = self.peek_word();
         let is_it = token.kind == Kind::Keyword && token.text == word;
@@ -164,7 +166,8 @@ impl<'t, D: Dialect> Parser<'t, D> {
         }
     }
 
-    /// A template without text may be defined again.
+    /// Adds a named template. Redefining a name is an error unless one of the two definitions is only
+    /// whitespace.
     fn define(&mut self, name: &str, list: List<D>) -> ParseResult<()> {
         let is_empty = |list: &List<D>| {
             list.iter().all(|node| matches!(node, Node::Text(text) if text.trim().is_empty()))
@@ -182,7 +185,8 @@ impl<'t, D: Dialect> Parser<'t, D> {
         }
     }
 
-    /// Nodes up to the end of the text, `end` or `else`; only the outermost list may define templates.
+    /// Parses nodes up to `end`, `else` or the end of the input. Only the top-level list may contain
+    /// `define`.
     fn list(&mut self, outermost: bool) -> ParseResult<(List<D>, ListTerminator)> {
         self.nest("blocks")?;
         let mut list = Vec::new();
@@ -223,7 +227,7 @@ impl<'t, D: Dialect> Parser<'t, D> {
         }
     }
 
-    /// A template of its own, which sees no variables but `$`.
+    /// Parses the body of `define` or `block`, which has a new scope that contains only `$`.
     fn body(&mut self, context: &str) -> ParseResult<List<D>> {
         let variables = std::mem::replace(&mut self.variables, vec!["$".into()]);
         let loops = std::mem::take(&mut self.loops);
@@ -261,7 +265,8 @@ impl<'t, D: Dialect> Parser<'t, D> {
                 return Ok(Action::Terminator(ListTerminator::End));
             }
             "else" => {
-                // The word that may follow is left to who knows what the `else` belongs to.
+                // In `else if` and `else with`, `parse_control_block` consumes the second keyword, because it
+                // depends on the enclosing block.
                 let next = self.peek_word();
                 if next.kind != Kind::Keyword || !matches!(next.text, "if" | "with") {
                     self.expect(Kind::Close, "else")?;
@@ -298,7 +303,7 @@ impl<'t, D: Dialect> Parser<'t, D> {
         }))
     }
 
-    /// `if`, `with` or `range`, from behind the word to its `end`.
+    /// Parses an `if`, `with` or `range` block, from after the keyword through its `end`.
     fn branch(&mut self, word: &str) -> ParseResult<Branch<D>> {
         let (seen, nesting) = (self.variables.len(), self.nesting);
         let is_loop = word == "range";
@@ -372,7 +377,7 @@ impl<'t, D: Dialect> Parser<'t, D> {
         Ok(pipe)
     }
 
-    /// `$x :=`, `$x =`, and for `range` also `$i, $x :=`.
+    /// Parses an optional `$x :=` or `$x =`. `range` also accepts `$i, $x :=`.
     fn declarations(&mut self, pipe: &mut Pipe<D>, context: &str) -> ParseResult<()> {
         while self.peek_word().kind == Kind::Variable {
             let begin = self.next;
@@ -423,7 +428,7 @@ impl<'t, D: Dialect> Parser<'t, D> {
         Ok(Command::new(at, words))
     }
 
-    /// A term and the fields behind it.
+    /// Parses a term and the field accesses that follow it.
     fn operand(&mut self) -> ParseResult<Option<Word<D>>> {
         let Some(mut word) = self.term()? else { return Ok(None) };
         if self.peek().kind != Kind::Field {

@@ -13,7 +13,8 @@ pub struct Pattern {
     pub(crate) regex: Regex,
 }
 
-/// Returns `text` with every match replaced, built in `out`. If `expands` is set, `replacement` may refer to groups.
+/// Returns `text` with every match replaced, built in `out`. If `expand_groups` is set, `replacement` may
+/// refer to capture groups.
 pub fn replace_all(
     mut out: TextBuilder,
     regex: &Regex,

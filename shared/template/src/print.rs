@@ -12,6 +12,7 @@ pub(crate) fn value(out: &mut TextBuilder, value: &Value<'_>) -> Result<(), Stri
     verb(out, value, 'v', Flags::default())
 }
 
+/// Returns the result of formatting a value with `%v`.
 pub(crate) fn shown(mut out: TextBuilder, shown: &Value<'_>) -> Result<Vec<u8>, String> {
     value(&mut out, shown)?;
     Ok(out.into_bytes())
@@ -47,6 +48,7 @@ pub(crate) fn joined(
     Ok(out.into_bytes())
 }
 
+/// Formats a value with a `printf` verb and its flags.
 pub(crate) fn verb(out: &mut TextBuilder, value: &Value<'_>, verb: char, flags: Flags) -> Result<(), String> {
     if verb == 'T' {
         let name = if value.is_nil() { "<nil>" } else { value.type_name() };
@@ -114,7 +116,7 @@ fn named(value: &Value<'_>, source: bool) -> Option<String> {
 fn wrong_verb(out: &mut TextBuilder, value: &Value<'_>, wrong: char, flags: Flags) -> Result<(), String> {
     out.push(format!("%!{wrong}({}=", value.type_name()).as_bytes())?;
     match value {
-        // Without the text that its type may have.
+        // Print the number even if its type has a `String` method.
         Value::Int(number, _) => integer(out, *number, 'v', flags)?,
         other => verb(out, other, 'v', flags)?,
     }

@@ -6,7 +6,7 @@ use crate::scalar::Flags;
 use crate::text::characters;
 use crate::value::Value;
 
-/// Go takes no width and no precision above this.
+/// The largest width or precision that Go accepts.
 const MAX_WIDTH: usize = 1_000_000;
 
 pub(crate) fn printf(out: TextBuilder, format: &[u8], args: &[Value<'_>]) -> Result<Vec<u8>, String> {
@@ -21,7 +21,8 @@ struct Printer<'p> {
     args: &'p [Value<'p>],
     next: usize,
     rest: &'p str,
-    /// `%[2]d` was used: what is left over is not complained about.
+    /// Whether the format has an explicit argument index, such as `%[2]d`. If so, unused arguments are not
+    /// reported.
     is_reordered: bool,
     is_good_index: bool,
 }
@@ -70,7 +71,7 @@ impl Printer<'_> {
         };
         self.next += 1;
         if verb == 'v' {
-            // Here they ask for more detail, not for signs and prefixes.
+            // With `%v`, `#` and `+` select a more detailed format instead of a prefix or sign.
             flags.source = std::mem::take(&mut flags.sharp);
             flags.names = std::mem::take(&mut flags.plus);
         }
@@ -130,7 +131,7 @@ impl Printer<'_> {
         Ok(flags)
     }
 
-    /// Digits; where they make too large a number, the format ends for Go.
+    /// Parses a width or precision. If it is too large, the rest of the format is discarded, as in Go.
     fn number(&mut self) -> Option<usize> {
         let length = self.rest.bytes().take_while(u8::is_ascii_digit).count();
         let (digits, rest) = self.rest.split_at(length);
@@ -148,7 +149,7 @@ impl Printer<'_> {
         number.filter(|number| number.unsigned_abs() <= MAX_WIDTH as u64)
     }
 
-    /// `[2]`: which argument comes next. True where there was one.
+    /// Parses an explicit argument index such as `[2]`. Returns whether a valid index was present.
     fn index(&mut self) -> bool {
         let Some(inner) = self.rest.strip_prefix('[') else { return false };
         self.is_reordered = true;

@@ -1,6 +1,6 @@
 //! Alert templates: the functions and data that Prometheus provides.
 //!
-//! In addition to the engine's limits, the result may have 1 MiB, and one expansion may run 1,024 queries.
+//! In addition to the engine's limits, the output is limited to 1 MiB, and one expansion to 1,024 queries.
 
 mod calendar;
 mod histogram;
@@ -68,7 +68,8 @@ pub struct Data<'a> {
 pub struct Template(Arc<Program<Prometheus>>);
 
 impl Template {
-    /// Parses a template. Errors refer to it by `name`, which in Prometheus is `__alert_` followed by the alert's name.
+    /// Parses a template. Errors refer to it by `name`, which in Prometheus is `__alert_` followed by the
+    /// alert's name.
     ///
     /// # Errors
     /// [`TemplateError`] if the syntax is invalid or a function does not exist.

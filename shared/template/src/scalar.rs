@@ -4,7 +4,7 @@ use crate::budget::TextBuilder;
 use crate::text::characters;
 use crate::{escape, float};
 
-/// What stands between `%` and the verb.
+/// The flags, width and precision between `%` and the verb.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Flags {
     pub(crate) plus: bool,
@@ -12,15 +12,15 @@ pub(crate) struct Flags {
     pub(crate) sharp: bool,
     pub(crate) space: bool,
     pub(crate) zero: bool,
-    /// `%+v`: with the names of fields.
+    /// `%+v`: print the field names of structs.
     pub(crate) names: bool,
-    /// `%#v`: as Go's source would have it.
+    /// `%#v`: print the value in Go syntax.
     pub(crate) source: bool,
     pub(crate) width: Option<usize>,
     pub(crate) precision: Option<usize>,
 }
 
-/// Fills up to the width with spaces, or with zeros on the left.
+/// Writes `text` padded to the width. Zero padding applies only on the left.
 pub(crate) fn pad(out: &mut TextBuilder, text: &[u8], flags: Flags) -> Result<(), String> {
     let missing = flags.width.map_or(0, |width| width.saturating_sub(characters(text).chars().count()));
     if flags.minus {
@@ -37,7 +37,7 @@ pub(crate) fn text(out: &mut TextBuilder, bytes: &[u8], verb: char, flags: Flags
     }
     let mut cut = bytes;
     if let Some(precision) = flags.precision {
-        // Counted in characters; a broken byte is one.
+        // The precision counts characters. An invalid byte counts as one character.
         let mut left = precision;
         let mut length = 0;
         for chunk in bytes.utf8_chunks() {
@@ -171,7 +171,7 @@ pub(crate) fn floating(out: &mut TextBuilder, number: f64, verb: char, flags: Fl
     pad(out, text.as_bytes(), flags)
 }
 
-/// `#` asks for a point always, and `%#g` keeps its zeros.
+/// Applies the `#` flag: always prints a decimal point, and keeps trailing zeros for `%g` and `%x`.
 fn with_point(text: &str, form: char, precision: Option<usize>) -> String {
     let marks: &[char] = if matches!(form, 'x' | 'X') { &['p', 'P'] } else { &['e', 'E'] };
     let (number, tail) = text.split_at(text.find(marks).unwrap_or(text.len()));
@@ -180,7 +180,7 @@ fn with_point(text: &str, form: char, precision: Option<usize>) -> String {
         number.push('.');
     }
     if matches!(form, 'g' | 'G' | 'x' | 'X') {
-        // The `x` of a prefix counts as a digit, too.
+        // The `x` of the `0x` prefix also counts as a digit.
         let digits = number.trim_start_matches(['-', '0', '.']).chars().filter(|&digit| digit != '.').count();
         let missing = precision.unwrap_or(6).saturating_sub(digits.max(1));
         number.extend(std::iter::repeat_n('0', missing));

@@ -9,7 +9,7 @@ use std::rc::Rc;
 pub enum Text<'a> {
     /// Part of the template or of its input.
     Borrowed(&'a [u8]),
-    /// A buffer of its own. Cloning it is charged to the budget.
+    /// An owned buffer. Cloning it is charged to the budget.
     Owned(Vec<u8>),
     /// A reference-counted buffer, which is free to clone.
     Shared(Rc<[u8]>),

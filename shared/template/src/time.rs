@@ -27,7 +27,7 @@ pub struct GoTime {
 }
 
 impl GoTime {
-    /// Returns `at` in UTC.
+    /// Returns `timestamp` in UTC.
     #[inline]
     pub fn utc(at: Timestamp) -> Self {
         Self { at, offset_s: 0, zone: None }

@@ -37,8 +37,9 @@ pub enum Value<'a> {
     List(Rc<List>),
     /// A map with string keys.
     Map(Rc<Map>),
-    /// A `map[string]string` that is read on demand through [`Dialect::label`](crate::dialect::Dialect::label). It is
-    /// copied into a [`Value::Map`] only when it is printed or passed to a function other than `index`.
+    /// A `map[string]string` that is read on demand through
+    /// [`Dialect::label`](crate::dialect::Dialect::label). It is copied into a [`Value::Map`] only when it is
+    /// printed or passed to a function other than `index`.
     Labels,
     /// A string constant that the parser compiled. Only passed to regular expression parameters.
     Regex(&'a Pattern),
@@ -104,7 +105,7 @@ pub trait Object: Any + Debug {
     /// Returns the value of a field, and whether the field is declared as `interface {}`.
     fn field(&self, name: &str) -> Option<(Value<'static>, bool)>;
 
-    /// Returns the names of the fields to print. Empty if the type implements [`Object::to_text`].
+    /// Returns the names of the fields to print. Empty if the type implements [`TemplateObject::to_text`].
     fn printed_fields(&self) -> &'static [&'static str] {
         &[]
     }

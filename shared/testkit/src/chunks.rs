@@ -1,5 +1,5 @@
-//! Reads the chunks of Prometheus: XOR chunks and chunks of float histograms. Written for itself and not beside the
-//! code that writes them, so that a mistake is not made twice.
+//! Decodes Prometheus XOR chunks and float histogram chunks. It shares no code with the encoder, so that a
+//! bug in the encoder is not repeated here.
 
 use anyhow::{Result, bail, ensure};
 
@@ -22,7 +22,8 @@ impl Bits<'_> {
         (0..count).try_fold(0, |value, _| Ok(value << 1 | u64::from(self.bit()?)))
     }
 
-    /// Bits that stand for numbers on both sides of zero, one more above it.
+    /// Reads a signed `count`-bit integer. As in Prometheus, the range has one more positive than negative
+    /// value.
     fn signed(&mut self, count: u32) -> Result<i64> {
         let value = self.bits(count)?;
         if count == 64 || value <= 1 << (count - 1) {
@@ -52,7 +53,7 @@ impl Bits<'_> {
         Ok((value >> 1) as i64 ^ -((value & 1) as i64))
     }
 
-    /// How many ones stand before a zero, at most so many.
+    /// Counts the one bits before the next zero bit, up to `max`.
     fn ones(&mut self, most: usize) -> Result<usize> {
         for ones in 0..most {
             if !self.bit()? {
@@ -79,7 +80,7 @@ impl Bits<'_> {
     }
 }
 
-/// A float after another one.
+/// Decoder for floats that are stored as the XOR with the previous value.
 struct Xor {
     value: f64,
     leading: u32,
@@ -114,10 +115,10 @@ fn count(data: &[u8], header: usize) -> Result<(usize, Bits<'_>)> {
     Ok((usize::from(u16::from_be_bytes([data[0], data[1]])), Bits { bytes: &data[header..], at: 0 }))
 }
 
-/// The samples of an XOR chunk.
+/// Decodes the samples of an XOR chunk.
 ///
 /// # Errors
-/// When the chunk is broken.
+/// Fails if the chunk is malformed.
 pub fn floats(data: &[u8]) -> Result<Vec<(i64, f64)>> {
     let (count, mut bits) = count(data, 2)?;
     let mut samples = Vec::with_capacity(count);
@@ -172,10 +173,11 @@ fn custom_bounds(bits: &mut Bits<'_>) -> Result<Vec<f64>> {
     (0..count).map(|_| bound(bits)).collect()
 }
 
-/// The samples of a chunk of float histograms; hints as readers tell them from the chunk.
+/// Decodes the samples of a float histogram chunk. Counter reset hints are derived as a Prometheus reader
+/// derives them.
 ///
 /// # Errors
-/// When the chunk is broken.
+/// Fails if the chunk is malformed.
 pub fn float_histograms(data: &[u8]) -> Result<Vec<(i64, ReadHistogram)>> {
     let (count, mut bits) = count(data, 3)?;
     let bits = &mut bits;

@@ -1,4 +1,4 @@
-//! A small client for one HTTP listener: writing and asking as curl and Grafana do.
+//! A small HTTP client that writes and queries as curl and Grafana do.
 
 use std::io::Read;
 use std::time::Duration;
@@ -13,18 +13,18 @@ use tricord_model::{Labels, Points};
 use crate::remote_write::{RemoteSeries, remote_write_body};
 use crate::remote_write_v2::remote_write_v2_body;
 
-/// The beginning of an HTTP client.
+/// Returns a reqwest client builder, after installing the TLS provider that reqwest requires.
 #[expect(deprecated, reason = "the algorithms that it lacks are needed by no server here")]
 pub fn http() -> reqwest::ClientBuilder {
-    // What encrypts is chosen once for the process: without it reqwest makes no client.
+    // reqwest cannot build a client without a process-wide crypto provider.
     let _ = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder()
 }
 
-/// A client for `host:port`, for one tenant.
+/// An HTTP client for one `host:port` and one tenant.
 ///
-/// Like browsers and Grafana, it accepts gzip. It decompresses responses itself, because Cargo would apply reqwest's `gzip`
-/// feature to the server's own HTTP clients too.
+/// Like browsers and Grafana, it accepts gzip. It decompresses responses itself, because Cargo would apply
+/// reqwest's `gzip` feature to the server's own HTTP clients too.
 #[derive(Clone, Debug)]
 pub struct Client {
     base: String,
@@ -33,7 +33,7 @@ pub struct Client {
     http: reqwest::Client,
 }
 
-/// An HTTP answer, read to its end.
+/// A fully buffered HTTP response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     /// The status code.
@@ -45,24 +45,24 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// The body as text.
+    /// Returns the body as a string, replacing invalid UTF-8.
     #[must_use]
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body as JSON.
+    /// Parses the body as JSON.
     ///
     /// # Errors
-    /// When it is not JSON.
+    /// Fails if the body is not valid JSON.
     pub fn json(&self) -> Result<Value> {
         serde_json::from_slice(&self.body).with_context(|| format!("not JSON: {}", self.text()))
     }
 
-    /// The answer itself if it is a success.
+    /// Returns the response if its status is 2xx.
     ///
     /// # Errors
-    /// Status and body otherwise.
+    /// An error with the status and body for any other status.
     pub fn success(self) -> Result<Self> {
         if !(200..300).contains(&self.status) {
             bail!("status {}: {}", self.status, self.text());
@@ -72,21 +72,21 @@ impl Answer {
 }
 
 impl Client {
-    /// A client without a tenant header.
+    /// Creates a client that sends no tenant header.
     #[must_use]
     pub fn new(address: &str) -> Self {
         let client = http().timeout(Duration::from_secs(60)).build().unwrap_or_default();
         Self { base: format!("http://{address}"), tenant: None, accepts_gzip: true, http: client }
     }
 
-    /// The same for a tenant.
+    /// Sets the tenant for all requests.
     #[must_use]
     pub fn tenant(mut self, tenant: &str) -> Self {
         self.tenant = Some(tenant.to_owned());
         self
     }
 
-    /// The same for requests that may take so long.
+    /// Sets the request timeout. The default is 60 seconds.
     #[must_use]
     pub fn within(mut self, limit: Duration) -> Self {
         self.http = http().timeout(limit).build().unwrap_or_default();
@@ -100,7 +100,7 @@ impl Client {
         self
     }
 
-    /// The URL of a path.
+    /// Returns the full URL for `path`.
     #[must_use]
     pub fn url(&self, path: &str) -> String {
         format!("{}{path}", self.base)
@@ -125,26 +125,26 @@ impl Client {
         Ok(Answer { status, headers, body })
     }
 
-    /// A GET, with query parameters.
+    /// Sends a GET request with query parameters.
     ///
     /// # Errors
-    /// When nobody answers; any status is an answer.
+    /// Fails on a transport error. An HTTP error status is returned as `Ok`.
     pub async fn get(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Answer> {
         self.send(self.http.get(self.url(path)).query(parameters)).await
     }
 
-    /// A form POST, as Grafana sends queries.
+    /// Sends a form-encoded POST request, as Grafana does for queries.
     ///
     /// # Errors
-    /// When nobody answers.
+    /// Fails on a transport error.
     pub async fn post_form(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Answer> {
         self.send(self.http.post(self.url(path)).form(parameters)).await
     }
 
-    /// A POST of a body with headers.
+    /// Sends a POST request with the given headers and body.
     ///
     /// # Errors
-    /// When nobody answers.
+    /// Fails on a transport error.
     pub async fn post(
         &self,
         path: &str,
@@ -155,27 +155,27 @@ impl Client {
         self.send(headers.iter().fold(request, |request, (name, value)| request.header(*name, *value))).await
     }
 
-    /// Whether `/health/ready` says so.
+    /// Checks that `/health/ready` succeeds.
     ///
     /// # Errors
-    /// What it waits for.
+    /// Fails if the server is unreachable or not ready. The error includes what the server is waiting for.
     pub async fn ready(&self) -> Result<()> {
         self.get("/health/ready", &[]).await?.success().map(|_| ())
     }
 
-    /// Writes Prometheus text, and waits for the acknowledgement.
+    /// Writes samples in the Prometheus text format and waits for the acknowledgement.
     ///
     /// # Errors
-    /// When it is not acknowledged.
+    /// Fails if the write is not acknowledged.
     pub async fn import(&self, text: &str) -> Result<()> {
         let headers = [(CONTENT_TYPE.as_str(), "text/plain")];
         self.post("/api/v1/import/prometheus", &headers, text).await?.success().map(|_| ())
     }
 
-    /// Writes series by remote write 1.0, and waits for the acknowledgement.
+    /// Writes series with remote write 1.0 and waits for the acknowledgement.
     ///
     /// # Errors
-    /// When it is not acknowledged.
+    /// Fails if the write is not acknowledged.
     pub async fn remote_write(&self, series: &[RemoteSeries]) -> Result<()> {
         let headers = [
             (CONTENT_TYPE.as_str(), "application/x-protobuf"),
@@ -185,11 +185,11 @@ impl Client {
         self.post("/api/v1/write", &headers, remote_write_body(series)?).await?.success().map(|_| ())
     }
 
-    /// Writes series by remote write 2.0, with native histograms and start timestamps, and waits for the
-    /// acknowledgement.
+    /// Writes series with remote write 2.0, including native histograms and start timestamps, and waits for
+    /// the acknowledgement.
     ///
     /// # Errors
-    /// When it is not acknowledged, or the answer's headers do not count every sample as written.
+    /// Fails if the write is not acknowledged, or the response headers do not report every sample as written.
     pub async fn remote_write_v2(&self, series: &[(Labels, Points)]) -> Result<()> {
         let headers = [
             (CONTENT_TYPE.as_str(), "application/x-protobuf;proto=io.prometheus.write.v2.Request"),
@@ -209,10 +209,10 @@ impl Client {
         Ok(())
     }
 
-    /// The `data` of an API answer.
+    /// Calls a Prometheus API endpoint and returns the `data` field of the response.
     ///
     /// # Errors
-    /// When the status is not a success, or the envelope says `error`.
+    /// Fails if the HTTP status or the `status` field reports an error.
     pub async fn api(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
         let answer = self.post_form(path, parameters).await?.success()?.json()?;
         if answer["status"] != "success" {
@@ -221,11 +221,11 @@ impl Client {
         Ok(answer["data"].clone())
     }
 
-    /// An instant query at a time in seconds (`None`: now). Each result's labels as `{a="b"}` text in the order of
-    /// names, with its value as text.
+    /// Runs an instant query at `time_s`, or at the current time if it is `None`. Returns each result as its
+    /// labels, formatted as `name{a="b"}` and sorted by label name, and its value as a string.
     ///
     /// # Errors
-    /// As [`Client::api`], and when the answer is neither a vector nor a scalar.
+    /// Same as [`TestClient::api`]. Also fails if the result is not a vector, scalar or string.
     pub async fn query(&self, expression: &str, time_s: Option<f64>) -> Result<Vec<(String, String)>> {
         let time = time_s.map(|time| time.to_string());
         let mut parameters = vec![("query", expression)];
@@ -242,10 +242,10 @@ impl Client {
         }
     }
 
-    /// The one value of an instant query, as a number.
+    /// Runs an instant query that has a single result, and returns its value.
     ///
     /// # Errors
-    /// As [`Client::query`], and when there is not exactly one result.
+    /// Same as [`TestClient::query`]. Also fails unless there is exactly one result.
     pub async fn value(&self, expression: &str, time_s: Option<f64>) -> Result<f64> {
         let results = self.query(expression, time_s).await?;
         let [(_, value)] = results.as_slice() else {
@@ -255,7 +255,7 @@ impl Client {
     }
 }
 
-/// Labels as `name{a="b"}`.
+/// Formats labels as `name{a="b"}`.
 fn labels(metric: &Value) -> String {
     let mut pairs = metric.as_object().into_iter().flatten().collect::<Vec<_>>();
     pairs.sort_by_key(|(name, _)| *name);

@@ -1,4 +1,4 @@
-//! `tricord local-cluster`, and power over each of its processes.
+//! Runs `tricord local-cluster` and lets a test control each of its processes.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -12,31 +12,32 @@ use crate::ports::free_base_port;
 use crate::process::Process;
 use crate::wait::{START_LIMIT, eventually};
 
-/// How large a cluster is.
+/// The size and settings of a test cluster.
 #[derive(Clone, Debug)]
 pub struct Shape {
-    /// Members of the metadata group.
+    /// Number of metadata members.
     pub metadata: u16,
-    /// Data nodes.
+    /// Number of data nodes.
     pub data_nodes: u16,
-    /// Ingesters.
+    /// Number of ingesters.
     pub ingesters: u16,
-    /// Query proxies.
+    /// Number of query proxies.
     pub proxies: u16,
-    /// Shards.
+    /// Number of shards.
     pub shards: u32,
-    /// Copies of each shard.
+    /// Number of replicas per shard.
     pub replicas: u32,
-    /// Copies that must be in sync for a write.
+    /// Number of in-sync replicas that a write requires.
     pub min_insync: u32,
-    /// Whether `local-cluster` starts processes again that end; else the test does.
+    /// Whether `local-cluster` restarts processes that exit. If not, the test restarts them.
     pub restarts: bool,
-    /// Flags for every process.
+    /// Extra flags for every process.
     pub flags: Vec<String>,
 }
 
 impl Default for Shape {
-    /// Three of each that stores, one of each that does not; three copies, two in sync; no own telemetry.
+    /// Three metadata members, three data nodes, one ingester and one proxy. Shards have three replicas, of
+    /// which a write requires two. Self-monitoring is off.
     fn default() -> Self {
         Self {
             metadata: 3,
@@ -52,34 +53,34 @@ impl Default for Shape {
     }
 }
 
-/// One line of `cluster.json`.
+/// A process of the cluster, as listed in `cluster.json`.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Member {
     /// `metadata`, `querier`, `ingester` or `proxy`.
     pub role: String,
-    /// `querier-2`.
+    /// The process name, such as `querier-2`.
     pub name: String,
-    /// The id that metadata gave it, or a number within its role.
+    /// The node ID that the metadata service assigned, or else the process's number within its role.
     pub id: u64,
-    /// The process id.
+    /// The process ID.
     pub pid: u32,
     /// `host:port` of its HTTP listener.
     pub http: String,
-    /// `host:port` for other roles.
+    /// `host:port` of its internal RPC listener.
     pub rpc: Option<String>,
-    /// `host:port` of OTLP over gRPC.
+    /// `host:port` of its OTLP gRPC listener.
     pub otlp_grpc: Option<String>,
-    /// `host:port` of OTLP over HTTP.
+    /// `host:port` of its OTLP HTTP listener.
     pub otlp_http: Option<String>,
-    /// How it was started.
+    /// Its command-line arguments.
     pub args: Vec<String>,
 }
 
-/// A running local cluster in a temporary folder.
+/// A running local cluster in a temporary directory.
 #[derive(Debug)]
 pub struct LocalCluster {
     members: Vec<(Member, Process)>,
-    /// The process of `tricord local-cluster`; its children end with it.
+    /// The `tricord local-cluster` process. Its children exit when it does.
     parent: Process,
     binary: PathBuf,
     args: Vec<String>,
@@ -87,10 +88,10 @@ pub struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// Starts one and waits until every process is ready.
+    /// Starts a cluster and waits until every process is ready.
     ///
     /// # Errors
-    /// When it ends or is not ready in time; the error holds the end of its log.
+    /// Fails if the cluster exits or is not ready in time. The error includes its log.
     pub async fn start(binary: impl Into<PathBuf>, shape: &Shape) -> Result<Self> {
         let dir = TempDir::new().context("a folder for the test")?;
         let processes = shape.metadata + shape.data_nodes + shape.ingesters + shape.proxies;
@@ -119,59 +120,59 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    /// All members, in the order of the table.
+    /// Returns all members in the order of `cluster.json`.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().map(|(member, _)| member)
     }
 
-    /// A member by its name, as `querier-2`.
+    /// Returns the member with the given name, such as `querier-2`.
     ///
     /// # Errors
-    /// When there is none.
+    /// Fails if there is no such member.
     pub fn member(&self, name: &str) -> Result<&Member> {
         self.members().find(|member| member.name == name).with_context(|| format!("no member {name}"))
     }
 
-    /// A client for the first proxy.
+    /// Returns a client for the first proxy.
     ///
     /// # Errors
-    /// When there is no proxy.
+    /// Fails if there is no proxy.
     pub fn proxy(&self) -> Result<Client> {
         Ok(Client::new(&self.member("proxy-1")?.http))
     }
 
-    /// A client for the first ingester.
+    /// Returns a client for the first ingester.
     ///
     /// # Errors
-    /// When there is no ingester.
+    /// Fails if there is no ingester.
     pub fn ingester(&self) -> Result<Client> {
         Ok(Client::new(&self.member("ingester-1")?.http))
     }
 
-    /// A member's process, for signals.
+    /// Returns a member's process, for example to send it signals.
     ///
     /// # Errors
-    /// When there is no such member.
+    /// Fails if there is no such member.
     pub fn process(&mut self, name: &str) -> Result<&mut Process> {
         let found = self.members.iter_mut().find(|(member, _)| member.name == name);
         found.map(|(_, process)| process).with_context(|| format!("no member {name}"))
     }
 
-    /// `kill -9` of one member.
+    /// Kills a member with `SIGKILL` and waits for it to exit.
     ///
     /// # Errors
-    /// When it is gone already.
+    /// Fails if the member does not exist or has already exited.
     pub async fn kill(&mut self, name: &str) -> Result<()> {
         self.process(name)?.kill().await
     }
 
-    /// `kill -9` of all members at once, then of the parent.
+    /// Kills all members simultaneously with `SIGKILL`, and then the parent.
     ///
     /// # Errors
-    /// When one does not end.
+    /// Fails if a process does not exit.
     pub async fn kill_all(&mut self) -> Result<()> {
         for (_, process) in &self.members {
-            // One that a test killed before is gone.
+            // The test may already have killed this member.
             let _ = process.signal(rustix::process::Signal::KILL);
         }
         for (_, process) in &mut self.members {
@@ -180,29 +181,29 @@ impl LocalCluster {
         self.parent.kill().await
     }
 
-    /// Starts an ended member again, as it was started before.
+    /// Restarts a stopped member with its original arguments and waits until it is ready.
     ///
     /// # Errors
-    /// When it cannot be started, or is not ready in time.
+    /// Fails if the member cannot be started or is not ready in time.
     pub async fn restart(&mut self, name: &str) -> Result<()> {
         self.start_again(name, &[], &[])?;
         self.wait_ready(name).await
     }
 
-    /// As [`LocalCluster::restart`], with further flags, and by another program, given with its arguments, to which the
-    /// binary and its own arguments are handed.
+    /// Like [`LocalCluster::restart`], but with extra `flags`. If `wrapper` is not empty, it is a command
+    /// that runs the binary, and is prepended to the command line.
     ///
     /// # Errors
-    /// As [`LocalCluster::restart`].
+    /// Same as [`LocalCluster::restart`].
     pub async fn restart_with(&mut self, name: &str, by: &[&str], flags: &[&str]) -> Result<()> {
         self.start_again(name, by, flags)?;
         self.wait_ready(name).await
     }
 
-    /// Starts an ended member without waiting until it is ready.
+    /// Restarts a stopped member without waiting until it is ready.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// Fails if the member cannot be started.
     pub fn start_again(&mut self, name: &str, by: &[&str], flags: &[&str]) -> Result<()> {
         let log = self.data_dir().join(format!("{name}.log"));
         let found = self.members.iter_mut().find(|(member, _)| member.name == name);
@@ -218,7 +219,7 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Members that are started from now on are of another build.
+    /// Sets the binary for members that are started from now on, for example to test an upgrade.
     pub fn use_binary(&mut self, binary: impl Into<PathBuf>) {
         self.binary = binary.into();
     }
@@ -228,10 +229,10 @@ impl LocalCluster {
         eventually(START_LIMIT, || client.ready()).await.with_context(|| format!("{name} is not ready again"))
     }
 
-    /// Has the running cluster add a data node; answers its name.
+    /// Adds a data node to the running cluster and returns its name.
     ///
     /// # Errors
-    /// When it does not become ready.
+    /// Fails if the node does not become ready.
     pub async fn add_node(&mut self) -> Result<String> {
         let dir = self.data_dir();
         let mut command = tokio::process::Command::new(&self.binary);
@@ -249,32 +250,32 @@ impl LocalCluster {
         Ok(name)
     }
 
-    /// Starts the whole cluster again after [`LocalCluster::kill_all`] or [`LocalCluster::terminate`].
+    /// Restarts the entire cluster after [`LocalCluster::kill_all`] or [`LocalCluster::terminate`].
     ///
     /// # Errors
-    /// As [`LocalCluster::start`].
+    /// Same as [`LocalCluster::start`].
     pub async fn restart_all(&mut self) -> Result<()> {
-        // After kill -9 the list of the processes that ran before is still there.
+        // `SIGKILL` leaves a stale member list on disk.
         let _ = std::fs::remove_file(self.data_dir().join("cluster.json"));
         self.parent = start_parent(&self.binary, &self.args, self.dir.path())?;
         self.wait_listed().await
     }
 
-    /// `SIGTERM` to the parent, which stops its children in order.
+    /// Sends `SIGTERM` to the parent, which stops its children in order.
     ///
     /// # Errors
-    /// When that takes longer than two minutes.
+    /// Fails if the shutdown takes longer than two minutes.
     pub async fn terminate(&mut self) -> Result<()> {
         self.parent.terminate(Duration::from_secs(120)).await.map(|_| ())
     }
 
-    /// The cluster's data directory.
+    /// Returns the cluster's data directory.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
         self.dir.path().join("cluster")
     }
 
-    /// Addresses of the metadata members, as `--metadata` takes them.
+    /// Returns the addresses of the metadata members in the format of `--metadata`.
     #[must_use]
     pub fn metadata_addresses(&self) -> String {
         let members = self.members().filter(|member| member.role == "metadata");
@@ -303,7 +304,7 @@ impl LocalCluster {
 }
 
 fn start_parent(binary: &Path, args: &[String], dir: &Path) -> Result<Process> {
-    // The flag that ends it with this process must come before `--`.
+    // `--parent-pid` makes the cluster exit with this process. It must precede `--`.
     let (command, rest) = args.split_at(1);
     let mut args = command.to_vec();
     args.push(format!("--parent-pid={}", std::process::id()));

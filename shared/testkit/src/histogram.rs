@@ -2,30 +2,30 @@
 
 use crate::prompb::{Histogram, Span};
 
-/// A native histogram as a reader sees it: populations by bucket index.
+/// A decoded native histogram, with absolute counts by bucket index.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReadHistogram {
-    /// What is known of a counter reset before it: 0 nothing, 1 one happened, 2 none, 3 a gauge.
+    /// Counter reset hint: 0 is unknown, 1 is a reset, 2 is no reset, and 3 is a gauge histogram.
     pub hint: i32,
-    /// Resolution.
+    /// The schema, which determines the bucket resolution.
     pub schema: i32,
     /// Half the width of the zero bucket.
     pub zero_threshold: f64,
-    /// Population of the zero bucket.
+    /// Number of observations in the zero bucket.
     pub zero_count: f64,
-    /// All observations.
+    /// Total number of observations.
     pub count: f64,
-    /// Their sum.
+    /// Sum of all observations.
     pub sum: f64,
-    /// Populations of positive buckets by index.
+    /// Index and count of each positive bucket.
     pub positive: Vec<(i32, f64)>,
-    /// Populations of negative buckets by index.
+    /// Index and count of each negative bucket.
     pub negative: Vec<(i32, f64)>,
-    /// Custom bounds.
+    /// Upper bounds of custom buckets.
     pub custom_values: Vec<f64>,
 }
 
-/// Bucket indices with their populations.
+/// Expands `(offset, length)` spans into bucket indices and pairs them with `counts`.
 pub(crate) fn buckets(
     spans: impl IntoIterator<Item = (i32, u32)>,
     populations: impl IntoIterator<Item = f64>,

@@ -1,8 +1,9 @@
-//! Real processes for tests: a `tricord` in one process or a local cluster, on free loopback ports and in a folder of
-//! its own, with ways to kill, pause, stop and restart it, and small clients.
+//! Runs real Tricord processes for tests, either as a single process or as a local cluster. Each instance
+//! gets free loopback ports and a temporary directory, and tests can kill, pause, stop and restart its
+//! processes. The crate also has small clients for the HTTP API, remote write and remote read.
 //!
-//! The binary's path is an argument (tests of the root package have it in `CARGO_BIN_EXE_tricord`). Everything polls
-//! with a deadline. Logs of processes go to stderr when a test fails.
+//! The caller passes the path of the binary; tests in the root package find it in `CARGO_BIN_EXE_tricord`.
+//! All waits poll with a deadline. If a test fails, the process logs are printed to stderr.
 
 pub mod chunks;
 mod client;

@@ -1,7 +1,8 @@
 //! Reserves loopback ports for tests, below the range from which the kernel assigns client ports.
 //!
-//! A port is unbound before its server starts and while a test restarts that server, so binding it does not show that it
-//! is available. Tests therefore also lock one file per block of ports, which works across test processes.
+//! A port is unbound before its server starts and while a test restarts that server, so binding it does not
+//! show that it is available. Tests therefore also lock one file per block of ports, which works across test
+//! processes.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, TryLockError};
@@ -15,7 +16,8 @@ use rand::Rng;
 
 const PORTS: Range<u16> = 10_000..32_000;
 const BLOCK_SIZE: u16 = 10;
-/// A process that runs many tests releases its oldest blocks beyond this number, which belong to finished tests.
+/// A process that runs many tests releases its oldest blocks beyond this number, which belong to finished
+/// tests.
 const MAX_RESERVED_BLOCKS: usize = 500;
 
 /// The locked files of this process, oldest first. The kernel releases the locks when the process exits.
@@ -66,7 +68,7 @@ pub fn free_base_port(count: u16) -> Result<u16> {
 /// Reserves `N` ports.
 ///
 /// # Errors
-/// As [`free_base_port`].
+/// Same as [`free_base_port`].
 pub fn free_ports<const N: usize>() -> Result<[u16; N]> {
     let base = free_base_port(N as u16)?;
     Ok(std::array::from_fn(|i| base + i as u16))

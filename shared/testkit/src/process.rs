@@ -1,4 +1,4 @@
-//! One child process with its log, and the signals that tests send to it.
+//! A child process with its log file, and the signals that tests send to it.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -11,42 +11,42 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
-/// How much of a log is shown when a test fails.
+/// Number of bytes at the end of the log that are printed when a test fails.
 const SHOWN_LOG_BYTES: usize = 6_000;
 
-/// A process that this test runs, or one that a local cluster runs for it.
+/// A process that the test started, either directly or through a local cluster.
 #[derive(Debug)]
 pub struct Process {
     name: String,
     log: PathBuf,
     pid: Pid,
-    /// `None` for a grandchild: only signals reach it.
+    /// `None` for a grandchild, which can be controlled only with signals.
     child: Option<Child>,
     running: bool,
 }
 
 impl Process {
-    /// Starts a role with its output appended to `log`; it ends with this process.
+    /// Starts a Tricord process that exits when this process does. Its output is appended to `log`.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// Fails if the process cannot be started.
     pub fn start(name: &str, binary: &Path, args: &[String], log: &Path) -> Result<Self> {
         let mut args = args.to_vec();
         args.push(format!("--parent-pid={}", std::process::id()));
         Self::start_as_given(name, binary, &args, log)
     }
 
-    /// Starts a program with exactly these arguments and its output appended to `log`.
+    /// Starts a program with exactly the given arguments. Its output is appended to `log`.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// Fails if the process cannot be started.
     pub fn start_as_given(name: &str, binary: &Path, args: &[String], log: &Path) -> Result<Self> {
         let open = || OpenOptions::new().create(true).append(true).open(log);
         let file = open().with_context(|| format!("log {}", log.display()))?;
         let mut command = Command::new(binary);
         command.args(args);
         command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
-        // Settings of whoever runs the tests must not change them.
+        // The developer's environment must not affect the tests.
         for (variable, _) in std::env::vars().filter(|(variable, _)| variable.starts_with("TRICORD_")) {
             command.env_remove(variable);
         }
@@ -55,22 +55,22 @@ impl Process {
         Ok(Self { name: name.to_owned(), log: log.to_owned(), pid, child: Some(child), running: true })
     }
 
-    /// Takes hold of a process that somebody else started.
+    /// Creates a handle for a process that another process started.
     ///
     /// # Errors
-    /// When the id is not one.
+    /// Fails if `pid` is not a valid process ID.
     pub fn adopt(name: &str, pid: u32, log: &Path) -> Result<Self> {
         let pid = Pid::from_raw(pid.cast_signed()).with_context(|| format!("{pid} is not a process id"))?;
         Ok(Self { name: name.to_owned(), log: log.to_owned(), pid, child: None, running: true })
     }
 
-    /// The process id.
+    /// Returns the process ID.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.pid.as_raw_nonzero().get().cast_unsigned()
     }
 
-    /// Everything it has logged so far.
+    /// Returns everything that the process has logged so far.
     #[must_use]
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
@@ -79,72 +79,74 @@ impl Process {
     /// Sends a signal.
     ///
     /// # Errors
-    /// When the process is gone.
+    /// Fails if the process no longer exists.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         kill_process(self.pid, signal).with_context(|| format!("signal {signal:?} to {}", self.name))
     }
 
-    /// `kill -9`, and waits for the end.
+    /// Sends `SIGKILL` and waits for the process to exit.
     ///
     /// # Errors
-    /// When it is gone already, or does not end.
+    /// Fails if the process no longer exists or does not exit.
     pub async fn kill(&mut self) -> Result<()> {
         self.signal(Signal::KILL)?;
         self.wait_ended(Duration::from_secs(20)).await.map(|_| ())
     }
 
-    /// `SIGSTOP`: it stands still and holds its connections.
+    /// Sends `SIGSTOP`. The process stops running, but its connections stay open.
     ///
     /// # Errors
-    /// When it is gone.
+    /// Fails if the process no longer exists.
     pub fn pause(&self) -> Result<()> {
         self.signal(Signal::STOP)
     }
 
-    /// `SIGCONT`.
+    /// Sends `SIGCONT`.
     ///
     /// # Errors
-    /// When it is gone.
+    /// Fails if the process no longer exists.
     pub fn resume(&self) -> Result<()> {
         self.signal(Signal::CONT)
     }
 
-    /// `SIGTERM`, and waits for the end. The exit status is known for own children only.
+    /// Sends `SIGTERM` and waits for the process to exit. The exit status is available only for a direct
+    /// child.
     ///
     /// # Errors
-    /// When it is gone already, or does not end in time.
+    /// Fails if the process no longer exists or does not exit within `timeout`.
     pub async fn terminate(&mut self, limit: Duration) -> Result<Option<ExitStatus>> {
         self.signal(Signal::TERM)?;
         self.wait_ended(limit).await
     }
 
-    /// Whether it has ended.
+    /// Returns whether the process has exited.
     pub fn has_ended(&mut self) -> bool {
         self.ended().is_some()
     }
 
-    /// Some once ended, with the status of an own child.
+    /// Returns `Some` if the process has exited. The inner value is the exit status of a direct child.
     fn ended(&mut self) -> Option<Option<ExitStatus>> {
         let ended = match &mut self.child {
             Some(child) => child.try_wait().ok().flatten().map(Some),
-            // A grandchild that its parent has not yet waited for is still there as a zombie.
+            // A grandchild remains as a zombie until its parent reaps it.
             None => (test_kill_process(self.pid).is_err() || self.is_zombie()).then_some(None),
         };
         self.running &= ended.is_none();
         ended
     }
 
-    /// Whether all of its threads have ended. Before the last one has, it may be a zombie that still holds its ports.
+    /// Returns whether the process is a zombie with no running threads. A zombie keeps its ports until its
+    /// last thread exits.
     fn is_zombie(&self) -> bool {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).unwrap_or_default();
         let threads = fs::read_dir(format!("/proc/{}/task", self.pid())).map_or(0, Iterator::count);
         threads <= 1 && stat.rsplit(')').next().is_some_and(|rest| rest.trim_start().starts_with('Z'))
     }
 
-    /// Waits for the end.
+    /// Waits for the process to exit. The exit status is available only for a direct child.
     ///
     /// # Errors
-    /// When it does not end in time.
+    /// Fails if the process does not exit within `timeout`.
     pub async fn wait_ended(&mut self, limit: Duration) -> Result<Option<ExitStatus>> {
         let deadline = Instant::now() + limit;
         loop {
@@ -177,8 +179,8 @@ impl Drop for Process {
 type Started = std::io::Result<Child>;
 type SpawnRequest = (Command, Sender<Started>);
 
-/// Spawns from a thread that lives as long as this process: children end with the thread that started them, so that
-/// none is left over when the tests are killed, and a thread of one test would end too early.
+/// Spawns `command` from a thread that lives as long as this process. Children exit with the thread that
+/// spawned them, so that killing the tests leaves no orphans, and a test's own thread would exit too early.
 fn spawn(command: Command) -> Started {
     static SPAWNER: OnceLock<Mutex<Sender<SpawnRequest>>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(|| {

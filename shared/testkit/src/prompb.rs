@@ -1,5 +1,6 @@
-//! Messages of Prometheus' protobuf that several of its protocols share, for senders and readers in tests. Facts from
-//! `prompb/types.proto`; what is in a `oneof` or may be -0 is optional, since other fields are not sent where they are 0.
+//! Protobuf messages that the Prometheus remote write and remote read protocols share, following
+//! `prompb/types.proto`. Fields that are in a `oneof` or can be -0 are optional, because other fields are
+//! omitted when they are zero.
 
 #![allow(missing_docs, reason = "the fields are those of the protocol")]
 
@@ -14,19 +15,19 @@ pub struct WriteRequest {
 }
 
 impl WriteRequest {
-    /// The body of a request: protobuf in a snappy block.
+    /// Encodes the request body as Snappy-compressed protobuf.
     ///
     /// # Errors
-    /// When it is too large for snappy.
+    /// Fails if the request is too large for Snappy.
     pub fn body(&self) -> Result<Vec<u8>> {
         compressed(&self.encode_to_vec())
     }
 }
 
-/// An encoded request as a snappy block.
+/// Compresses an encoded request in the Snappy block format.
 ///
 /// # Errors
-/// When it is too large for snappy.
+/// Fails if the request is too large for Snappy.
 pub fn compressed(encoded: &[u8]) -> Result<Vec<u8>> {
     snap::raw::Encoder::new().compress_vec(encoded).context("snappy")
 }
@@ -52,7 +53,7 @@ pub struct Label {
 }
 
 impl Label {
-    /// A label of a name and a value.
+    /// Creates a label.
     #[must_use]
     pub fn new(name: &str, value: &str) -> Self {
         Self { name: name.to_owned(), value: value.to_owned() }
@@ -71,7 +72,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// A value at a time in milliseconds.
+    /// Creates a sample. `timestamp` is in milliseconds.
     #[must_use]
     pub fn new(timestamp: i64, value: f64) -> Self {
         Self { value: Some(value), timestamp, start_timestamp: 0 }

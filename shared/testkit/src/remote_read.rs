@@ -1,4 +1,4 @@
-//! A reader of Prometheus remote read: the request, and both kinds of answers.
+//! A Prometheus remote read client: encodes requests and decodes both response types.
 
 use anyhow::{Context, Result, ensure};
 use prost::Message;
@@ -7,18 +7,18 @@ use crate::chunks;
 pub use crate::histogram::ReadHistogram;
 use crate::prompb::{Histogram, Label, Sample, Span, TimeSeries, WriteRequest};
 
-/// Prometheus' numbers of the kinds of answers.
+/// The `SAMPLES` response type.
 pub const SAMPLES: i32 = 0;
-/// See [`SAMPLES`].
+/// The `STREAMED_XOR_CHUNKS` response type.
 pub const STREAMED_XOR_CHUNKS: i32 = 1;
 
-/// A remote-read request.
+/// A remote read request.
 #[derive(Clone, PartialEq, Message)]
 pub struct ReadRequest {
-    /// What is asked.
+    /// The queries to run.
     #[prost(message, repeated, tag = "1")]
     pub queries: Vec<ReadQuery>,
-    /// Kinds of answers that are taken, the best first.
+    /// The accepted response types, in order of preference.
     #[prost(int32, repeated, tag = "2")]
     pub accepted: Vec<i32>,
 }
@@ -26,57 +26,57 @@ pub struct ReadRequest {
 /// One query of a request.
 #[derive(Clone, PartialEq, Message)]
 pub struct ReadQuery {
-    /// From, in milliseconds (inclusive).
+    /// Inclusive start time in milliseconds.
     #[prost(int64, tag = "1")]
     pub start_ms: i64,
-    /// To, in milliseconds (inclusive).
+    /// Inclusive end time in milliseconds.
     #[prost(int64, tag = "2")]
     pub end_ms: i64,
-    /// All must hold.
+    /// Label matchers, all of which must match.
     #[prost(message, repeated, tag = "3")]
     pub matchers: Vec<ReadMatcher>,
-    /// What the samples are for.
+    /// Hints about how the samples will be used.
     #[prost(message, optional, tag = "4")]
     pub hints: Option<ReadHints>,
 }
 
-/// A condition on a label.
+/// A label matcher.
 #[derive(Clone, PartialEq, Message)]
 pub struct ReadMatcher {
-    /// 0 `=`, 1 `!=`, 2 `=~`, 3 `!~`.
+    /// The match type: 0 is `=`, 1 is `!=`, 2 is `=~`, and 3 is `!~`.
     #[prost(int32, tag = "1")]
     pub op: i32,
-    /// The label.
+    /// The label name.
     #[prost(string, tag = "2")]
     pub name: String,
-    /// What it is compared with.
+    /// The value or regular expression to match.
     #[prost(string, tag = "3")]
     pub value: String,
 }
 
-/// Hints that Tricord looks at.
+/// The query hints that Tricord uses.
 #[derive(Clone, PartialEq, Message)]
 pub struct ReadHints {
-    /// The function around the selector.
+    /// The function that encloses the selector.
     #[prost(string, tag = "2")]
     pub func: String,
-    /// From, in milliseconds.
+    /// Start time in milliseconds.
     #[prost(int64, tag = "3")]
     pub start_ms: i64,
-    /// To, in milliseconds.
+    /// End time in milliseconds.
     #[prost(int64, tag = "4")]
     pub end_ms: i64,
 }
 
 impl ReadQuery {
-    /// A query for the series of a name.
+    /// Creates a query for all series of the metric `name`.
     #[must_use]
     pub fn named(name: &str, start_ms: i64, end_ms: i64) -> Self {
         let matcher = ReadMatcher { op: 0, name: "__name__".to_owned(), value: name.to_owned() };
         Self { start_ms, end_ms, matchers: vec![matcher], hints: None }
     }
 
-    /// The query with one more matcher.
+    /// Adds a label matcher.
     #[must_use]
     pub fn and(mut self, op: i32, name: &str, value: &str) -> Self {
         self.matchers.push(ReadMatcher { op, name: name.to_owned(), value: value.to_owned() });
@@ -84,23 +84,23 @@ impl ReadQuery {
     }
 }
 
-/// The body of a request: protobuf in a snappy block.
+/// Encodes a remote read request as Snappy-compressed protobuf.
 ///
 /// # Errors
-/// When it is too large for snappy.
+/// Fails if the request is too large for Snappy.
 pub fn remote_read_body(queries: &[ReadQuery], accepted: &[i32]) -> Result<Vec<u8>> {
     let request = ReadRequest { queries: queries.to_vec(), accepted: accepted.to_vec() };
     snap::raw::Encoder::new().compress_vec(&request.encode_to_vec()).context("snappy")
 }
 
-/// A series of an answer.
+/// A series in a response.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReadSeries {
-    /// Names and values.
+    /// Label names and values.
     pub labels: Vec<(String, String)>,
-    /// Times in milliseconds and values.
+    /// Float samples, with timestamps in milliseconds.
     pub floats: Vec<(i64, f64)>,
-    /// Times in milliseconds and native histograms.
+    /// Native histogram samples, with timestamps in milliseconds.
     pub histograms: Vec<(i64, ReadHistogram)>,
 }
 
@@ -132,16 +132,16 @@ struct ChunkedSeries {
     chunks: Vec<Chunk>,
 }
 
-/// A chunk of a frame.
+/// An encoded chunk in a streamed response.
 #[derive(Clone, PartialEq, Message)]
 pub struct Chunk {
-    /// The first sample's time, in milliseconds.
+    /// Timestamp of the first sample, in milliseconds.
     #[prost(int64, tag = "1")]
     pub min_ms: i64,
-    /// The last sample's time, in milliseconds.
+    /// Timestamp of the last sample, in milliseconds.
     #[prost(int64, tag = "2")]
     pub max_ms: i64,
-    /// 1 XOR, 2 integer histograms, 3 float histograms.
+    /// The chunk encoding: 1 is XOR, 2 is integer histograms, and 3 is float histograms.
     #[prost(int32, tag = "3")]
     pub encoding: i32,
     /// The encoded samples.
@@ -149,32 +149,32 @@ pub struct Chunk {
     pub data: Vec<u8>,
 }
 
-/// A frame of a streamed answer, its checksum compared.
+/// A frame of a streamed response whose checksum has been verified.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Frame {
-    /// Which of the queries it answers.
+    /// Index of the query that the frame belongs to.
     pub query_index: i64,
-    /// Names and values.
+    /// Label names and values.
     pub labels: Vec<(String, String)>,
-    /// The chunks.
+    /// The chunks of the series.
     pub chunks: Vec<Chunk>,
-    /// Size of the message.
+    /// Size of the encoded message in bytes.
     pub bytes: usize,
 }
 
 impl Frame {
-    /// The samples of its XOR chunks.
+    /// Decodes the samples in the frame's XOR chunks.
     ///
     /// # Errors
-    /// When a chunk is broken, or its times are not those that it claims.
+    /// Fails if a chunk is malformed or its samples do not match its declared time range.
     pub fn floats(&self) -> Result<Vec<(i64, f64)>> {
         self.decoded(1, chunks::floats)
     }
 
-    /// The samples of its chunks of float histograms.
+    /// Decodes the samples in the frame's float histogram chunks.
     ///
     /// # Errors
-    /// As [`Frame::floats`].
+    /// Same as [`ReadFrame::floats`].
     pub fn histograms(&self) -> Result<Vec<(i64, ReadHistogram)>> {
         self.decoded(3, chunks::float_histograms)
     }
@@ -199,10 +199,10 @@ fn pairs(labels: Vec<Label>) -> Vec<(String, String)> {
     labels.into_iter().map(|label| (label.name, label.value)).collect()
 }
 
-/// The results of an answer with `SAMPLES`, one list of series per query.
+/// Decodes a `SAMPLES` response into one list of series per query.
 ///
 /// # Errors
-/// When the body is neither snappy nor the message.
+/// Fails if the body is not valid Snappy-compressed protobuf.
 pub fn samples(body: &[u8]) -> Result<Vec<Vec<ReadSeries>>> {
     let bytes = snap::raw::Decoder::new().decompress_vec(body).context("snappy")?;
     let response = Response::decode(bytes.as_slice()).context("the message")?;
@@ -218,10 +218,10 @@ pub fn samples(body: &[u8]) -> Result<Vec<Vec<ReadSeries>>> {
     Ok(response.results.into_iter().map(|r| r.series.into_iter().map(series).collect()).collect())
 }
 
-/// The frames of an answer with `STREAMED_XOR_CHUNKS`.
+/// Decodes the frames of a `STREAMED_XOR_CHUNKS` response.
 ///
 /// # Errors
-/// When a frame is cut off, its checksum is wrong, or it does not hold exactly one series.
+/// Fails if a frame is truncated, has an invalid checksum, or does not contain exactly one series.
 pub fn frames(mut body: &[u8]) -> Result<Vec<Frame>> {
     let mut frames = Vec::new();
     while !body.is_empty() {
@@ -244,7 +244,7 @@ pub fn frames(mut body: &[u8]) -> Result<Vec<Frame>> {
     Ok(frames)
 }
 
-/// Neighbouring buckets as spans.
+/// Groups consecutive buckets into spans.
 fn spans(buckets: &[(i32, f64)]) -> Vec<Span> {
     let (mut spans, mut end) = (Vec::<Span>::new(), 0);
     for (index, _) in buckets {
@@ -257,10 +257,10 @@ fn spans(buckets: &[(i32, f64)]) -> Vec<Span> {
     spans
 }
 
-/// The body of a remote-write 1.0 request with floats and float histograms.
+/// Encodes a remote write 1.0 request with floats and float histograms.
 ///
 /// # Errors
-/// When it is too large for snappy.
+/// Fails if the request is too large for Snappy.
 pub fn write_body(series: &[ReadSeries]) -> Result<Vec<u8>> {
     let populations = |buckets: &[(i32, f64)]| buckets.iter().map(|(_, population)| *population).collect();
     let histogram = |(t_ms, h): &(i64, ReadHistogram)| Histogram {

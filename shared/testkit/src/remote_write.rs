@@ -1,20 +1,20 @@
-//! A sender of Prometheus remote write 1.0 with float samples.
+//! Encodes Prometheus remote write 1.0 requests with float samples.
 
 use anyhow::Result;
 
 use crate::prompb::{Label, Sample, TimeSeries, WriteRequest};
 
-/// One series with its samples, to be sent by remote write.
+/// A series and its samples, to be sent with remote write.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RemoteSeries {
-    /// Label names and values, `__name__` among them.
+    /// Label names and values, including `__name__`.
     pub labels: Vec<(String, String)>,
-    /// Timestamps in milliseconds and values.
+    /// The samples, with timestamps in milliseconds.
     pub samples: Vec<(i64, f64)>,
 }
 
 impl RemoteSeries {
-    /// A series of a name with further labels.
+    /// Creates a series of the metric `name` with additional `labels` and no samples.
     #[must_use]
     pub fn new(name: &str, labels: &[(&str, &str)]) -> Self {
         let mut all = vec![("__name__".to_owned(), name.to_owned())];
@@ -23,7 +23,7 @@ impl RemoteSeries {
         Self { labels: all, samples: Vec::new() }
     }
 
-    /// The series with one more sample.
+    /// Appends a sample.
     #[must_use]
     pub fn at(mut self, time_ms: i64, value: f64) -> Self {
         self.samples.push((time_ms, value));
@@ -31,10 +31,10 @@ impl RemoteSeries {
     }
 }
 
-/// The body of a remote-write 1.0 request: protobuf in a snappy block.
+/// Encodes a remote write 1.0 request as Snappy-compressed protobuf.
 ///
 /// # Errors
-/// When it is too large for snappy.
+/// Fails if the request is too large for Snappy.
 pub fn remote_write_body(series: &[RemoteSeries]) -> Result<Vec<u8>> {
     let timeseries = series.iter().map(|series| TimeSeries {
         labels: series.labels.iter().map(|(name, value)| Label::new(name, value)).collect(),

@@ -1,4 +1,4 @@
-//! A sender of Prometheus remote write 2.0: floats, native histograms and start timestamps.
+//! Encodes Prometheus remote write 2.0 requests with floats, native histograms and start timestamps.
 
 use std::collections::HashMap;
 
@@ -26,7 +26,7 @@ struct TimeSeries {
     histograms: Vec<Histogram>,
 }
 
-/// Texts, each once; the first is empty.
+/// The interned strings of a request. The first symbol is the empty string.
 struct Symbols {
     texts: Vec<String>,
     known: HashMap<String, u32>,
@@ -45,11 +45,12 @@ impl Symbols {
     }
 }
 
-/// The body of a remote-write 2.0 request: protobuf in a snappy block. Histograms whose populations are whole numbers
-/// are sent as integers, as most clients do, others as floats. Floats and histograms of one series are sent apart.
+/// Encodes a remote write 2.0 request as Snappy-compressed protobuf. Histograms with integer counts are sent
+/// as integer histograms, as most clients do, and the rest as float histograms. The floats and histograms of
+/// a series go in separate messages.
 ///
 /// # Errors
-/// When it is too large for snappy.
+/// Fails if the request is too large for Snappy.
 pub fn remote_write_v2_body(series: &[(Labels, Points)]) -> Result<Vec<u8>> {
     let mut symbols = Symbols::new();
     let mut timeseries = Vec::new();
@@ -113,7 +114,8 @@ fn message(histogram: &FloatHistogram) -> Histogram {
     }
 }
 
-/// Whether the populations are whole numbers that add up to the count, as those of an integer histogram must.
+/// Returns whether the bucket counts are integers that sum to the total count, as an integer histogram
+/// requires.
 fn is_whole(histogram: &FloatHistogram) -> bool {
     let buckets = histogram.positive_buckets.iter().chain(&histogram.negative_buckets);
     let mut all = buckets.chain([&histogram.zero_count]);
@@ -121,7 +123,7 @@ fn is_whole(histogram: &FloatHistogram) -> bool {
     fits(&histogram.count) && all.clone().all(fits) && all.by_ref().sum::<f64>() == histogram.count
 }
 
-/// Differences between neighbouring populations.
+/// Delta-encodes bucket counts.
 fn deltas(populations: &[f64]) -> Vec<i64> {
     let mut before = 0;
     let difference = |population: &f64| {

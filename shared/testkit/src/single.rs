@@ -1,4 +1,4 @@
-//! `tricord` with all roles in one process.
+//! Runs `tricord` with all roles in one process.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
@@ -12,7 +12,7 @@ use crate::ports::free_ports;
 use crate::process::Process;
 use crate::wait::{START_LIMIT, eventually};
 
-/// How a single process is started.
+/// Builder for a [`SingleProcess`].
 #[derive(Debug)]
 pub struct SingleBuilder {
     binary: PathBuf,
@@ -20,17 +20,17 @@ pub struct SingleBuilder {
 }
 
 impl SingleBuilder {
-    /// Adds flags, as `["--retention=1h"]`.
+    /// Adds command-line flags, such as `["--retention=1h"]`.
     #[must_use]
     pub fn flags<T: Into<String>>(mut self, flags: impl IntoIterator<Item = T>) -> Self {
         self.flags.extend(flags.into_iter().map(Into::into));
         self
     }
 
-    /// Starts it and waits until it is ready.
+    /// Starts the process and waits until it is ready.
     ///
     /// # Errors
-    /// When it ends or is not ready in time; the error holds the end of its log.
+    /// Fails if the process exits or is not ready in time. The error includes its log.
     pub async fn start(self) -> Result<Single> {
         let dir = TempDir::new().context("a folder for the test")?;
         let ports = free_ports::<4>()?.map(|port| format!("127.0.0.1:{port}"));
@@ -46,114 +46,114 @@ impl SingleBuilder {
     }
 }
 
-/// A running `tricord`, in a temporary folder that goes away with it.
+/// A running `tricord` process with a temporary directory, which is deleted on drop.
 #[derive(Debug)]
 pub struct Single {
-    // Dropped after the process, whose files lie in it.
+    // Declared before `dir`, so that the process is killed before its files are deleted.
     process: Process,
     binary: PathBuf,
     args: Vec<String>,
-    /// http, otlp grpc, otlp http, rpc.
+    /// The listen addresses, in the order HTTP, OTLP gRPC, OTLP HTTP and internal RPC.
     ports: [String; 4],
     dir: TempDir,
 }
 
 impl Single {
-    /// One to be started with further flags. Own telemetry is off unless a flag turns it on.
+    /// Returns a builder for a process with extra flags. Self-monitoring is off unless a flag enables it.
     #[must_use]
     pub fn builder(binary: impl Into<PathBuf>) -> SingleBuilder {
         SingleBuilder { binary: binary.into(), flags: vec!["--own-telemetry=false".to_owned()] }
     }
 
-    /// Starts one with default settings and waits until it is ready.
+    /// Starts a process with the default settings and waits until it is ready.
     ///
     /// # Errors
-    /// As [`SingleBuilder::start`].
+    /// Same as [`SingleProcessBuilder::start`].
     pub async fn start(binary: impl Into<PathBuf>) -> Result<Self> {
         Self::builder(binary).start().await
     }
 
-    /// `host:port` of the HTTP listener.
+    /// Returns the `host:port` of the HTTP listener.
     #[must_use]
     pub fn http(&self) -> &str {
         &self.ports[0]
     }
 
-    /// `host:port` of OTLP over gRPC.
+    /// Returns the `host:port` of the OTLP gRPC listener.
     #[must_use]
     pub fn otlp_grpc(&self) -> &str {
         &self.ports[1]
     }
 
-    /// `host:port` of OTLP over HTTP.
+    /// Returns the `host:port` of the OTLP HTTP listener.
     #[must_use]
     pub fn otlp_http(&self) -> &str {
         &self.ports[2]
     }
 
-    /// `host:port` for other roles and for `tricord cluster`.
+    /// Returns the `host:port` of the internal RPC listener, which other roles and `tricord cluster` use.
     #[must_use]
     pub fn rpc(&self) -> &str {
         &self.ports[3]
     }
 
-    /// A client for its HTTP listener.
+    /// Returns a client for the HTTP listener.
     #[must_use]
     pub fn client(&self) -> Client {
         Client::new(self.http())
     }
 
-    /// The data directory.
+    /// Returns the data directory.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
         self.dir.path().join("data")
     }
 
-    /// The folder that holds the data directory and the log.
+    /// Returns the temporary directory that contains the data directory and the log.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// The process, for signals.
+    /// Returns the process, for example to send it signals.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process
     }
 
-    /// Everything logged so far.
+    /// Returns everything that the process has logged so far.
     #[must_use]
     pub fn log(&self) -> String {
         self.process.log()
     }
 
-    /// `kill -9`, and waits for the end.
+    /// Sends `SIGKILL` and waits for the process to exit.
     ///
     /// # Errors
-    /// When it is gone already.
+    /// Fails if the process no longer exists.
     pub async fn kill(&mut self) -> Result<()> {
         self.process.kill().await
     }
 
-    /// `SIGTERM`, and waits until everything is drained and flushed.
+    /// Sends `SIGTERM` and waits until the process has drained, flushed and exited.
     ///
     /// # Errors
-    /// When it is gone already, or takes longer than a minute.
+    /// Fails if the process no longer exists or the shutdown takes longer than a minute.
     pub async fn terminate(&mut self) -> Result<ExitStatus> {
         self.process.terminate(Duration::from_secs(60)).await?.context("an own child has an exit status")
     }
 
-    /// Starts it again, with the same flags, ports and data, and waits until it is ready. It must have ended before.
+    /// Restarts the stopped process with the same flags, ports and data, and waits until it is ready.
     ///
     /// # Errors
-    /// As [`SingleBuilder::start`].
+    /// Same as [`SingleProcessBuilder::start`].
     pub async fn restart(&mut self) -> Result<()> {
         self.restart_with(&[]).await
     }
 
-    /// As [`Single::restart`], with further flags for good.
+    /// Like [`SingleProcess::restart`], but adds `flags`, which also apply to later restarts.
     ///
     /// # Errors
-    /// As [`SingleBuilder::start`].
+    /// Same as [`SingleProcessBuilder::start`].
     pub async fn restart_with(&mut self, flags: &[&str]) -> Result<()> {
         self.args.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let log = self.dir.path().join("tricord.log");
@@ -165,7 +165,7 @@ impl Single {
         let client = self.client();
         let deadline = std::time::Instant::now() + START_LIMIT;
         loop {
-            // Asked for at once again and again: an early end must not wait for the deadline.
+            // Poll in short rounds, so that an early exit is detected before the deadline.
             let ready = eventually(Duration::from_secs(1), || client.ready()).await;
             match ready {
                 Ok(()) => return Ok(()),

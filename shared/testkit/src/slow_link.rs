@@ -1,5 +1,4 @@
-//! A way to a process on which everything takes longer: connections are forwarded, and each piece of what goes through, in
-//! either direction, is held back for a while.
+//! A TCP proxy that simulates network latency by delaying data in both directions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,12 +11,12 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Pieces under way in one direction of a connection; a sender waits for more.
+/// Maximum number of chunks in flight in one direction of a connection. Reading pauses when the buffer is
+/// full.
 const PIECES: usize = 1024;
-/// Size of a piece, in bytes.
 const PIECE_BYTES: usize = 16 << 10;
 
-/// A forwarded address.
+/// A TCP proxy with an adjustable delay.
 #[derive(Debug)]
 pub struct SlowLink {
     address: String,
@@ -26,10 +25,10 @@ pub struct SlowLink {
 }
 
 impl SlowLink {
-    /// A way to `target` (`host:port`), as quick as the target itself at first.
+    /// Starts a proxy to `target` (`host:port`), initially without a delay.
     ///
     /// # Errors
-    /// When no port can be had.
+    /// Fails if no port can be bound.
     pub async fn to(target: &str) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("a port for a link")?;
         let address = listener.local_addr()?.to_string();
@@ -43,13 +42,13 @@ impl SlowLink {
         Ok(Self { address, held_back_ms, task })
     }
 
-    /// Where it listens.
+    /// Returns the proxy's listen address.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// From now on everything takes so much longer, in each direction.
+    /// Sets the delay that is added in each direction.
     pub fn hold_back(&self, by: Duration) {
         self.held_back_ms.store(u64::try_from(by.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
@@ -61,7 +60,7 @@ impl Drop for SlowLink {
     }
 }
 
-/// Joins a connection with a new one to the target, until either ends.
+/// Connects to `target` and forwards data in both directions until either side closes.
 async fn join(near: TcpStream, target: String, delay: Arc<AtomicU64>) {
     let Ok(far) = TcpStream::connect(&target).await else { return };
     let _ = (near.set_nodelay(true), far.set_nodelay(true));

@@ -1,17 +1,17 @@
-//! Waiting for something to become true.
+//! Polling with a deadline.
 
 use std::future::Future;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// How long a start may take on a busy machine.
+/// Timeout for process startup, sized for a busy machine.
 pub const START_LIMIT: Duration = Duration::from_secs(90);
 
-/// Asks again and again until the answer is `Ok`, and gives that back.
+/// Calls `attempt` repeatedly until it succeeds, and returns its value.
 ///
 /// # Errors
-/// The last answer's error when `limit` is over.
+/// The last error if `timeout` elapses.
 pub async fn eventually<T, F, Asked>(limit: Duration, mut ask: F) -> Result<T>
 where
     F: FnMut() -> Asked,

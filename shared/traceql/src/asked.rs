@@ -1,10 +1,11 @@
-//! Which attributes of spans a query looks at: with these it can be answered where the spans themselves are too many to hold.
+//! Collects the span attributes that a query references. If the complete spans do not fit in memory, a data
+//! node keeps only these attributes.
 
 use std::collections::BTreeSet;
 
 use crate::ast::{Attribute, Expr, Metric, MetricFunction, Scope, Spans, Stage};
 
-/// The attributes that stages look at, those of traces aside.
+/// Returns the attributes that the stages reference, excluding those computed from the entire trace.
 #[must_use]
 pub fn of_stages(stages: &[Stage]) -> BTreeSet<Attribute> {
     let mut asked = BTreeSet::new();
@@ -12,7 +13,8 @@ pub fn of_stages(stages: &[Stage]) -> BTreeSet<Attribute> {
     asked
 }
 
-/// The attributes that a metric looks at; nothing where these are all that spans have.
+/// Returns the attributes that a metrics query references, or `None` if it needs all attributes, as
+/// `compare()` does.
 #[must_use]
 pub fn of_metric(metric: &Metric) -> Option<BTreeSet<Attribute>> {
     let mut asked = of_stages(&metric.spans);
@@ -34,7 +36,7 @@ fn add(attribute: &Attribute, asked: &mut BTreeSet<Attribute>) {
     match attribute {
         Attribute::OfParent(of) => add(of, asked),
         Attribute::Named(Scope::Any, name) => {
-            // Answers show where it was found.
+            // Responses include the scope in which an unscoped attribute was found.
             asked.extend([Scope::Span, Scope::Resource].map(|scope| Attribute::Named(scope, name.clone())));
         }
         _ => {}

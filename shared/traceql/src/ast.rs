@@ -1,72 +1,73 @@
-//! TraceQL as a tree.
+//! The TraceQL syntax tree.
 
 pub use crate::operator::Op;
 use crate::value::Value;
 
-/// A whole query.
+/// A complete TraceQL query.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Query {
-    /// What it asks for.
+    /// The query without its hints.
     pub body: Body,
-    /// `with(name=value, …)`
+    /// The hints from `with(name=value, …)`.
     pub hints: Vec<(String, Value<'static>)>,
 }
 
 impl Query {
-    /// Whether spans count for those that samplers left out, as they do unless a hint says `extrapolate=false`.
+    /// Returns whether metrics weight each span to account for the spans dropped by sampling. True unless the
+    /// query has the hint `extrapolate=false`.
     #[must_use]
     pub fn is_weighed(&self) -> bool {
         !self.hints.iter().any(|(name, value)| name == "extrapolate" && *value == Value::Bool(false))
     }
 }
 
-/// What a query asks for.
+/// The main expression of a query.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Body {
-    /// Traces with their spans.
+    /// A search, which returns traces with their matching spans.
     Spans(Vec<Stage>),
-    /// Series.
+    /// A metrics query, which returns time series.
     Series(Series),
 }
 
-/// A stage of a pipeline. What goes through it are sets of spans of one trace.
+/// A pipeline stage. Stages operate on spansets, which are sets of spans from one trace.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Stage {
-    /// Keeps spans.
+    /// A spanset expression, which selects spans.
     Spans(Spans),
-    /// `count() > 2`: keeps sets.
+    /// An aggregate filter such as `count() > 2`, which keeps or drops entire spansets.
     Aggregate(Aggregate),
-    /// `by(…)`: cuts sets by a value.
+    /// `by(…)`: splits each spanset by the value of an expression.
     Group(Expr),
-    /// `coalesce()`: makes one set of all.
+    /// `coalesce()`: merges all spansets of a trace into one.
     Coalesce,
-    /// `select(…)`: has attributes in the answer.
+    /// `select(…)`: adds attributes to the response.
     Select(Vec<Attribute>),
 }
 
-/// An expression that chooses spans of a trace.
+/// A spanset expression, which selects spans from a trace.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Spans {
-    /// `{ … }`
+    /// A span filter: `{ … }`.
     Filter(Expr),
-    /// `( … | … )`
+    /// A parenthesized pipeline: `( … | … )`.
     Pipeline(Vec<Stage>),
-    /// Two of them.
+    /// Two spanset expressions combined by an operator.
     Binary(SpansOp, Box<Self>, Box<Self>),
 }
 
-/// How two sets of spans are joined.
+/// An operator that combines two spansets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpansOp {
-    /// `&&`: both, where both have any.
+    /// `&&`: the union of both sides if neither is empty.
     And,
-    /// `||`: both.
+    /// `||`: the union of both sides.
     Or,
-    /// By their places in the trace.
+    /// A structural operator, which matches spans by their position in the trace tree.
     Structure(Relation, Form),
 }
 
-/// How a span of the right side stands to one of the left.
+/// The relation of a right-hand span to a left-hand span in a structural operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     /// `>`
@@ -81,93 +82,93 @@ pub enum Relation {
     Sibling,
 }
 
-/// Which spans a structural operator returns.
+/// Selects which spans a structural operator returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// Those of the right side that stand so to one of the left.
+    /// The right-hand spans that are related to a left-hand span.
     Right,
-    /// `!`: those of the right side that stand so to none of the left.
+    /// `!` prefix: the right-hand spans that are not related to any left-hand span.
     Not,
-    /// `&`: those of both sides that stand so to one another.
+    /// `&` prefix: the related spans of both sides.
     Both,
 }
 
-/// `avg(duration) > 2s`
+/// An aggregate filter such as `avg(duration) > 2s`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Aggregate {
-    /// The function.
+    /// The aggregate function.
     pub function: Function,
-    /// What it is made of; nothing for `count()`.
+    /// The function's argument, or `None` for `count()`.
     pub of: Option<Expr>,
-    /// How it is compared.
+    /// The comparison operator.
     pub op: Op,
-    /// With what.
+    /// The value that the aggregate is compared with.
     pub with: Value<'static>,
 }
 
-/// What is made of the spans of a set.
+/// An aggregate function over the spans of a spanset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Function {
-    /// How many there are.
+    /// The number of spans.
     Count,
     /// The mean.
     Avg,
-    /// The least.
+    /// The minimum.
     Min,
-    /// The greatest.
+    /// The maximum.
     Max,
     /// The sum.
     Sum,
 }
 
-/// An expression on one span.
+/// An expression that is evaluated on one span.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Expr {
-    /// A value that stands there.
+    /// A literal.
     Value(Value<'static>),
-    /// What a span has.
+    /// An attribute or intrinsic of the span.
     Attribute(Attribute),
     /// `!x`
     Not(Box<Self>),
     /// `-x`
     Minus(Box<Self>),
-    /// `x != nil`, or `x = nil` where false.
+    /// `x != nil` if the flag is true, and `x = nil` if it is false.
     Exists(Box<Self>, bool),
-    /// `some(event, x)`: whether it holds for one event, or for one link.
+    /// `some(event, x)` or `some(link, x)`: true if `x` is true for at least one event or link.
     OfOne(Scope, Box<Self>),
-    /// Two of them.
+    /// A binary operation.
     Binary(Op, Box<Self>, Box<Self>),
 }
 
-/// What a span has: a field, or an attribute by its name.
+/// A reference to an intrinsic field or a named attribute.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Attribute {
-    /// A field.
+    /// An intrinsic field such as `duration`.
     Intrinsic(Intrinsic),
-    /// An attribute, and where it is looked for.
+    /// An attribute with its scope and key.
     Named(Scope, String),
     /// An attribute of the span's parent.
     OfParent(Box<Self>),
 }
 
-/// Where an attribute is looked for.
+/// The scope in which an attribute is looked up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
-    /// In the span, else in its resource.
+    /// Unscoped: the span attributes, then the resource attributes.
     Any,
-    /// In the span.
+    /// The span attributes.
     Span,
-    /// In the resource.
+    /// The resource attributes.
     Resource,
-    /// In the instrumentation scope.
+    /// The instrumentation scope attributes.
     Instrumentation,
-    /// In the span's events.
+    /// The attributes of the span's events.
     Event,
-    /// In the span's links.
+    /// The attributes of the span's links.
     Link,
 }
 
-/// A field of a span, of its trace, or of what belongs to it.
+/// A built-in field of a span or of its trace, events, links, resource or instrumentation scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[expect(missing_docs, reason = "they are what they are called")]
 pub enum Intrinsic {
@@ -201,21 +202,21 @@ pub enum Intrinsic {
     LinkState,
 }
 
-/// Series made of spans.
+/// A metrics expression, which computes time series from spans.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Series {
-    /// A function over the spans of a pipeline.
+    /// A metrics function over the spans of a pipeline.
     Of(Box<Metric>),
-    /// `topk(3)` and the like, applied to the series.
+    /// A second-stage operation such as `topk(3)`, applied to the resulting series.
     Second(Box<Self>, Second),
-    /// Two of them, point by point.
+    /// Pointwise arithmetic on two expressions.
     Binary(Op, Box<Self>, Box<Self>),
-    /// A number.
+    /// A number literal.
     Number(f64),
 }
 
 impl Series {
-    /// The metrics in it, from the left to the right.
+    /// Returns the metrics functions in the expression, from left to right.
     #[must_use]
     pub fn metrics(&self) -> Vec<&Metric> {
         match self {
@@ -227,72 +228,73 @@ impl Series {
     }
 }
 
-/// What the names of attributes of the parent begin with.
+/// Prefix of attributes that refer to the parent span.
 pub(crate) const PARENT: &str = "parent.";
 
-/// Whether a character ends the name of an attribute that stands without quotes.
+/// Returns whether `c` ends an unquoted attribute name.
 pub(crate) fn ends_name(c: char) -> bool {
     c.is_whitespace() || "{}()=~!<>&|^,".contains(c)
 }
 
-/// `{ … } | rate() by(name)`
+/// A metrics function with its input and grouping, such as `{ … } | rate() by(name)`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Metric {
-    /// The spans.
+    /// The pipeline that selects the spans.
     pub spans: Vec<Stage>,
-    /// The function.
+    /// The metrics function.
     pub function: MetricFunction,
-    /// Its groups.
+    /// The attributes to group by.
     pub by: Vec<Attribute>,
 }
 
-/// What is made of the spans of each step.
+/// A function that aggregates the spans of each step.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MetricFunction {
-    /// How many a second.
+    /// Spans per second.
     Rate,
-    /// How many.
+    /// The number of spans.
     CountOverTime,
-    /// The sum of their values.
+    /// The sum of an attribute.
     SumOverTime(Attribute),
-    /// The mean.
+    /// The mean of an attribute.
     AvgOverTime(Attribute),
-    /// The least.
+    /// The minimum of an attribute.
     MinOverTime(Attribute),
-    /// The greatest.
+    /// The maximum of an attribute.
     MaxOverTime(Attribute),
-    /// Quantiles.
+    /// The given quantiles of an attribute.
     QuantileOverTime(Attribute, Vec<f64>),
-    /// Counts by powers of two.
+    /// A histogram of an attribute, with power-of-two buckets.
     HistogramOverTime(Attribute),
-    /// Counts by all attributes, for a selection and the rest.
+    /// Span counts for every attribute value, separately for a selection and for the remaining spans (the
+    /// baseline).
     Compare(Compare),
 }
 
-/// `compare({ status = error }, 10, start, end)`
+/// The arguments of `compare({ status = error }, 10, start, end)`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compare {
-    /// What selects spans.
+    /// The filter that defines the selection.
     pub selection: Expr,
-    /// How many values of each attribute are wanted.
+    /// The maximum number of values to return per attribute.
     pub top: usize,
-    /// From when to when spans are selected, in nanoseconds.
+    /// Restricts the selection to spans that start in this time range, in Unix nanoseconds.
     pub range: Option<(i64, i64)>,
 }
 
-/// What is done with series.
+/// An operation on the series that a metrics function returns.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Second {
-    /// Only the greatest at each step.
+    /// Keeps the `k` largest values at each step.
     TopK(usize),
-    /// Only the least.
+    /// Keeps the `k` smallest values at each step.
     BottomK(usize),
-    /// Only the points for which it holds.
+    /// Keeps the points that satisfy a comparison with a number.
     Filter(Op, f64),
 }
 
 impl Intrinsic {
-    /// All, each with its name and, where it has one, a second one.
+    /// Every intrinsic with its canonical name and its alternative name, which is empty if there is none.
     pub const NAMES: [(Self, &'static str, &'static str); 28] = [
         (Self::Duration, "duration", "span:duration"),
         (Self::Name, "name", "span:name"),
@@ -324,7 +326,7 @@ impl Intrinsic {
         (Self::LinkState, "link:traceState", ""),
     ];
 
-    /// Whether Tempo has no such field.
+    /// Returns whether the intrinsic is a Tricord extension that Tempo does not support.
     #[must_use]
     pub fn is_extension(self) -> bool {
         use Intrinsic::{EndTime, EventTime, LinkState, ResourceSchema, ScopeSchema, StartTime, TraceState};
@@ -334,14 +336,14 @@ impl Intrinsic {
         )
     }
 
-    /// A field by one of its names.
+    /// Looks up an intrinsic by its canonical or alternative name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         let mut names = Self::NAMES.iter();
         names.find(|(_, first, second)| *first == name || *second == name).map(|(field, ..)| *field)
     }
 
-    /// Its name in answers.
+    /// Returns the canonical name, which responses use.
     #[must_use]
     pub fn name(self) -> &'static str {
         Self::NAMES.iter().find(|(field, ..)| *field == self).map_or("", |(_, name, _)| *name)
@@ -349,12 +351,12 @@ impl Intrinsic {
 }
 
 impl Scope {
-    /// What the names of its attributes begin with.
+    /// Returns the prefix of attribute names in this scope.
     pub(crate) fn prefix(self) -> &'static str {
         Self::PREFIXES.iter().find(|(scope, _)| *scope == self).map_or("", |(_, prefix)| *prefix)
     }
 
-    /// All, each with what the names of its attributes begin with.
+    /// Every scope with its attribute name prefix.
     pub const PREFIXES: [(Self, &'static str); 6] = [
         (Self::Any, "."),
         (Self::Span, "span."),
@@ -366,7 +368,8 @@ impl Scope {
 }
 
 impl Attribute {
-    /// Its name in answers: between quotes only where it would end early without them.
+    /// Returns the name used in responses. It is quoted only if it contains a character that ends an unquoted
+    /// name.
     #[must_use]
     pub fn label(&self) -> String {
         match self {
@@ -375,7 +378,8 @@ impl Attribute {
         }
     }
 
-    /// Whether it belongs to the events of a span, or to its links, of which there may be many.
+    /// Returns `Scope::Event` or `Scope::Link` if the attribute belongs to events or links, of which a span
+    /// can have several.
     #[must_use]
     pub fn of_many(&self) -> Option<Scope> {
         match self {
@@ -390,7 +394,7 @@ impl Attribute {
         }
     }
 
-    /// Whether the span alone does not tell it.
+    /// Returns whether the value depends on other spans of the trace.
     #[must_use]
     pub fn is_of_trace(&self) -> bool {
         matches!(

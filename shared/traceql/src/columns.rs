@@ -1,4 +1,5 @@
-//! Filters over columns of spans: each different value is looked at once.
+//! Evaluates filters on columnar span data. A condition on one attribute is evaluated once per dictionary
+//! entry instead of once per span.
 
 use std::collections::BTreeSet;
 
@@ -8,48 +9,50 @@ use crate::rows::Rows;
 use crate::spans::{Head, Spans, Values};
 use crate::value::Value;
 
-/// What an attribute is on each of some spans.
+/// The dictionary-encoded values of one attribute, with one row per span.
 #[derive(Clone, Debug, Default)]
 pub struct Column {
-    /// For each row the place of its value.
+    /// For each row, the index of its value in `values`.
     pub codes: Vec<u32>,
-    /// The values; some may be equal.
+    /// The dictionary. It may contain duplicates.
     pub values: Vec<Values<'static>>,
 }
 
-/// Spans that lie in columns.
+/// Columnar access to a batch of spans.
 pub trait Columns {
-    /// Why a column cannot be read.
+    /// The error returned if a column cannot be read.
     type Error;
 
-    /// How many rows there are.
+    /// Returns the number of rows.
     fn count(&self) -> usize;
 
-    /// What an attribute is; nothing where it does not lie in a column.
+    /// Returns the column of an attribute, or `None` if the attribute is not available as a column.
     ///
     /// # Errors
-    /// Where it is damaged.
+    /// Fails if the column is corrupt.
     fn column(&mut self, attribute: &Attribute) -> Result<Option<Column>, Self::Error>;
 
-    /// The spans without a parent.
+    /// Returns the rows of the spans that have no parent.
     fn roots(&self) -> Rows;
 
-    /// How long each span took, in nanoseconds.
+    /// Returns the duration of each span in nanoseconds.
     fn durations(&self) -> Vec<i64>;
 
-    /// When each span began, in nanoseconds.
+    /// Returns the start time of each span in Unix nanoseconds.
     fn starts(&self) -> Vec<u64>;
 
-    /// How many spans each stands for, as samplers have left the others out; nothing where each stands for itself.
+    /// Returns the sampling weight of each span, which is the number of original spans that it represents.
+    /// `None` means that all weights are 1.
     ///
     /// # Errors
-    /// Where that is damaged.
+    /// Fails if the sampling data is corrupt.
     fn weights(&mut self) -> Result<Option<Vec<u64>>, Self::Error> {
         Ok(None)
     }
 }
 
-/// A span of which one value is known.
+/// A placeholder span that returns the same value for every attribute. Used to evaluate a condition on one
+/// dictionary entry.
 struct Only<'a>(&'a Values<'static>);
 
 impl Spans for Only<'_> {
@@ -75,16 +78,18 @@ impl Spans for Only<'_> {
 }
 
 impl Filter {
-    /// Rows for which it may hold, and whether it does for sure.
+    /// Returns the rows that may match, and whether that set is exact. If it is not, the caller must evaluate
+    /// the filter on each returned row.
     ///
     /// # Errors
-    /// Those of the columns.
+    /// Fails if a column cannot be read.
     pub fn rows<C: Columns>(&self, columns: &mut C) -> Result<(Rows, bool), C::Error> {
         rows(&self.node, columns)
     }
 }
 
-/// Durations are different on every span: where one is compared with a number nothing is made of them.
+/// Evaluates a condition on `duration` row by row, because nearly all durations are distinct. A comparison
+/// with a literal takes a fast path.
 fn by_duration<C: Columns>(node: &Node, columns: &C) -> Rows {
     let durations = columns.durations();
     if let Node::Binary(op, left, right) = node

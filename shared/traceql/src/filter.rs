@@ -1,4 +1,4 @@
-//! Expressions, ready to be asked of spans.
+//! Compiles span filter expressions and evaluates them on spans.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::ast::{Attribute, Expr, Intrinsic, Op, Scope};
 use crate::spans::{Spans, Tree, Values};
 use crate::value::{Status, Value};
 
-/// An expression on one span.
+/// A compiled expression that is evaluated on one span at a time.
 #[derive(Clone, Debug)]
 pub struct Filter {
     pub(crate) node: Node,
@@ -22,30 +22,30 @@ pub(crate) enum Node {
     Not(Box<Self>),
     Minus(Box<Self>),
     Exists(Box<Self>, bool),
-    /// And whether it must not match.
+    /// A regex match. The flag is true for a negated match.
     Regex(Box<Self>, Regex, bool),
     Binary(Op, Box<Self>, Box<Self>),
     And(Vec<Self>),
     Or(Vec<Self>),
-    /// All of them on one event, or on one link.
+    /// True if a single event or link satisfies all conditions.
     OfOne(Scope, Vec<Self>),
-    /// Whether a span has no parent.
+    /// True if the span has no parent.
     IsRoot,
 }
 
-/// Where an expression is asked.
+/// The span on which an expression is evaluated, with its trace if available.
 #[derive(Clone, Copy)]
 pub(crate) struct Place<'a> {
     spans: &'a dyn Spans,
-    /// Missing where a span is asked alone, which tells nothing of its trace.
+    /// `None` if the span is evaluated without its trace. Trace-level attributes then have no value.
     tree: Option<&'a Tree>,
     span: usize,
-    /// The event or link that is meant.
+    /// The scope and index of the event or link being evaluated.
     member: Option<(Scope, usize)>,
 }
 
 impl Filter {
-    /// Prepares an expression that was parsed, which is why its regular expressions are valid.
+    /// Compiles an expression. The parser has already validated its regular expressions.
     #[must_use]
     pub fn new(expr: &Expr) -> Self {
         let mut all = Vec::new();
@@ -57,12 +57,13 @@ impl Filter {
         Self { node }
     }
 
-    /// What must all hold.
+    /// Returns the top-level conditions, all of which must be true.
     fn all(&self) -> &[Node] {
         if let Node::And(all) = &self.node { all } else { std::slice::from_ref(&self.node) }
     }
 
-    /// Texts that attributes of a span or of its resource must be for it to hold, with their keys.
+    /// Returns the span and resource attributes that the filter requires to equal a nonempty string, as
+    /// key-value pairs.
     #[must_use]
     pub fn texts(&self) -> Vec<(&str, &str)> {
         let text = |node| match node {
@@ -78,7 +79,7 @@ impl Filter {
         self.all().iter().filter_map(text).collect()
     }
 
-    /// Whether it holds for failed spans alone.
+    /// Returns whether the filter only matches spans with error status.
     #[must_use]
     pub fn wants_failed(&self) -> bool {
         let is_status =
@@ -90,7 +91,7 @@ impl Filter {
         })
     }
 
-    /// The attribute that it is, if it is nothing else.
+    /// Returns the attribute if the expression is a bare attribute that does not belong to events or links.
     pub(crate) fn attribute(&self) -> Option<&Attribute> {
         match &self.node {
             Node::Attribute(attribute) if attribute.of_many().is_none() => Some(attribute),
@@ -98,19 +99,20 @@ impl Filter {
         }
     }
 
-    /// Whether it holds for a span of a trace.
+    /// Returns whether a span of a trace matches.
     #[must_use]
     pub fn holds(&self, spans: &dyn Spans, tree: &Tree, span: usize) -> bool {
         Place { spans, tree: Some(tree), span, member: None }.holds(&self.node)
     }
 
-    /// Whether it holds for a span alone. It must ask for nothing but what that tells, as [`local_part`] makes it.
+    /// Returns whether a span matches, without access to its trace. The expression must be span-local, such
+    /// as a result of [`span_local_condition`].
     #[must_use]
     pub fn holds_alone(&self, spans: &dyn Spans, span: usize) -> bool {
         Place::alone(spans, span).holds(&self.node)
     }
 
-    /// What it is on a span.
+    /// Returns the value of the expression for a span.
     pub(crate) fn value<'a>(
         &'a self,
         spans: &'a dyn Spans,
@@ -121,7 +123,8 @@ impl Filter {
     }
 }
 
-/// Of an expression, what must hold for a span whatever its trace is; nothing where that may be anything.
+/// Returns a condition that every matching span satisfies and that can be evaluated without the rest of the
+/// trace, or `None` if there is no such condition.
 #[must_use]
 pub fn local_part(expr: &Expr) -> Option<Expr> {
     match expr {
@@ -136,13 +139,13 @@ pub fn local_part(expr: &Expr) -> Option<Expr> {
     }
 }
 
-/// As [`local_part`]; nothing too where it holds for any span.
+/// Like [`span_local_condition`], but also returns `None` if the condition is the constant `true`.
 pub(crate) fn own_part(expr: &Expr) -> Option<Expr> {
     local_part(expr).filter(|expr| *expr != Expr::Value(Value::Bool(true)))
 }
 
-/// Of an expression that holds for a span, what must hold for that span alone, or else for its parent alone; nothing where
-/// that may be anything.
+/// Returns a span-local condition that every matching span or its parent satisfies, or `None` if there is no
+/// such condition.
 pub(crate) fn part_of_one(expr: &Expr) -> Option<Expr> {
     if let Some(own) = own_part(expr) {
         return Some(own);
@@ -152,14 +155,16 @@ pub(crate) fn part_of_one(expr: &Expr) -> Option<Expr> {
         Expr::Binary(Op::Or, left, right) => {
             Some(Expr::Binary(Op::Or, Box::new(part_of_one(left)?), Box::new(part_of_one(right)?)))
         }
-        // Neither holds where there is no parent.
+        // A comparison or `!= nil` on a parent attribute is false for a span without a parent, so a match
+        // implies that the parent exists.
         Expr::Binary(op, ..) if op.is_comparison() => of_parent(expr),
         Expr::Exists(_, true) => of_parent(expr),
         _ => None,
     }
 }
 
-/// The same expression as the parent sees it, where it asks for nothing else.
+/// Rewrites an expression that references only `parent.` attributes so that it can be evaluated on the parent
+/// itself.
 fn of_parent(expr: &Expr) -> Option<Expr> {
     let boxed = |expr: &Expr| of_parent(expr).map(Box::new);
     Some(match expr {
@@ -174,7 +179,7 @@ fn of_parent(expr: &Expr) -> Option<Expr> {
     })
 }
 
-/// Whether a span alone tells what an expression is.
+/// Returns whether the expression can be evaluated on a span without the rest of its trace.
 #[must_use]
 pub fn is_local(expr: &Expr) -> bool {
     match expr {
@@ -186,7 +191,7 @@ pub fn is_local(expr: &Expr) -> bool {
     }
 }
 
-/// `nestedSetParent < 0`, which is how Grafana asks for root spans.
+/// Recognizes `nestedSetParent < 0` and its equivalents, which Grafana uses to select root spans.
 fn asks_root(expr: &Expr) -> bool {
     let Expr::Binary(op, left, right) = expr else { return false };
     matches!(**left, Expr::Attribute(Attribute::Intrinsic(Intrinsic::NestedSetParent)))
@@ -197,7 +202,7 @@ fn asks_root(expr: &Expr) -> bool {
         )
 }
 
-/// The expressions that must all hold.
+/// Appends the operands of a chain of `&&` to `out`.
 pub(crate) fn conjuncts<'a>(expr: &'a Expr, out: &mut Vec<&'a Expr>) {
     match expr {
         Expr::Binary(Op::And, left, right) => {
@@ -210,14 +215,14 @@ pub(crate) fn conjuncts<'a>(expr: &'a Expr, out: &mut Vec<&'a Expr>) {
 
 fn has_alternatives(expr: &Expr) -> bool {
     match expr {
-        // What it has within is for itself.
+        // An `||` inside `some(…)` does not affect the enclosing expression.
         Expr::Value(_) | Expr::Attribute(_) | Expr::OfOne(..) => false,
         Expr::Not(of) | Expr::Minus(of) | Expr::Exists(of, _) => has_alternatives(of),
         Expr::Binary(op, left, right) => *op == Op::Or || has_alternatives(left) || has_alternatives(right),
     }
 }
 
-/// Whether an expression asks events or links.
+/// Returns the scope if the expression references event or link attributes outside `some(…)`.
 fn scope(expr: &Expr) -> Option<Scope> {
     match expr {
         Expr::Value(_) | Expr::OfOne(..) => None,
@@ -227,7 +232,8 @@ fn scope(expr: &Expr) -> Option<Scope> {
     }
 }
 
-/// All of them; those on events must hold on one and the same event, and so for links.
+/// Builds the conjunction of `operands`. All event conditions must match the same event, and all link
+/// conditions the same link.
 fn together(all: Vec<Node>) -> Node {
     let mut nodes = Vec::new();
     let (mut of_events, mut of_links) = (Vec::new(), Vec::new());
@@ -252,7 +258,8 @@ fn together(all: Vec<Node>) -> Node {
     }
 }
 
-/// Ids of traces are compared without the zeros that they begin with.
+/// If `operand` is a trace ID and `value` a string literal, returns the literal without leading zeros,
+/// because trace IDs are compared in that form.
 fn without_zeros(of: &Expr, value: &Expr) -> Option<Value<'static>> {
     let is_trace_id =
         matches!(of, Expr::Attribute(Attribute::Intrinsic(Intrinsic::TraceId | Intrinsic::LinkTraceId)));
@@ -281,7 +288,8 @@ fn compile_plain(expr: &Expr) -> Node {
         Expr::Not(of) => Node::Not(boxed(of)),
         Expr::Minus(of) => Node::Minus(boxed(of)),
         Expr::Exists(of, exists) => Node::Exists(boxed(of), *exists),
-        // By itself: others may hold for other events.
+        // The `And` wrapper keeps `conjunction` from merging this condition with others, which may match
+        // different events.
         Expr::OfOne(scope, of) => Node::And(vec![Node::OfOne(*scope, vec![compile(of)])]),
         Expr::Binary(Op::And, left, right) => Node::And(vec![compile(left), compile(right)]),
         Expr::Binary(Op::Or, left, right) => Node::Or(vec![compile(left), compile(right)]),
@@ -301,12 +309,13 @@ fn compile_plain(expr: &Expr) -> Node {
 }
 
 impl Node {
-    /// Notes the attributes that it asks for; answers whether a span's own values of them are all it needs.
+    /// Adds the attributes that the expression references to `out`. Returns whether the span's values for
+    /// those attributes are sufficient to evaluate it.
     pub(crate) fn attributes<'n>(&'n self, out: &mut BTreeSet<&'n Attribute>) -> bool {
         self.asked(false, out)
     }
 
-    /// As [`Node::attributes`], where it is known too whether a span is a root.
+    /// Like [`FilterNode::collect_attributes`], but for rollups, which also record whether a span is a root.
     pub(crate) fn asked_of_counts<'n>(&'n self, out: &mut BTreeSet<&'n Attribute>) -> bool {
         self.asked(true, out)
     }
@@ -332,7 +341,7 @@ impl Node {
 }
 
 impl<'a> Place<'a> {
-    /// A span of which nothing else is known.
+    /// Creates a context for a span whose trace is not available.
     pub(crate) fn alone(spans: &'a dyn Spans, span: usize) -> Self {
         Self { spans, tree: None, span, member: None }
     }
@@ -358,7 +367,7 @@ impl<'a> Place<'a> {
                 let mut pairs =
                     left.items.iter().flat_map(|left| right.items.iter().map(move |right| (left, right)));
                 match op {
-                    // None of a list may be equal.
+                    // For lists, `!=` requires that no element is equal.
                     Op::NotEqual => {
                         !left.items.is_empty()
                             && !right.items.is_empty()
@@ -367,7 +376,7 @@ impl<'a> Place<'a> {
                     _ => pairs.any(|(left, right)| left.holds(*op, right)),
                 }
             }
-            // Within `some` the one is known.
+            // Inside `some(…)`, the event or link has already been selected.
             Node::OfOne(scope, all) if self.member.is_some_and(|(of, _)| of == *scope) => {
                 all.iter().all(|node| self.holds(node))
             }
@@ -381,7 +390,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// The truth value that an expression is, if it is one.
+    /// Evaluates an expression to a boolean. Returns `None` if it has another type or no value.
     fn truth(self, node: &'a Node) -> Option<bool> {
         match node {
             Node::Value(_) | Node::Attribute(_) | Node::Minus(_) => match self.value(node).items.as_slice() {

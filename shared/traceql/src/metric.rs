@@ -1,5 +1,5 @@
-//! Series made of spans. Data nodes fold spans into [`Folded`] states, which merge exactly and in any order; what they
-//! become is for [`finish`].
+//! TraceQL metrics. Data nodes aggregate spans into [`PartialSeries`], which merge exactly and in any order.
+//! [`finish`] converts the merged state into time series.
 
 mod column;
 mod exemplar;
@@ -21,16 +21,17 @@ pub use finish::{Line, finish};
 pub use fold::{Counted, Fold, labels, trace_hash};
 pub use second_stage::evaluate;
 
-/// What a data node makes of its spans.
+/// The partial result of a metrics query on one or more shards.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Folded {
-    /// States by the values of the groups, and whatever else tells series apart before they are finished.
+    /// Aggregation states by series key. The key holds the group values and, for histograms and quantiles,
+    /// the bucket. For `compare()`, it holds the side, attribute name and value.
     series: BTreeMap<Vec<Value<'static>>, Column>,
     exemplars: Exemplars,
 }
 
 impl Folded {
-    /// Adds what another shard has.
+    /// Merges the partial result of another shard.
     pub fn merge(&mut self, other: Self) {
         for (key, column) in other.series {
             match self.series.entry(key) {
@@ -56,14 +57,14 @@ impl Folded {
         counts.copied().fold(0, u64::saturating_add)
     }
 
-    /// About how much memory it takes.
+    /// Returns the approximate memory usage in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let of = |(key, column): (&Vec<Value<'_>>, &Column)| key.len() * 64 + column.bytes();
         self.series.iter().map(of).sum()
     }
 
-    /// Appends it.
+    /// Appends the binary encoding to `out`.
     pub fn encode(&self, out: &mut Writer<'_>) {
         out.u64(self.series.len() as u64);
         for (key, column) in &self.series {
@@ -73,10 +74,10 @@ impl Folded {
         self.exemplars.encode(out);
     }
 
-    /// Reads what [`Folded::encode`] wrote.
+    /// Decodes the output of [`PartialSeries::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early or are malformed.
+    /// [`CodecError`] if the input is truncated or malformed.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let mut series = BTreeMap::new();
         for _ in 0..input.count(3)? {

@@ -1,7 +1,7 @@
-//! Reads TraceQL: from text to a checked tree.
+//! The TraceQL parser, which produces a type-checked syntax tree.
 //!
-//! It is written by hand and descends recursively, so nesting and height of a tree are bounded here: whatever walks a tree
-//! later may recurse too.
+//! It is a hand-written recursive descent parser. It limits the nesting depth and the number of operators, so
+//! code that walks the tree can also use recursion safely.
 
 mod check;
 mod expr;
@@ -18,20 +18,20 @@ use crate::ast::{
 use crate::value::Value;
 use lexer::{Token, Word, tokens};
 
-/// The longest query that is read, in bytes.
+/// Maximum query length in bytes.
 const MAX_QUERY_BYTES: usize = 128 << 10;
-/// The most brackets in one another.
+/// Maximum nesting depth of parentheses and unary operators.
 const MAX_NESTING: usize = 100;
-/// The most operators and stages.
+/// Maximum total number of operators and stages.
 const MAX_OPERATORS: usize = 1000;
 
-/// What is wrong with a query.
+/// A syntax or type error in a query.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ParseError(pub String);
 
 impl ParseError {
-    /// An error at a place in the text, in bytes.
+    /// Creates an error that reports the line and column of a byte offset in `text`.
     fn at(text: &str, place: usize, message: impl Into<String>) -> Self {
         let before = text.get(..place).unwrap_or(text);
         let (line, start) = (before.matches('\n').count() + 1, before.rfind('\n').map_or(0, |at| at + 1));
@@ -42,10 +42,10 @@ impl ParseError {
 
 type Parsed<T> = Result<T, ParseError>;
 
-/// Reads a query. An empty one asks for every trace.
+/// Parses a query. An empty query matches every trace.
 ///
 /// # Errors
-/// [`ParseError`]
+/// [`ParseError`] if the query is invalid or exceeds a limit.
 pub fn parse(text: &str) -> Parsed<Query> {
     with_regex_budget(|| read_query(text)).map_err(|error| ParseError(error.to_string()))?
 }
@@ -67,10 +67,10 @@ fn read_query(text: &str) -> Parsed<Query> {
     }
 }
 
-/// Reads the name of an attribute, as `resource.service.name`, `name` or `span:kind`.
+/// Parses an attribute name such as `resource.service.name`, `name` or `span:kind`.
 ///
 /// # Errors
-/// [`ParseError`] where there is no such field.
+/// [`ParseError`] if the text is not a valid attribute or intrinsic.
 pub fn parse_attribute(text: &str) -> Parsed<Attribute> {
     let mut parser = Parser { text, tokens: tokens(text)?, at: 0, nesting: 0, operators: 0 };
     let attribute = parser.attribute()?;
@@ -88,7 +88,7 @@ struct Parser<'a> {
     operators: usize,
 }
 
-/// What stands on one side of an operator outside of braces.
+/// An operand of a binary operator outside braces.
 enum Node {
     Spans(Spans),
     Series(crate::ast::Series),
@@ -119,7 +119,7 @@ impl<'a> Parser<'a> {
         if self.takes(sign) { Ok(()) } else { Err(self.unexpected(&format!("`{sign}`"))) }
     }
 
-    /// An error at the word at hand.
+    /// Creates an error at the current token.
     fn wrong(&self, message: impl Into<String>) -> ParseError {
         let start = self.tokens.get(self.at).map_or(self.text.len(), |token| token.start);
         ParseError::at(self.text, start, message)
@@ -133,7 +133,7 @@ impl<'a> Parser<'a> {
         self.wrong(format!("found {found} where {wanted} should be"))
     }
 
-    /// Counts an operator or a stage.
+    /// Counts an operator or stage against `MAX_OPERATORS`.
     fn count(&mut self) -> Parsed<()> {
         self.operators += 1;
         match self.operators > MAX_OPERATORS {
@@ -142,7 +142,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Reads what stands within brackets.
+    /// Runs `parse` one nesting level deeper, enforcing `MAX_NESTING`.
     fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
         self.nesting += 1;
         if self.nesting > MAX_NESTING {
@@ -153,7 +153,7 @@ impl<'a> Parser<'a> {
         Ok(read)
     }
 
-    /// A pipeline, or series.
+    /// Parses a spanset pipeline or a metrics expression.
     fn body(&mut self) -> Parsed<Body> {
         let mut stages = Vec::new();
         match self.word() {
@@ -174,7 +174,7 @@ impl<'a> Parser<'a> {
         Ok(Body::Spans(stages))
     }
 
-    /// Sets of spans or series, joined by operators that bind at least so tightly.
+    /// Parses spansets or series joined by operators with a precedence of at least `min_precedence`.
     fn joined(&mut self, least: u8) -> Parsed<Node> {
         let mut left = self.operand()?;
         loop {
@@ -224,7 +224,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The operator between sets of spans at hand, and how tightly it binds.
+    /// Returns the spanset operator at the current token and its precedence.
     fn spans_op(&self) -> Option<(SpansOp, u8)> {
         let Word::Sign(sign) = self.word() else { return None };
         let (form, relation) = match sign.as_bytes() {
@@ -245,7 +245,7 @@ impl<'a> Parser<'a> {
         Some((SpansOp::Structure(relation, form), 1))
     }
 
-    /// What stands between braces, the first of which is read.
+    /// Parses a span filter after its opening brace.
     fn filter(&mut self) -> Parsed<crate::ast::Expr> {
         if self.takes("}") {
             return Ok(crate::ast::Expr::Value(Value::Bool(true)));
@@ -257,7 +257,7 @@ impl<'a> Parser<'a> {
         Ok(filter)
     }
 
-    /// An error at a word that was read before.
+    /// Creates an error at the token with index `position`.
     fn wrong_from(&self, at: usize, message: String) -> ParseError {
         ParseError::at(self.text, self.tokens.get(at).map_or(0, |token| token.start), message)
     }
@@ -303,7 +303,7 @@ impl<'a> Parser<'a> {
         Ok(stage)
     }
 
-    /// Attributes up to a closing bracket.
+    /// Parses a nonempty comma-separated list of attributes.
     fn attributes(&mut self) -> Parsed<Vec<Attribute>> {
         let mut attributes = vec![self.attribute()?];
         while self.takes(",") {
@@ -326,7 +326,7 @@ impl<'a> Parser<'a> {
         Ok(attribute)
     }
 
-    /// An error for a name that means nothing.
+    /// Creates the error for a name that is neither a keyword nor an intrinsic.
     fn unknown(&self, name: &str) -> ParseError {
         self.wrong(format!(
             "there is no field {name}: attributes are written as .{name}, span.{name} or resource.{name}, texts between \
@@ -334,7 +334,7 @@ impl<'a> Parser<'a> {
         ))
     }
 
-    /// The sign of a comparison with a number.
+    /// Parses a comparison operator other than a regex match.
     fn comparison(&mut self) -> Parsed<Op> {
         let op = match self.word() {
             Word::Sign(sign) => expr::operator(sign).map(|(op, _)| op),
@@ -346,7 +346,7 @@ impl<'a> Parser<'a> {
         Ok(op)
     }
 
-    /// A number or a length of time.
+    /// Parses a number or duration with an optional minus sign.
     fn literal(&mut self) -> Parsed<Value<'static>> {
         let is_negative = self.takes("-");
         let value = match self.word() {
@@ -359,7 +359,7 @@ impl<'a> Parser<'a> {
         Ok(value)
     }
 
-    /// `(name=value, …)`
+    /// Parses the `(name=value, …)` list after `with`.
     fn hints(&mut self) -> Parsed<Vec<(String, Value<'static>)>> {
         self.expect("(")?;
         let mut hints = Vec::new();

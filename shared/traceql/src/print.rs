@@ -1,4 +1,4 @@
-//! Trees as text that reads back to the same tree.
+//! Formats syntax trees as TraceQL that parses back to the same tree.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -8,7 +8,6 @@ use crate::ast::{
 };
 use crate::value::write_quoted;
 
-/// Things with the same text between them.
 fn list<T: Display>(f: &mut Formatter<'_>, items: &[T], between: &str) -> fmt::Result {
     items.iter().enumerate().try_for_each(|(at, item)| {
         f.write_str(if at == 0 { "" } else { between })?;
@@ -91,7 +90,8 @@ impl Display for SpansOp {
 }
 
 impl Aggregate {
-    /// The function with what it is made of, as answers name it.
+    /// Returns the function with its argument, such as `avg(duration)`. Responses use this as the attribute
+    /// name.
     #[must_use]
     pub fn name(&self) -> String {
         let function = match self.function {
@@ -138,7 +138,8 @@ impl Display for Expr {
             Self::OfOne(scope, of) => write!(f, "some({}, {of})", scope.prefix().trim_end_matches('.')),
             Self::Binary(op, left, right) => {
                 match &**left {
-                    // A long chain would have more brackets than are read.
+                    // Omit the parentheses in a chain of `&&` or `||`, because a long chain would exceed the
+                    // parser's nesting limit.
                     Self::Binary(of, ..) if of == op && matches!(op, Op::And | Op::Or) => left.fmt(f)?,
                     _ => side(left, f)?,
                 }
@@ -162,7 +163,7 @@ impl Display for Attribute {
                         f.write_str(PARENT)?;
                         write_quoted(name, f)
                     }
-                    // Its name begins with the dot.
+                    // An unscoped attribute already prints with a leading dot.
                     Self::Named(Scope::Any, _) => write!(f, "parent{of}"),
                     of => write!(f, "{PARENT}{of}"),
                 };
@@ -170,7 +171,7 @@ impl Display for Attribute {
         };
         f.write_str(scope.prefix())?;
         let is_plain = |c: char| !ends_name(c) && c != '"' && !c.is_control();
-        // A dot and a digit begin a number.
+        // A dot followed by a digit would be parsed as a number.
         let is_number = *scope == Scope::Any && name.starts_with(|c: char| c.is_ascii_digit());
         match name.chars().all(is_plain) && !is_number {
             true => f.write_str(name),
@@ -220,7 +221,7 @@ impl Display for Metric {
 }
 
 impl MetricFunction {
-    /// The function's name.
+    /// Returns the function name as written in TraceQL.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {

@@ -1,6 +1,6 @@
-//! Sets of rows.
+//! A bitmap of row indexes.
 
-/// Which of some rows are meant.
+/// A subset of the rows of a batch, stored as a bitmap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rows {
     words: Vec<u64>,
@@ -8,13 +8,13 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// None of so many rows.
+    /// Creates an empty set for a batch of `row_count` rows.
     #[must_use]
     pub fn none(count: usize) -> Self {
         Self { words: vec![0; count.div_ceil(64)], count }
     }
 
-    /// All of so many rows.
+    /// Creates a set that contains all `row_count` rows.
     #[must_use]
     pub fn all(count: usize) -> Self {
         let mut rows = Self { words: vec![u64::MAX; count.div_ceil(64)], count };
@@ -22,7 +22,7 @@ impl Rows {
         rows
     }
 
-    /// Those for which a condition holds.
+    /// Creates the set of rows for which `predicate` returns true.
     #[must_use]
     pub fn of(count: usize, mut holds: impl FnMut(usize) -> bool) -> Self {
         let mut rows = Self::none(count);
@@ -40,7 +40,7 @@ impl Rows {
         }
     }
 
-    /// How many rows there are to choose from.
+    /// Returns the number of rows in the batch, whether or not they are in the set.
     #[must_use]
     pub fn count(&self) -> usize {
         self.count
@@ -53,29 +53,29 @@ impl Rows {
         *word = if is_meant { *word | bit } else { *word & !bit };
     }
 
-    /// Whether a row is meant.
+    /// Returns whether the set contains a row.
     #[must_use]
     pub fn has(&self, row: usize) -> bool {
         self.words[row / 64] >> (row % 64) & 1 == 1
     }
 
-    /// Keeps those that the other one has too.
+    /// Removes the rows that are not in `other`.
     pub fn and(&mut self, other: &Self) {
         self.words.iter_mut().zip(&other.words).for_each(|(a, b)| *a &= b);
     }
 
-    /// Adds those of the other one.
+    /// Adds the rows of `other`.
     pub fn or(&mut self, other: &Self) {
         self.words.iter_mut().zip(&other.words).for_each(|(a, b)| *a |= b);
     }
 
-    /// Whether none is meant.
+    /// Returns whether the set contains no rows.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.words.iter().all(|word| *word == 0)
     }
 
-    /// The rows, in their order.
+    /// Iterates over the rows in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = usize> {
         self.words.iter().enumerate().flat_map(|(at, word)| {
             let mut left = *word;

@@ -1,4 +1,5 @@
-//! Rules that say which traces stay once they are old: each a filter with a share. The first one that finds a trace counts.
+//! Trace sampling rules, which determine the traces that are retained once they are old. Each rule has a
+//! TraceQL filter and a fraction of traces to keep. The first matching rule applies.
 
 use std::collections::BTreeSet;
 
@@ -11,41 +12,41 @@ use crate::search::Pipeline;
 use crate::spans::{Spans, Tree};
 use crate::value::Value;
 
-/// What metrics call traces that are pinned.
+/// The rule name that metrics report for pinned traces.
 const PINNED: &str = "pinned";
 
-/// A rule as people write it.
+/// A sampling rule as written in the configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RuleText {
-    /// What metrics and errors call it.
+    /// The name used in metrics and error messages.
     pub name: String,
-    /// Whose traces; everybody's where none is named.
+    /// The tenants that the rule applies to. Empty means all tenants.
     pub tenants: Vec<String>,
-    /// The traces that it finds, in TraceQL; all where there is nothing.
+    /// A TraceQL query that selects traces. `None` matches all traces.
     pub matching: Option<String>,
-    /// Which share of them stays, from 0 to 1.
+    /// The fraction of matching traces to keep, from 0 to 1.
     pub keep: f64,
 }
 
-/// A rule that can be asked.
+/// A validated and compiled sampling rule.
 #[derive(Clone, Debug)]
 pub struct Rule {
-    /// What metrics and errors call it.
+    /// The name used in metrics and error messages.
     pub name: String,
     tenants: Vec<String>,
     stages: Option<Vec<Stage>>,
     pipeline: Option<Pipeline>,
-    /// The share that stays.
+    /// The fraction of matching traces to keep.
     pub keep: Threshold,
-    /// Of a pin, between which times spans must begin, in nanoseconds.
+    /// For a pin, the inclusive time range in which a span of the trace must start, in Unix nanoseconds.
     within: Option<(u64, u64)>,
 }
 
 impl Rule {
-    /// Reads a rule.
+    /// Validates and compiles a rule.
     ///
     /// # Errors
-    /// Why it is none.
+    /// Returns a message that describes the invalid field.
     pub fn new(text: RuleText) -> Result<Self, String> {
         let RuleText { name, tenants, matching, keep } = text;
         if name.is_empty() {
@@ -76,7 +77,8 @@ impl Rule {
         self.tenants.is_empty() || self.tenants.iter().any(|name| name == tenant.as_str())
     }
 
-    /// What keeps traces with a span between two times that a query finds, whatever rules say. One that cannot be read keeps all.
+    /// Creates a rule that keeps every trace that matches `query` and has a span in the time range. To avoid
+    /// losing data, an invalid query matches all traces.
     fn pin((from_ns, until_ns): (u64, u64), query: &str) -> Self {
         let stages = match crate::parser::parse(query).map(|query| query.body) {
             Ok(Body::Spans(stages)) => Some(stages),
@@ -95,7 +97,8 @@ impl Rule {
             && self.pipeline.as_ref().is_none_or(|pipeline| !pipeline.run(spans, tree).is_empty())
     }
 
-    /// What it says of traces that begin at a service: nothing where it finds none of them, else whether it finds all.
+    /// Checks the rule against traces with the given root service. Returns `None` if it matches none of them,
+    /// `Some(true)` if it matches all, and `Some(false)` if it may match some.
     fn of_root(&self, service: &str) -> Option<bool> {
         let Some(stages) = &self.stages else { return Some(true) };
         let [Stage::Spans(SpansExpr::Filter(expr))] = &stages[..] else { return Some(false) };
@@ -109,12 +112,12 @@ impl Rule {
     }
 }
 
-/// Whether a query finds all traces: `{}`.
+/// Returns whether the query is `{}`.
 fn is_all(stages: &[Stage]) -> bool {
     matches!(stages, [Stage::Spans(SpansExpr::Filter(Expr::Value(Value::Bool(true))))])
 }
 
-/// The service that an expression wants traces to begin at.
+/// Returns the service name if the expression is `trace:rootService = "name"`.
 fn root_service(expr: &Expr) -> Option<&str> {
     match expr {
         Expr::Binary(Op::Equal, of, with) => match (&**of, &**with) {
@@ -128,7 +131,7 @@ fn root_service(expr: &Expr) -> Option<&str> {
     }
 }
 
-/// The rules for one tenant's traces.
+/// The sampling rules of one tenant, in evaluation order.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {
     all: Vec<Rule>,
@@ -136,26 +139,28 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Those of all rules that are for a tenant.
+    /// Selects the rules that apply to a tenant.
     #[must_use]
     pub fn of(all: &[Rule], tenant: &Tenant) -> Self {
         let all = all.iter().filter(|rule| rule.is_for(tenant)).cloned().collect();
         Self { all, are_sampled_by_senders: false }
     }
 
-    /// The same for traces that senders have sampled as [`Rules::at_head`] says, without a note of that.
+    /// Sets whether clients already sample at [`SamplingRules::head_sampling_rate`] without recording the
+    /// rate in their spans.
     #[must_use]
     pub fn sampled_by_senders(self, are_sampled_by_senders: bool) -> Self {
         Self { are_sampled_by_senders, ..self }
     }
 
-    /// Whether they are for such traces.
+    /// Returns whether clients sample without recording the rate in their spans.
     #[must_use]
     pub fn are_sampled_by_senders(&self) -> bool {
         self.are_sampled_by_senders
     }
 
-    /// The same, but traces stay that have a span between two times (in nanoseconds) and that a query finds.
+    /// Adds pins, which take precedence over all rules. Each pin is a time range in Unix nanoseconds and a
+    /// query; it keeps the matching traces that have a span in that range.
     #[must_use]
     pub fn pinned<'q>(mut self, pins: impl IntoIterator<Item = ((u64, u64), &'q str)>) -> Self {
         let pins = pins.into_iter().map(|(within, query)| Rule::pin(within, query));
@@ -163,37 +168,38 @@ impl Rules {
         self
     }
 
-    /// Those that are no pins.
+    /// Iterates over the rules, excluding pins.
     fn rules(&self) -> impl Iterator<Item = &Rule> {
         self.all.iter().filter(|rule| rule.within.is_none())
     }
 
-    /// Whether there are none, so that all traces stay.
+    /// Returns whether there are no rules or pins, in which case all traces are kept.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// The rule that counts for a trace; without one it stays.
+    /// Returns the first rule that matches a trace. A trace that matches no rule is kept.
     #[must_use]
     pub fn find(&self, spans: &dyn Spans, tree: &Tree) -> Option<&Rule> {
         self.all.iter().find(|rule| rule.finds(spans, tree))
     }
 
-    /// The share of traces that no rule with a filter finds.
+    /// Returns the fraction to keep of the traces that no filtered rule matches.
     #[must_use]
     pub fn rest(&self) -> Threshold {
         self.rules().find(|rule| rule.stages.is_none()).map_or(Threshold::ALL, |rule| rule.keep)
     }
 
-    /// The attributes that rules look at.
+    /// Returns the attributes that the rules reference.
     #[must_use]
     pub fn asked(&self) -> BTreeSet<Attribute> {
         self.all.iter().filter_map(|rule| rule.stages.as_deref()).flat_map(of_stages).collect()
     }
 
-    /// The least share of the traces that begin at a service which has all that the rules want to keep: what becomes of a trace
-    /// is not known when it begins, so that is the largest share of any rule that may find it.
+    /// Returns the lowest head sampling rate for a root service that still delivers every trace that the
+    /// rules would keep. The content of a trace is unknown when it starts, so this is the highest rate of any
+    /// rule that may match.
     #[must_use]
     pub fn at_head(&self, service: &str) -> f64 {
         let mut share: f64 = 0.0;

@@ -1,4 +1,4 @@
-//! Pipelines on one trace: which of its spans a query finds, in which sets.
+//! Runs a spanset pipeline on one trace and returns the matching spansets.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,11 @@ use crate::spans::{Spans, Tree, Values};
 use crate::value::Value;
 use tricord_promql::aggregate::ExactSum;
 
-/// A pipeline, ready to be run.
+/// A compiled spanset pipeline.
 #[derive(Clone, Debug)]
 pub struct Pipeline {
     steps: Vec<Step>,
-    /// What some span of each trace that is found must satisfy, as a span alone tells.
+    /// A span-local condition that at least one span of every matching trace satisfies.
     required: Option<Filter>,
 }
 
@@ -20,7 +20,8 @@ pub struct Pipeline {
 enum Step {
     Spans(Node),
     Aggregate(Aggregate, Option<Filter>),
-    /// And its name in answers, and what stands for spans that have no value.
+    /// The `by()` expression, its attribute name in responses, and the group value for spans for which it has
+    /// no value.
     Group(Filter, String, Value<'static>),
     Coalesce,
 }
@@ -32,35 +33,36 @@ enum Node {
     Binary(SpansOp, Box<Self>, Box<Self>),
 }
 
-/// Spans of a trace that belong together, by their places, and what the pipeline has found out about them.
+/// A set of spans from one trace, with the attributes that the pipeline computed for it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Set {
-    /// The spans, in the order of the trace.
+    /// The indexes of the spans in the trace, in ascending order.
     pub spans: Vec<u32>,
-    /// `count()`, `by(…)` and the like.
+    /// The results of stages such as `count()` and `by(…)`.
     pub attributes: Vec<(String, Values<'static>)>,
 }
 
 impl Pipeline {
-    /// Prepares the stages of a query.
+    /// Compiles the stages of a query.
     #[must_use]
     pub fn new(stages: &[Stage]) -> Self {
         Self { steps: steps(stages), required: required(stages).as_ref().map(Filter::new) }
     }
 
-    /// Whether a trace may be found because of this span, as far as that is known without the others.
+    /// Returns whether the span satisfies the required filter, which makes its trace a candidate.
     #[must_use]
     pub fn may_match(&self, spans: &dyn Spans, span: usize) -> bool {
         self.required.as_ref().is_none_or(|required| required.holds_alone(spans, span))
     }
 
-    /// What some span of each trace that is found must satisfy, as a span alone tells; nothing where that may be any.
+    /// Returns a span-local condition that at least one span of every matching trace satisfies, if there is
+    /// one.
     #[must_use]
     pub fn required(&self) -> Option<&Filter> {
         self.required.as_ref()
     }
 
-    /// The sets that come out for a trace; none is empty.
+    /// Runs the pipeline on a trace. The returned spansets are never empty.
     #[must_use]
     pub fn run(&self, spans: &dyn Spans, tree: &Tree) -> Vec<Set> {
         let all = Set { spans: (0..spans.count() as u32).collect(), attributes: Vec::new() };
@@ -68,7 +70,7 @@ impl Pipeline {
     }
 }
 
-/// The filter of a pipeline that is a single one, and that each span alone can answer.
+/// Returns the filter expression if the pipeline, apart from `select()`, is a single span-local filter.
 #[must_use]
 pub fn local_filter(stages: &[Stage]) -> Option<&Expr> {
     let mut stages = stages.iter().filter(|stage| !matches!(stage, Stage::Select(_)));
@@ -78,19 +80,19 @@ pub fn local_filter(stages: &[Stage]) -> Option<&Expr> {
     }
 }
 
-/// What must hold for a span alone of every trace that is found; nothing where that may be anything.
+/// Returns a span-local condition that at least one span of every matching trace satisfies, if there is one.
 #[must_use]
 pub fn required(stages: &[Stage]) -> Option<Expr> {
     of_stages(stages, part_of_one)
 }
 
-/// What must hold for each span alone that is found; nothing where that may be anything.
+/// Like [`trace_condition`], but does not derive conditions from `parent.` attributes.
 #[must_use]
 pub fn required_of_each(stages: &[Stage]) -> Option<Expr> {
     of_stages(stages, own_part)
 }
 
-/// What a part of an expression is that tells something of a span.
+/// Extracts a span-local condition from a filter expression.
 type PartOf = fn(&Expr) -> Option<Expr>;
 
 fn of_stages(stages: &[Stage], part: PartOf) -> Option<Expr> {
@@ -166,7 +168,7 @@ fn run(steps: &[Step], mut sets: Vec<Set>, spans: &dyn Spans, tree: &Tree) -> Ve
     sets
 }
 
-/// The spans of several sets, each once.
+/// Returns the sorted, distinct spans of several spansets.
 fn united(sets: Vec<Set>) -> Vec<u32> {
     let mut all: Vec<u32> = sets.into_iter().flat_map(|set| set.spans).collect();
     all.sort_unstable();
@@ -174,7 +176,7 @@ fn united(sets: Vec<Set>) -> Vec<u32> {
     all
 }
 
-/// Of some spans, those that an expression chooses.
+/// Returns the candidates that a spanset expression selects.
 fn chosen(node: &Node, among: &[u32], spans: &dyn Spans, tree: &Tree) -> Vec<u32> {
     let either = |left: Vec<u32>, right: Vec<u32>| {
         united([left, right].map(|spans| Set { spans, attributes: Vec::new() }).into())
@@ -212,7 +214,7 @@ fn chosen(node: &Node, among: &[u32], spans: &dyn Spans, tree: &Tree) -> Vec<u32
     }
 }
 
-/// What an aggregate is for a set; nothing where no span has a number.
+/// Computes an aggregate over a spanset. Returns `None` if no span has a numeric value.
 fn computed(
     aggregate: &Aggregate,
     of: Option<&Filter>,
@@ -250,7 +252,7 @@ fn computed(
     })
 }
 
-/// Cuts a set by a value.
+/// Splits a spanset by the value of an expression.
 fn groups(
     set: Set,
     (of, name, none): (&Filter, &str, &Value<'static>),
@@ -263,7 +265,7 @@ fn groups(
         if values.items.is_empty() {
             values = none.clone().into();
         } else if !values.is_list {
-            // Of several events, the first one.
+            // If the span has several events or links, group by the first value.
             values.items.truncate(1);
         }
         groups.entry(values.items.to_vec()).or_insert_with(|| (values, Vec::new())).1.push(span);

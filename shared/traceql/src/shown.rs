@@ -1,4 +1,4 @@
-//! What answers show of a span beside its times: the attributes that a query names.
+//! Determines which span attributes a search response includes: those that the query references.
 
 use regex_automata::meta::Regex;
 use tricord_model::compile_anchored;
@@ -7,24 +7,24 @@ use crate::ast::{Attribute, Expr, Intrinsic, Op, Scope, Spans as SpansExpr, Span
 use crate::spans::{Spans, Tree, Values};
 use crate::value::Value;
 
-/// The attributes that a query names.
+/// The attributes that a search response includes for each span.
 #[derive(Clone, Debug, Default)]
 pub struct Shown {
     attributes: Vec<(Attribute, Condition)>,
 }
 
-/// Which values of an attribute are shown.
+/// Selects the values of an attribute to include.
 #[derive(Clone, Debug)]
 enum Condition {
     All,
-    /// Those for which one of these holds.
+    /// Only the values that satisfy at least one predicate.
     Any(Vec<Test>),
 }
 
 #[derive(Clone, Debug)]
 enum Test {
     Compare(Op, Value<'static>),
-    /// And whether it must not match.
+    /// A regex match. The flag is true for a negated match.
     Regex(Regex, bool),
 }
 
@@ -48,7 +48,7 @@ impl Test {
 }
 
 impl Shown {
-    /// Of the stages of a query.
+    /// Collects the attributes that the stages reference.
     #[must_use]
     pub fn new(stages: &[Stage]) -> Self {
         let mut shown = Self::default();
@@ -77,7 +77,8 @@ impl Shown {
             SpansExpr::Binary(op, left, right) => {
                 self.add_spans(left);
                 self.add_spans(right);
-                // Clients rebuild the tree from `nestedSetParent`, so spans on both sides of the operator return it.
+                // Clients rebuild the tree from `nestedSetParent`, so spans on both sides of the operator
+                // return it.
                 let parent = Attribute::Intrinsic(Intrinsic::NestedSetParent);
                 if matches!(op, SpansOp::Structure(..))
                     && self.attributes.iter().any(|(known, _)| *known == parent)
@@ -92,7 +93,7 @@ impl Shown {
         match expr {
             Expr::Value(_) => {}
             Expr::Attribute(attribute) => self.add(attribute, None),
-            // What is not there cannot be shown.
+            // An attribute that must be absent has no value to return.
             Expr::Exists(_, false) => {}
             Expr::Not(of) | Expr::Minus(of) | Expr::Exists(of, true) | Expr::OfOne(_, of) => {
                 self.add_expr(of)
@@ -116,7 +117,7 @@ impl Shown {
         }
     }
 
-    /// Adds whatever is computed with.
+    /// Adds every attribute in a computed expression, without restricting its values.
     fn add_all(&mut self, expr: &Expr) {
         match expr {
             Expr::Value(_) => {}
@@ -160,7 +161,7 @@ impl Shown {
         }
     }
 
-    /// The attributes, each with what is shown of its values on a span.
+    /// Iterates over the attributes to return for a span, with their selected values.
     pub fn of<'a>(
         &'a self,
         spans: &'a dyn Spans,
@@ -181,7 +182,7 @@ impl Shown {
                     Condition::All => kept(attribute.of_none().into()),
                     Condition::Any(_) => None,
                 },
-                // Of several events, the last one.
+                // If several events or links have a selected value, use the last one.
                 (_, Some(scope)) => (0..spans.members(span, scope))
                     .rev()
                     .find_map(|member| kept(spans.values(span, attribute, member))),

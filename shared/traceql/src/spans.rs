@@ -1,4 +1,4 @@
-//! What a query sees of a trace: spans that tell their values, and the tree that they make.
+//! The evaluator's view of a trace: access to span values and the parent-child tree.
 
 use std::collections::HashMap;
 
@@ -7,58 +7,60 @@ use smallvec::SmallVec;
 use crate::ast::{Attribute, Intrinsic, Relation, Scope};
 use crate::value::Value;
 
-/// The spans of one trace, or some of them.
+/// Indexed access to some or all spans of a trace.
 pub trait Spans {
-    /// How many there are.
+    /// Returns the number of spans.
     fn count(&self) -> usize;
 
-    /// What the tree is made of.
+    /// Returns the IDs and timestamps of a span.
     fn head(&self, span: usize) -> Head;
 
-    /// How many events or links a span has.
+    /// Returns the number of events or links of a span, depending on `scope`.
     fn members(&self, span: usize, scope: Scope) -> usize;
 
-    /// The values of an attribute that one span tells alone; of events and links, those of the one with this number.
+    /// Returns the values of a span-local attribute. For event and link attributes, `member` is the index of
+    /// the event or link.
     fn values(&self, span: usize, attribute: &Attribute, member: usize) -> Values<'_>;
 
-    /// The names of a span's attributes in a scope.
+    /// Returns the keys of a span's attributes in a scope.
     fn names(&self, span: usize, scope: Scope) -> Vec<&str>;
 
-    /// How many spans one stands for, as samplers have left the others out.
+    /// Returns the sampling weight of a span, which is the number of original spans that it represents.
     fn weight(&self, _span: usize) -> u64 {
         1
     }
 }
 
-/// A span's place.
+/// The span fields needed to build the trace tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Head {
-    /// Its id.
+    /// The span ID.
     pub id: [u8; 8],
-    /// The parent's id; zeros for a root.
+    /// The parent span ID, or all zeros for a root span.
     pub parent: [u8; 8],
-    /// Whether its kind is `server`: clients and servers may share one id.
+    /// Whether the span kind is `server`. A client span and a server span may share an ID.
     pub is_server: bool,
-    /// When it began, in nanoseconds.
+    /// The start time in Unix nanoseconds.
     pub start_ns: u64,
-    /// When it ended, in nanoseconds.
+    /// The end time in Unix nanoseconds.
     pub end_ns: u64,
 }
 
 impl Head {
-    /// What orders the roots of a trace: the last one is taken for the whole.
+    /// Returns the sort key for choosing among several root spans. The span with the greatest key is the root
+    /// of the trace.
     #[must_use]
     pub fn as_root(&self) -> (u64, u64, [u8; 8]) {
         (self.end_ns.saturating_sub(self.start_ns), self.start_ns, self.id)
     }
 }
 
-/// What an attribute is on one span: nothing, a value, or the elements of a list.
+/// The value of an attribute on one span: absent, a single value or a list.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Values<'a> {
-    /// The value, or the elements.
+    /// The single value or the list elements. Empty if the attribute is absent.
     pub items: SmallVec<[Value<'a>; 1]>,
-    /// Whether it is a list, if one of a single element.
+    /// Whether the attribute is a list. Distinguishes a one-element list from a single value.
     pub is_list: bool,
 }
 
@@ -73,41 +75,42 @@ impl<'a> From<Value<'a>> for Values<'a> {
 }
 
 impl Values<'_> {
-    /// The same, without a copy of its texts.
+    /// Returns a copy that borrows the strings.
     #[must_use]
     pub fn borrowed(&self) -> Values<'_> {
         Values { items: self.items.iter().map(Value::borrowed).collect(), is_list: self.is_list }
     }
 
-    /// The same, on its own.
+    /// Converts borrowed strings into owned strings.
     #[must_use]
     pub fn into_owned(self) -> Values<'static> {
         Values { items: self.items.into_iter().map(Value::into_owned).collect(), is_list: self.is_list }
     }
 }
 
-/// How the spans of a trace hang together. Spans whose chain of parents does not lead to a root have no relatives.
+/// The parent-child structure of a trace. Spans that are not connected to a root never match a structural
+/// operator.
 #[derive(Clone, Debug, Default)]
 pub struct Tree {
-    /// The place of each span's parent.
+    /// The index of each span's parent.
     parents: Vec<Option<u32>>,
-    /// How many spans name each one as their parent.
+    /// For each span, the number of spans that have its ID as their parent ID.
     children: Vec<u32>,
-    /// Spans from the roots down, each before those below it.
+    /// The spans that are connected to a root, in depth-first preorder.
     order: Vec<u32>,
-    /// The numbers of the nested set model: left, right and the parent's left.
+    /// The nested set numbers of each span: left, right and the parent's left.
     nested: Vec<[i64; 3]>,
-    /// The root that lasts longest.
+    /// The root span with the longest duration.
     root: Option<usize>,
     duration_ns: i64,
 }
 
 impl Tree {
-    /// The tree of a trace's spans.
+    /// Builds the tree of a trace.
     #[must_use]
     pub fn new(spans: &dyn Spans) -> Self {
         let heads: Vec<Head> = (0..spans.count()).map(|span| spans.head(span)).collect();
-        // Of each id the first span that is no server, and the first that is one.
+        // For each ID, the first non-server span and the first server span.
         let mut by_id: HashMap<[u8; 8], [Option<u32>; 2], foldhash::fast::RandomState> = HashMap::default();
         let mut named: HashMap<[u8; 8], u32, foldhash::fast::RandomState> = HashMap::default();
         for (at, head) in heads.iter().enumerate() {
@@ -117,7 +120,8 @@ impl Tree {
         let is_root = |head: &Head| head.parent == [0; 8];
         let parent = |at: usize, head: &Head| {
             let [other, server] = by_id.get(&head.parent).filter(|_| !is_root(head))?;
-            // Of two spans with one id, the client is the parent of servers, and the server that of others.
+            // If a client and a server span share an ID, the client is the parent of server spans and the
+            // server is the parent of all others.
             let parent = if head.is_server { other.or(*server) } else { server.or(*other) };
             parent.filter(|parent| *parent as usize != at)
         };
@@ -148,7 +152,7 @@ impl Tree {
         tree
     }
 
-    /// Numbers what hangs below a root.
+    /// Assigns nested set numbers to a root and its descendants, and appends them to `preorder`.
     fn number(&mut self, root: usize, below: &[SmallVec<[u32; 2]>], number: &mut i64) {
         let mut next = || {
             *number += 1;
@@ -170,20 +174,20 @@ impl Tree {
         }
     }
 
-    /// The root span; of several the one that lasts longest.
+    /// Returns the root span. If there are several, returns the one with the longest duration.
     #[must_use]
     pub fn root(&self) -> Option<usize> {
         self.root
     }
 
-    /// The span that another one hangs below, if it is there. A chain of parents need not lead to a root: it may end early, or
-    /// go in a circle.
+    /// Returns the parent of a span if it is in the trace. A chain of parents does not always reach a root:
+    /// it can end early or form a cycle.
     #[must_use]
     pub fn parent(&self, span: usize) -> Option<usize> {
         self.parents[span].map(|parent| parent as usize)
     }
 
-    /// An attribute that takes the whole trace to know.
+    /// Returns the value of an attribute that depends on other spans of the trace.
     pub(crate) fn value<'a>(&self, spans: &'a dyn Spans, span: usize, attribute: &Attribute) -> Values<'a> {
         let field = match attribute {
             Attribute::Intrinsic(field) => *field,
@@ -210,18 +214,19 @@ impl Tree {
         }
     }
 
+    /// Returns whether a span is connected to a root.
     fn hangs(&self, span: u32) -> bool {
         self.nested[span as usize][0] > 0
     }
 
-    /// Of the spans `of`, those that stand in a relation to one of `to`.
+    /// Returns the `candidates` that have the given relation to at least one of `targets`.
     pub(crate) fn related(&self, of: &[u32], relation: Relation, to: &[u32]) -> Vec<u32> {
         let mut marks = vec![0u32; self.parents.len()];
         let marked = to.iter().filter(|span| self.hangs(**span));
         match relation {
             Relation::Child | Relation::Descendant => marked.for_each(|span| marks[*span as usize] = 1),
             Relation::Parent | Relation::Ancestor | Relation::Sibling => {
-                // Roots are siblings.
+                // Add a slot for a virtual parent of all roots, which makes them siblings.
                 marks.push(0);
                 let roots = self.parents.len();
                 marked.for_each(|span| {
@@ -263,17 +268,17 @@ impl Tree {
     }
 }
 
-/// The attribute of a resource that says to which service a span belongs.
+/// The resource attribute that names a span's service.
 pub const SERVICE_NAME: &str = "service.name";
 
-/// See [`SERVICE_NAME`].
+/// Returns the [`SERVICE_NAME`] resource attribute.
 #[must_use]
 pub fn service_name() -> Attribute {
     Attribute::Named(Scope::Resource, SERVICE_NAME.to_owned())
 }
 
 impl Attribute {
-    /// What answers show for a span without events or links.
+    /// Returns the value that responses show for this attribute if a span has no events or links.
     pub(crate) fn of_none(&self) -> Value<'static> {
         match self {
             Self::Intrinsic(Intrinsic::EventName | Intrinsic::LinkState) => Value::text(""),
@@ -284,7 +289,8 @@ impl Attribute {
         }
     }
 
-    /// The same for groups, each of which has a value.
+    /// Returns the group value for spans without this attribute. Like `missing_value`, but `Nil` becomes the
+    /// string `nil`.
     pub(crate) fn of_none_as_text(&self) -> Value<'static> {
         match self.of_none() {
             Value::Nil => Value::text("nil"),

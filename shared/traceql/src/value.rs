@@ -1,4 +1,4 @@
-//! Values: those that stand in a query, and those that spans have.
+//! TraceQL values, used for both query literals and span attributes.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -9,24 +9,24 @@ use tricord_model::codec::{CodecError, Reader, Writer};
 
 use crate::operator::Op;
 
-/// A value. It is equal to another one only if their types are the same too; [`Value::holds`] compares as queries do.
+/// A typed value. `==` also requires equal types; use [`Value::holds`] for TraceQL comparison semantics.
 #[derive(Clone, Debug)]
 pub enum Value<'a> {
-    /// None.
+    /// `nil`, the absence of a value.
     Nil,
-    /// A truth value.
+    /// A boolean.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// Any other number.
+    /// A floating-point number.
     Float(f64),
-    /// A length of time, in nanoseconds.
+    /// A duration in nanoseconds.
     Duration(i64),
-    /// A text.
+    /// A string.
     Text(Cow<'a, str>),
-    /// A status.
+    /// A span status.
     Status(Status),
-    /// A kind of spans.
+    /// A span kind.
     Kind(Kind),
 }
 
@@ -54,7 +54,7 @@ pub enum Kind {
 impl Status {
     const ALL: [(Self, &'static str); 3] = [(Self::Unset, "unset"), (Self::Ok, "ok"), (Self::Error, "error")];
 
-    /// By its number in OTLP.
+    /// Converts an OTLP status code. Unknown codes become `Unset`.
     #[must_use]
     pub fn of_number(number: u64) -> Self {
         usize::try_from(number)
@@ -63,13 +63,13 @@ impl Status {
             .map_or(Self::Unset, |(status, _)| *status)
     }
 
-    /// By its name in TraceQL.
+    /// Looks up a status by its TraceQL keyword.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().find(|(_, known)| *known == name).map(|(status, _)| *status)
     }
 
-    /// Its name in TraceQL.
+    /// Returns the TraceQL keyword.
     #[must_use]
     pub fn name(self) -> &'static str {
         Self::ALL[self as usize].1
@@ -86,7 +86,7 @@ impl Kind {
         (Self::Consumer, "consumer"),
     ];
 
-    /// By its number in OTLP.
+    /// Converts an OTLP span kind. Unknown numbers become `Unspecified`.
     #[must_use]
     pub fn of_number(number: u64) -> Self {
         usize::try_from(number)
@@ -95,13 +95,13 @@ impl Kind {
             .map_or(Self::Unspecified, |(kind, _)| *kind)
     }
 
-    /// By its name in TraceQL.
+    /// Looks up a kind by its TraceQL keyword.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().find(|(_, known)| *known == name).map(|(kind, _)| *kind)
     }
 
-    /// Its name in TraceQL.
+    /// Returns the TraceQL keyword.
     #[must_use]
     pub fn name(self) -> &'static str {
         Self::ALL[self as usize].1
@@ -109,13 +109,13 @@ impl Kind {
 }
 
 impl<'a> Value<'a> {
-    /// A text.
+    /// Creates a borrowed string value.
     #[must_use]
     pub fn text(text: &'a str) -> Self {
         Self::Text(Cow::Borrowed(text))
     }
 
-    /// The same, without a copy of its text.
+    /// Returns a copy that borrows the string, if any.
     #[must_use]
     pub fn borrowed(&self) -> Value<'_> {
         match self {
@@ -124,7 +124,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The same, on its own.
+    /// Converts a borrowed string into an owned string.
     #[must_use]
     pub fn into_owned(self) -> Value<'static> {
         match self {
@@ -139,7 +139,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The number that it is; nanoseconds of a duration.
+    /// Returns a numeric value as a float. Durations are in nanoseconds.
     #[must_use]
     pub fn number(&self) -> Option<f64> {
         match self {
@@ -149,7 +149,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// How it stands to another one, where both are numbers or texts.
+    /// Compares two numbers or two strings. Returns `None` for other types and for NaN.
     fn order(&self, other: &Value<'_>) -> Option<Ordering> {
         match (self, other) {
             (Self::Int(a) | Self::Duration(a), Value::Int(b) | Value::Duration(b)) => Some(a.cmp(b)),
@@ -161,7 +161,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Whether a comparison holds; never between types that do not go together. Regular expressions are not for here.
+    /// Evaluates the comparison `self op other`. Returns false for incompatible types and for regex
+    /// operators, which the caller must handle.
     #[must_use]
     pub fn holds(&self, op: Op, other: &Value<'_>) -> bool {
         let are_equal = match (self, other) {
@@ -181,8 +182,9 @@ impl<'a> Value<'a> {
         op.comparison().is_some_and(|comparison| comparison.holds(&order, &Ordering::Equal))
     }
 
-    /// What arithmetic makes of two numbers; nothing of anything else, of a division by a whole zero, and of what is too
-    /// large. With a duration the result is one.
+    /// Applies an arithmetic operator. Returns `None` for non-numeric operands, integer division by zero and
+    /// integer overflow. The result is a float if either operand is; otherwise it is a duration if either
+    /// operand is.
     #[must_use]
     pub fn compute(&self, op: Op, other: &Value<'_>) -> Option<Value<'static>> {
         let whole = |a: i64, b: i64| match op {
@@ -216,7 +218,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// What tells it from others of its type, texts aside.
+    /// Returns the payload as 64 bits, or 0 for strings.
     fn bits(&self) -> u64 {
         match self {
             Self::Nil | Self::Text(_) => 0,
@@ -228,7 +230,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Appends it.
+    /// Appends the binary encoding to `out`.
     pub fn encode(&self, out: &mut Writer<'_>) {
         out.u8(self.tag());
         match self {
@@ -237,10 +239,10 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Reads what [`Value::encode`] wrote.
+    /// Decodes the output of [`Value::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early or are malformed.
+    /// [`CodecError`] if the input is truncated or malformed.
     pub fn decode(input: &mut Reader<'_>) -> Result<Value<'static>, CodecError> {
         let tag = input.u8()?;
         if tag == 5 {
@@ -260,7 +262,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// How a whole number stands to any other one, without rounding.
+/// Compares an integer with a float exactly, without rounding the integer.
 fn order_int(whole: i64, other: f64) -> Option<Ordering> {
     const BEYOND: f64 = 9_223_372_036_854_775_808.0;
     if other.is_nan() {
@@ -290,7 +292,7 @@ impl PartialOrd for Value<'_> {
 }
 
 impl Ord for Value<'_> {
-    /// By type, then by value: an order for lists.
+    /// A total order for sorting and map keys: by type, then by value.
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {
             (Self::Text(a), Self::Text(b)) => a.cmp(b),
@@ -312,7 +314,7 @@ impl Hash for Value<'_> {
 }
 
 impl fmt::Display for Value<'_> {
-    /// As it stands in a query.
+    /// Formats the value as a TraceQL literal.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nil => f.write_str("nil"),
@@ -328,7 +330,7 @@ impl fmt::Display for Value<'_> {
     }
 }
 
-/// A text between quotes, with escapes that the lexer reads.
+/// Writes a quoted string with the escape sequences that the lexer accepts.
 pub(crate) fn write_quoted(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.write_str("\"")?;
     for c in text.chars() {
@@ -344,7 +346,7 @@ pub(crate) fn write_quoted(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Resul
     f.write_str("\"")
 }
 
-/// Nanoseconds as Tempo and Go write them: `1m30s`, `45.5ms`, `0s`.
+/// Formats nanoseconds as Tempo and Go do, for example `1m30s`, `45.5ms` or `0s`.
 #[must_use]
 pub fn duration_text(nanos: i64) -> String {
     let size = nanos.unsigned_abs();
@@ -373,7 +375,7 @@ pub fn duration_text(nanos: i64) -> String {
     }
 }
 
-/// A length of time such as `1h30m`, `1.5s` or `100µs`, in nanoseconds.
+/// Parses a duration such as `1h30m`, `1.5s` or `100µs` into nanoseconds.
 #[must_use]
 pub fn read_duration(text: &str) -> Option<i64> {
     const UNITS: [(&str, f64); 10] = [

@@ -1,4 +1,5 @@
-//! From metadata's answer to the view: states, lags and counts.
+//! Builds a [`ClusterView`] from the metadata service's status response: shard states, replication lag and
+//! replica counts.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -10,10 +11,11 @@ use crate::{
     sentences,
 };
 
-/// A member that has answered within this time answers: the leader asks several times a second.
+/// A metadata member counts as reachable if it responded to the leader within this time. The leader contacts
+/// each member several times per second.
 const ANSWER_LIMIT_MS: u64 = 3_000;
 
-/// Metadata's answer with what is looked up in it again and again.
+/// The status response, with lookup tables for its nodes and replicas.
 struct Facts<'a> {
     status: &'a pb::MetadataStatusResponse,
     map: pb::ShardMap,
@@ -23,7 +25,7 @@ struct Facts<'a> {
 }
 
 impl ClusterView {
-    /// The view of what metadata said.
+    /// Builds the view from the metadata service's status response.
     #[must_use]
     pub fn new(status: &pb::MetadataStatusResponse) -> Self {
         let facts = Facts::new(status);
@@ -57,7 +59,7 @@ impl ClusterView {
         view
     }
 
-    /// How many shards are in a state.
+    /// Returns the number of shards in `state`.
     #[must_use]
     pub fn count(&self, state: ShardState) -> usize {
         self.shard_states.get(&state).copied().unwrap_or(0)
@@ -79,7 +81,8 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// Where a shard's copies belong; where the leader does not tell, they belong where they are.
+    /// Returns the nodes on which placement wants the shard's replicas. Falls back to the current replicas if
+    /// the leader does not report targets.
     fn homes(&self, shard: &pb::ShardConfig) -> Vec<u64> {
         match self.status.homes.get(shard.shard as usize) {
             Some(homes) => homes.nodes.clone(),
@@ -92,7 +95,7 @@ impl<'a> Facts<'a> {
         Some(durable(shard.primary)?.saturating_sub(durable(node)?))
     }
 
-    /// The node with what has arrived there of a snapshot.
+    /// Returns the node and the number of snapshot bytes that it has received, if a transfer is in progress.
     fn arrived(&self, shard: &pb::ShardConfig, node: u64) -> Option<(u64, u64)> {
         let bytes = self.replicas.get(&(node, shard.shard))?.arrived_bytes;
         (bytes > 0).then_some((node, bytes))
@@ -174,7 +177,8 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Series in use, over the copies that the node still has by the map: reports are a little behind it.
+/// Sums the active series of the replicas that the shard map still assigns to the node. Node reports can be
+/// slightly older than the map.
 fn series(report: &pb::NodeReport, shards: &[ShardView]) -> u64 {
     let has =
         |shard: &ShardView| shard.in_sync.contains(&report.node) || shard.joining.contains(&report.node);
@@ -204,7 +208,7 @@ fn tenant(of: &pb::TenantUse) -> TenantView {
 }
 
 fn members(status: &pb::MetadataStatusResponse) -> Vec<MemberView> {
-    // An older leader does not even tell that it hears itself.
+    // An older leader reports no contact times at all, not even for itself.
     let tells = status.members.iter().any(|member| member.heard_age_ms.is_some());
     let view = |member: &pb::MemberStatus| MemberView {
         id: member.member,

@@ -1,65 +1,66 @@
-//! What a data node's disk has room for. One rule for placement, which sends no copy where it does not fit, and for people,
-//! who are told before it comes to that.
+//! Computes how much more data fits on a data node's disk. Placement and the cluster status share this rule,
+//! so that operators are warned before placement stops assigning replicas to a node.
 
 use tricord_wire::proto::metadata as pb;
 
-/// What is to be left free at least, where a tenth of the disk is not less: merges write new files beside the old ones.
+/// Base amount of space to keep free, because compaction writes new files before it deletes the old ones. The
+/// total reserve is capped at a tenth of the disk.
 const LEAST_SPARE: u64 = 256 << 20;
-/// Beyond that, this part of the data.
+/// The reserve grows by the size of the stored data divided by this value.
 const SPARE_PART: u64 = 8;
 
-/// A data node's disk as its heartbeats tell it.
+/// A data node's disk usage, as reported in its heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Disk {
-    /// Bytes of the file system, 0 where the node's build does not tell.
+    /// Size of the file system in bytes, or 0 if the node's version does not report it.
     pub total: u64,
-    /// Bytes that the node may still write.
+    /// Free bytes available to the node.
     pub free: u64,
-    /// Bytes that its data takes.
+    /// Bytes used by the node's data.
     pub used: u64,
 }
 
-/// How full a disk is.
+/// How close a disk is to being full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fill {
-    /// There is room.
+    /// The disk has enough free space.
     Fine,
-    /// It gets no further copies, or soon will not.
+    /// The disk receives no more replicas, or is close to that point.
     Low,
     /// Writes fail, or are about to.
     Full,
 }
 
 impl Disk {
-    /// From what a node said; `None` while it has said nothing.
+    /// Creates the usage from reported byte counts. Returns `None` if the node has not reported its disk yet.
     #[must_use]
     pub fn told(total: u64, free: u64, used: u64) -> Option<Self> {
         (total > 0 || free > 0).then_some(Self { total, free, used })
     }
 
-    /// From a heartbeat.
+    /// Reads the usage from a heartbeat. Returns `None` if the heartbeat has no disk statistics.
     #[must_use]
     pub fn of(said: &pb::HeartbeatRequest) -> Option<Self> {
         Self::told(said.disk_total_bytes, said.disk_free_bytes, said.disk_used_bytes)
     }
 
-    /// What is to be left free, in bytes.
+    /// Returns the number of bytes that must stay free.
     fn spare(&self) -> u64 {
         let of_data = LEAST_SPARE.saturating_add(self.used / SPARE_PART);
         if self.total == 0 { of_data } else { of_data.min(self.total / 10) }
     }
 
-    /// How much more data may be sent there, in bytes, so that enough is left free.
+    /// Returns how many bytes of data can be added without using the reserve.
     #[must_use]
     pub fn room(&self) -> u64 {
         let by_data = self.free.saturating_sub(LEAST_SPARE.saturating_add(self.used / SPARE_PART));
-        // What is added needs room beside itself, too.
+        // The added data increases the reserve too.
         let by_data = by_data / (SPARE_PART + 1) * SPARE_PART;
         let by_size = if self.total == 0 { 0 } else { self.free.saturating_sub(self.total / 10) };
         by_data.max(by_size)
     }
 
-    /// How full it is.
+    /// Classifies the free space relative to the reserve.
     #[must_use]
     pub fn fill(&self) -> Fill {
         let spare = self.spare();
@@ -87,7 +88,7 @@ mod tests {
 
     #[test]
     fn little_data_needs_little_room_beside_it() {
-        // Somebody's own machine, nearly full of other things.
+        // A workstation whose disk is nearly full of unrelated files.
         let disk = Disk { total: 1_000 * GIB, free: 10 * GIB, used: 1 << 20 };
         assert!(disk.fill() == Fill::Fine && disk.room() > 8 * GIB, "{}", disk.room());
         let small = Disk { total: 200 << 20, free: 190 << 20, used: 1 << 20 };

@@ -1,7 +1,11 @@
-//! A cluster as people see it: what metadata says, with what follows from it worked out. `tricord cluster status` and
-//! the web page show the same view; its JSON form is [`ClusterView`] as it is written here. Sentences for people are in
-//! `sentences`; what is true of the cluster is for metadata to say, and asking for it is for whoever shows it: nothing
-//! here calls or serves anybody.
+//! The human-readable cluster status, derived from the metadata service's status response.
+//!
+//! `tricord cluster status` and the status page both display a [`ClusterView`]. Its serialized form is their
+//! JSON output, so the field names are a public interface.
+//!
+//! The metadata service is the source of truth, and the caller fetches the response from it; this crate does
+//! no I/O. `build` derives shard states, lag and replica counts, and the `summary` module turns them into a
+//! headline and notes. The [`disk`] module has the free space rule, which placement also uses.
 
 mod build;
 pub mod disk;
@@ -14,44 +18,44 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-/// A cluster at one time.
+/// The status of a cluster at one point in time.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ClusterView {
-    /// Minted when it is created.
+    /// Unique ID, generated when the cluster is created.
     pub cluster_id: String,
     /// The version of the shard map.
     pub version: u64,
-    /// Copies wanted of each shard.
+    /// Target number of replicas per shard.
     pub replicas: u32,
-    /// Live in-sync copies that a write needs.
+    /// Minimum number of live in-sync replicas that a write requires.
     pub min_insync: u32,
-    /// The leading metadata member, 0 where none is known.
+    /// ID of the metadata leader, or 0 if unknown.
     pub leader: u64,
     /// The Raft term of the metadata group.
     pub term: u64,
-    /// How the cluster is as a whole.
+    /// Overall health of the cluster.
     pub level: Level,
-    /// The most important thing to know, in a sentence.
+    /// The most severe status message.
     pub headline: String,
-    /// What else is going on, the most important first.
+    /// The remaining status messages, most severe first.
     pub notes: Vec<String>,
-    /// How many shards are in each state that occurs.
+    /// Number of shards in each state. States without shards are omitted.
     pub shard_states: BTreeMap<ShardState, usize>,
-    /// Copies that are being made now.
+    /// Number of replicas that are catching up.
     pub copies_joining: usize,
-    /// Copies that are still to be made on live nodes, and are not being made yet.
+    /// Number of replicas that are assigned to live nodes but have not started to catch up.
     pub copies_waiting: usize,
-    /// The metadata group.
+    /// Members of the metadata group.
     pub members: Vec<MemberView>,
     /// All registered processes.
     pub nodes: Vec<NodeView>,
-    /// All shards, by number.
+    /// All shards, ordered by shard number.
     pub shards: Vec<ShardView>,
     /// Processes that store no shards: ingesters, query proxies and metadata members.
     pub processes: Vec<ProcessView>,
-    /// What tenants have and send.
+    /// Usage per tenant.
     pub tenants: Vec<TenantView>,
-    /// The newest formats that all who store anything know.
+    /// The highest format level that all metadata members and data nodes support.
     pub format_level: u32,
 }
 
@@ -62,63 +66,64 @@ pub struct ProcessView {
     pub role: String,
     /// `host:port` of its HTTP listener.
     pub http: String,
-    /// Its failure domain, or empty.
+    /// Failure domain, or empty if not set.
     pub zone: String,
-    /// Its build.
+    /// Tricord version of the process.
     pub version: String,
-    /// How long ago it has said that it is there, in milliseconds.
+    /// Age of the last heartbeat, in milliseconds.
     pub heartbeat_age_ms: u64,
 }
 
-/// What a tenant has and sends.
+/// A tenant's usage.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct TenantView {
-    /// Its name.
+    /// Tenant name.
     pub tenant: String,
-    /// Series in use.
+    /// Number of active series.
     pub series: u64,
-    /// Samples, spans and log records per second.
+    /// Ingestion rate, in samples, spans and log records per second.
     pub items_per_s: f64,
-    /// What was refused in the last minutes, by reason.
+    /// Number of items rejected in the last few minutes, by reason.
     pub refused: BTreeMap<String, u64>,
 }
 
-/// How a cluster is as a whole, from good to bad.
+/// Overall cluster health, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
-    /// Everything is where it belongs.
+    /// All replicas are in sync and on their target nodes.
     Ok,
-    /// Copies move; nothing is missing.
+    /// No replica is missing, but an operation such as a drain or an upgrade is in progress, or the
+    /// configuration needs attention.
     Working,
-    /// Something is missing; writes and queries go on.
+    /// Redundancy or disk space is reduced, but writes and queries still succeed.
     Degraded,
     /// Some writes or queries fail.
     Trouble,
 }
 
-/// How a shard is, from good to bad.
+/// Health of a shard, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum ShardState {
-    /// All wanted copies are live and in sync.
+    /// The target number of replicas is live and in sync.
     #[serde(rename = "ok")]
     Ok,
-    /// Fewer copies than wanted.
+    /// Fewer than the target number of replicas are live and in sync.
     #[serde(rename = "degraded")]
     Degraded,
-    /// Fewer live copies than a write needs.
+    /// Fewer than `min_insync` replicas are live and in sync, so writes fail.
     #[serde(rename = "read-only")]
     ReadOnly,
-    /// Live copies, but none that leads.
+    /// Some in-sync replicas are live, but the primary is not.
     #[serde(rename = "no primary")]
     NoPrimary,
-    /// No live copy that is in sync.
+    /// No in-sync replica is live.
     #[serde(rename = "down")]
     Down,
 }
 
 impl ShardState {
-    /// The state's name, as in JSON.
+    /// Returns the state's name as it appears in JSON.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -134,111 +139,113 @@ impl ShardState {
 /// A member of the metadata group.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct MemberView {
-    /// Its id within the group.
+    /// Member ID within the group.
     pub id: u64,
-    /// `host:port` for other roles.
+    /// `host:port` of its internal RPC listener.
     pub rpc: String,
-    /// Whether it votes, or still learns.
+    /// Whether it is a Raft voter rather than a learner.
     pub voter: bool,
-    /// Whether it leads.
+    /// Whether it is the Raft leader.
     pub leader: bool,
-    /// How long ago it answered the leader, in milliseconds.
+    /// Time since it last responded to the leader, in milliseconds.
     pub heard_age_ms: Option<u64>,
-    /// Whether it answers the leader; `None` where the leader's build does not tell.
+    /// Whether the leader can reach it. `None` if the leader's version does not report this.
     pub answers: Option<bool>,
 }
 
 /// A registered process.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct NodeView {
-    /// Its id.
+    /// Node ID.
     pub id: u64,
     /// `querier`, `ingester`, `proxy` or `all`.
     pub role: String,
-    /// `host:port` for other roles.
+    /// `host:port` of its internal RPC listener.
     pub rpc: String,
     /// `host:port` of its HTTP listener.
     pub http: String,
-    /// Its failure domain, or empty.
+    /// Failure domain, or empty if not set.
     pub zone: String,
-    /// Its build.
+    /// Tricord version of the process.
     pub version: String,
-    /// Whether its heartbeats arrive.
+    /// Whether the metadata service receives its heartbeats.
     pub alive: bool,
-    /// Whether it is being emptied.
+    /// Whether its replicas are being moved to other nodes.
     pub draining: bool,
     /// Whether it is a data node.
     pub stores: bool,
     /// Age of its last heartbeat, in milliseconds.
     pub heartbeat_age_ms: Option<u64>,
-    /// Bytes that its data takes.
+    /// Bytes used by its data.
     pub disk_used_bytes: Option<u64>,
     /// Bytes free on its disk.
     pub disk_free_bytes: Option<u64>,
-    /// Size of its disk in bytes; `None` where the node's build does not tell.
+    /// Size of its disk in bytes. `None` if the node's version does not report it.
     pub disk_total_bytes: Option<u64>,
-    /// Bytes of further copies that its disk has room for.
+    /// Bytes of disk space available for additional replicas.
     pub disk_room_bytes: Option<u64>,
-    /// While it does not answer: in how many milliseconds its copies are made elsewhere, 0 where that has begun.
+    /// For an unreachable node, the milliseconds until its replicas are rebuilt on other nodes, or 0 if that
+    /// has started.
     pub gone_in_ms: Option<u64>,
-    /// Shards that it leads.
+    /// Number of shards for which it is the primary.
     pub primaries: usize,
-    /// Copies in sync, the ones that it leads among them.
+    /// Number of in-sync replicas, including primaries.
     pub copies: usize,
-    /// Copies that are being made there.
+    /// Number of replicas that are catching up.
     pub joining: usize,
-    /// Copies that are to be made there and are not begun.
+    /// Number of replicas that are assigned to it but have not started to catch up.
     pub waiting: usize,
-    /// Copies in sync that go as soon as others are complete.
+    /// Number of in-sync replicas that are removed once their replacements are in sync.
     pub leaving: usize,
-    /// Series in use, over its copies.
+    /// Number of active series across its replicas.
     pub series: Option<u64>,
-    /// How far it is emptied, while it is draining.
+    /// Drain progress, if the node is draining.
     pub drain: Option<DrainView>,
 }
 
-/// How far a node is emptied.
+/// Progress of a node drain.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct DrainView {
-    /// Shards that still have a copy there.
+    /// Number of replicas still on the node.
     pub left: u32,
-    /// Shards that had one when the drain began, as far as the leader knows.
+    /// Number of replicas on the node when the current metadata leader first saw the drain.
     pub of: u32,
-    /// What the rest waits for, for people.
+    /// Human-readable description of what the drain is waiting for.
     pub waits_for: String,
 }
 
-/// A shard.
+/// The status of one shard.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ShardView {
-    /// Its number.
+    /// Shard number.
     pub shard: u32,
     /// The version of its configuration.
     pub epoch: u64,
-    /// The node that orders writes, 0 for none.
+    /// ID of the primary's node, or 0 if there is none.
     pub primary: u64,
     /// Nodes with every acknowledged write.
     pub in_sync: Vec<u64>,
     /// Nodes that are catching up.
     pub joining: Vec<u64>,
-    /// Nodes that are to have a copy and have not begun.
+    /// Nodes that are assigned a replica but have not started to catch up.
     pub waiting: Vec<u64>,
-    /// In-sync nodes whose copies go as soon as the others are complete.
+    /// In-sync nodes whose replicas are removed once the replacements are in sync.
     pub leaving: Vec<u64>,
-    /// How it is.
+    /// Health of the shard.
     pub state: ShardState,
-    /// Entries that each copy is behind the primary, as far as both have reported.
+    /// Replication lag in log entries, by node. `None` until both the node and the primary have reported.
     pub lag: BTreeMap<u64, Option<u64>>,
-    /// Bytes of a snapshot that have arrived at each node that is being sent one.
+    /// Snapshot bytes received so far, for each node that is receiving a snapshot.
     pub arrived_bytes: BTreeMap<u64, u64>,
-    /// Series in use, as the primary counts them.
+    /// Number of active series, as reported by the primary.
     pub series: Option<u64>,
-    /// What is still to happen until the shard is as it should be, for people.
+    /// Human-readable list of the problems and steps that remain until the shard reaches its target
+    /// placement.
     pub todo: Vec<String>,
 }
 
 impl ShardView {
-    /// The largest lag of a copy but the primary.
+    /// Returns the largest replication lag among the replicas other than the primary.
     #[must_use]
     pub fn worst_lag(&self) -> Option<u64> {
         let others = self.lag.iter().filter(|(node, _)| **node != self.primary);

@@ -1,4 +1,5 @@
-//! The view's words for people: how the cluster is in a sentence, what else is going on, what a shard still lacks.
+//! Generates the human-readable text of the cluster status: the headline, the notes and each shard's pending
+//! steps.
 
 use std::collections::HashSet;
 
@@ -6,7 +7,7 @@ use crate::disk::{Disk, Fill};
 use crate::words::{are, bytes, grouped, many};
 use crate::{ClusterView, Level, NodeView, ShardState, ShardView};
 
-/// Writes the headline and the notes into a view of which everything else is there.
+/// Sets the health level, headline and notes of an otherwise complete view.
 pub(super) fn add(view: &mut ClusterView, behind: &[String], restoring: Option<&str>) {
     let mut said = Vec::from_iter(restoring.map(restore));
     said.extend(shards(view));
@@ -27,7 +28,7 @@ pub(super) fn add(view: &mut ClusterView, behind: &[String], restoring: Option<&
         );
         said.insert(0, (Level::Ok, text));
     }
-    // What is worst comes first; of equals, what was said first.
+    // Most severe first. The sort is stable, so messages of equal severity keep the order above.
     said.sort_by_key(|(level, _)| std::cmp::Reverse(*level));
     let mut texts = said.into_iter().map(|(_, text)| text);
     view.level = level;
@@ -90,7 +91,7 @@ fn dead_nodes(view: &ClusterView) -> Option<(Level, String)> {
     Some((Level::Degraded, text))
 }
 
-/// When the copies of nodes that do not answer are made elsewhere, and how to have that sooner.
+/// Reports when the replicas of unreachable nodes will be rebuilt elsewhere, and how to start that sooner.
 fn countdown(view: &ClusterView) -> Option<(Level, String)> {
     let waits = |node: &&NodeView| {
         node.stores
@@ -127,7 +128,7 @@ fn countdown(view: &ClusterView) -> Option<(Level, String)> {
     Some((Level::Degraded, text))
 }
 
-/// Data nodes without a zone, where others have one.
+/// Warns if only some of the data nodes have a zone.
 fn zones(view: &ClusterView) -> Option<(Level, String)> {
     let nodes = || view.nodes.iter().filter(|node| node.stores && node.alive);
     let without: Vec<String> =
@@ -143,7 +144,7 @@ fn zones(view: &ClusterView) -> Option<(Level, String)> {
     Some((Level::Working, text))
 }
 
-/// What newer formats wait for.
+/// Reports what prevents the cluster from moving to a newer format level.
 fn upgrade(behind: &[String]) -> Option<(Level, String)> {
     let (first, others) = behind.split_first()?;
     let others = match others.len() {
@@ -153,7 +154,7 @@ fn upgrade(behind: &[String]) -> Option<(Level, String)> {
     Some((Level::Working, format!("the upgrade is not complete: {first}{others}")))
 }
 
-/// Disks that are full, or nearly so.
+/// Warns about disks that are full or nearly full.
 fn disks(view: &ClusterView) -> Vec<(Level, String)> {
     let disk = |node: &NodeView| {
         let (free, used) = (node.disk_free_bytes?, node.disk_used_bytes?);
@@ -213,7 +214,7 @@ fn copies(view: &ClusterView) -> Option<(Level, String)> {
     Some((Level::Working, text))
 }
 
-/// What a shard still lacks, or has too much of.
+/// Lists a shard's unreachable replicas and the replicas that remain to be added or removed.
 pub(super) fn todo(shard: &ShardView, alive: &HashSet<u64>) -> Vec<String> {
     let mut texts = Vec::new();
     for node in shard.in_sync.iter().filter(|node| !alive.contains(node)) {
@@ -232,7 +233,7 @@ pub(super) fn todo(shard: &ShardView, alive: &HashSet<u64>) -> Vec<String> {
     texts
 }
 
-/// How far a joining copy is.
+/// Describes the progress of a joining replica.
 fn joining(shard: &ShardView, node: u64, is_alive: bool) -> String {
     if !is_alive {
         return format!("node {node} does not answer");
@@ -248,7 +249,7 @@ fn joining(shard: &ShardView, node: u64, is_alive: bool) -> String {
     }
 }
 
-/// `40 s`, `14 min`, `3 h`.
+/// Formats a duration, rounded up: `40 s`, `14 min`, `3 h`.
 fn time(ms: u64) -> String {
     match ms.div_ceil(1_000) {
         seconds if seconds < 120 => format!("{seconds} s"),

@@ -1,8 +1,11 @@
+//! Tests of the cluster view, built from synthetic status responses.
+
 use tricord_wire::proto::metadata as pb;
 
 use super::*;
 
-/// A cluster of four data nodes whose shards have copies on 1, 2 and 3, led by 1, 10 entries long each.
+/// Returns the status of four data nodes. Every shard has 10 entries and replicas on nodes 1, 2 and 3, with
+/// node 1 as the primary.
 fn healthy(shards: u32) -> pb::MetadataStatusResponse {
     let node = |node: u64| pb::NodeInfo {
         node,
@@ -112,7 +115,7 @@ fn a_drain_shows_what_is_left_and_how_far_the_new_copies_are() {
     let mut status = healthy(4);
     let map = status.map.as_mut().unwrap();
     map.nodes[2].draining = true;
-    // Shard 0 is being copied, 1 and 2 wait, 3 has left.
+    // Shard 0 is being copied, shards 1 and 2 are queued, and shard 3 has moved.
     map.shards[0].joining = vec![4];
     map.shards[3].in_sync = vec![1, 2, 4];
     status.homes.iter_mut().for_each(|homes| homes.nodes = vec![1, 2, 4]);
@@ -245,7 +248,7 @@ fn who_does_not_answer_is_waited_for_and_it_is_said_how_long() {
     kill(&mut status, &[4]);
     let notes = ClusterView::new(&status).notes;
     assert!(notes.iter().any(|note| note.contains("no other data node to go to")), "{notes:?}");
-    // Two of three are lost, and one was added.
+    // Two of the three replica nodes are lost, and node 4 is available.
     let mut two = healthy(2);
     kill(&mut two, &[2, 3]);
     two.absent = [2, 3].map(|node| pb::AbsentNode { node, gone_in_ms: 60_000 }).to_vec();

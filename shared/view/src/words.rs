@@ -1,15 +1,16 @@
-//! Numbers as people read them, with the words behind them.
+//! Formats counts and byte sizes for human-readable output.
 
 use std::fmt::Display;
 
-/// `1 shard`, `2 copies`, `12,345 series`.
+/// Formats a count followed by its noun: `1 shard`, `2 replicas`, `12,345 series`.
 #[must_use]
 pub fn many(count: impl Display, thing: &str) -> String {
     let number = grouped(count);
     format!("{number} {}", noun(number == "1", thing))
 }
 
-/// `shard`, `shards`, `copies`, `processes`, `series`: a word in its form for one or for many.
+/// Returns `noun` unchanged if `is_one` is set, and otherwise its plural: `shards`, `entries`, `processes`,
+/// `series`.
 #[must_use]
 pub fn noun(is_one: bool, thing: &str) -> String {
     match thing.strip_suffix('y') {
@@ -21,12 +22,12 @@ pub fn noun(is_one: bool, thing: &str) -> String {
     }
 }
 
-/// `1 shard is`, `2 copies are`.
+/// Formats a count and its noun, followed by "is" or "are": `1 shard is`, `2 replicas are`.
 pub(crate) fn are(count: usize, thing: &str) -> String {
     format!("{} {}", many(count, thing), if count == 1 { "is" } else { "are" })
 }
 
-/// `1.5 GiB` and the like.
+/// Formats a byte count with a binary unit, such as `1.5 GiB`.
 #[must_use]
 pub fn bytes(count: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB"];
@@ -39,7 +40,7 @@ pub fn bytes(count: u64) -> String {
     if unit == 0 { format!("{count} B") } else { format!("{value:.1} {}", units[unit]) }
 }
 
-/// `12,345`.
+/// Inserts thousands separators: `12,345`.
 pub(crate) fn grouped(count: impl Display) -> String {
     let digits = count.to_string();
     let mut text = String::with_capacity(digits.len() * 4 / 3);

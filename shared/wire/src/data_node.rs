@@ -17,47 +17,49 @@ use crate::{Error, ErrorKind, MAX_MESSAGE_BYTES};
 /// A stream of messages that may end in an error.
 pub type ResponseStream<T> = BoxStream<'static, Result<T, Error>>;
 
-/// What a data node offers. Implemented by the data node itself and by [`RemoteDataNode`].
+/// The data node API. Implemented by the data node itself and by [`RemoteDataNode`].
 #[async_trait::async_trait]
 pub trait DataNode: Send + Sync + 'static {
-    /// Writes batches to shards whose primary this node is; see `WriteRequest`.
+    /// Writes batches to shards of which this node is the primary. Returns when they are durable on every
+    /// in-sync replica.
     async fn write(&self, request: pb::WriteRequest) -> Result<pb::WriteResponse, Error>;
-    /// Deletes samples from shards whose primary this node is; see `DeleteRequest`.
+    /// Deletes data from shards of which this node is the primary. Returns when the deletion is durable on
+    /// every in-sync replica.
     async fn delete(&self, request: pb::DeleteRequest) -> Result<pb::WriteResponse, Error>;
-    /// Takes items out of what a tenant may send per second; see `TakeRateRequest`.
+    /// Takes tokens from a tenant's cluster-wide rate limiter.
     async fn take_rate(&self, _request: pb::TakeRateRequest) -> Result<pb::TakeRateResponse, Error> {
         Err(Error::new(ErrorKind::Invalid, "this node does not count rates"))
     }
-    /// Takes log entries from a primary.
+    /// Appends WAL entries from a primary. Returns when they are durable on this node.
     async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error>;
-    /// Answers a lease heartbeat.
+    /// Handles a lease heartbeat.
     async fn beacon(&self, request: pb::BeaconRequest) -> Result<pb::BeaconResponse, Error>;
-    /// Takes a copy of a shard.
+    /// Installs a shard snapshot sent by the primary.
     async fn install_snapshot(
         &self,
         chunks: ResponseStream<pb::SnapshotChunk>,
     ) -> Result<pb::SnapshotResponse, Error>;
-    /// Gives a copy of a shard for a backup.
+    /// Streams a shard snapshot for a backup.
     async fn backup(&self, request: pb::BackupRequest) -> Result<ResponseStream<pb::SnapshotChunk>, Error>;
-    /// Fills an empty shard from a backup.
+    /// Restores a backup into a shard that has no client data.
     async fn restore(&self, chunks: ResponseStream<pb::SnapshotChunk>)
     -> Result<pb::SnapshotResponse, Error>;
-    /// Runs a query fragment; the chunks' bytes put together are an encoded partial, or several.
+    /// Runs a query fragment. The concatenated chunks form one or more encoded partials.
     async fn execute(&self, request: pb::ExecuteRequest) -> Result<ResponseStream<pb::ExecuteChunk>, Error>;
-    /// Seals and writes out everything in memory.
+    /// Seals and flushes all memtables.
     async fn flush(&self, request: pb::FlushRequest) -> Result<pb::FlushResponse, Error>;
-    /// Tells what the node holds.
+    /// Returns the state of the node and its replicas.
     async fn status(&self, request: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error>;
 }
 
-/// A data node in another process.
+/// The gRPC client for a data node in another process.
 #[derive(Clone)]
 pub struct RemoteDataNode {
     client: DataNodeClient<Channel>,
 }
 
 impl RemoteDataNode {
-    /// A client over a channel (which may connect lazily).
+    /// Creates a client on `channel`, which may connect lazily.
     #[must_use]
     pub fn new(channel: Channel) -> Self {
         let client = DataNodeClient::new(channel)
@@ -67,8 +69,8 @@ impl RemoteDataNode {
     }
 }
 
-/// The chunks up to the first failure: a source that fails ends the stream early, and the receiver refuses a snapshot
-/// without its last chunk.
+/// Ends a snapshot stream at the first error. The receiver then rejects the snapshot, because its last chunk
+/// is missing.
 struct UntilError(ResponseStream<pb::SnapshotChunk>);
 
 impl Stream for UntilError {
@@ -79,7 +81,7 @@ impl Stream for UntilError {
     }
 }
 
-/// A request with a gRPC deadline, where one is given.
+/// Wraps `message` in a request, with a gRPC deadline unless `timeout_ms` is 0.
 fn with_timeout<T>(message: T, timeout_ms: u64) -> Request<T> {
     let mut request = Request::new(message);
     if timeout_ms > 0 {
@@ -150,7 +152,7 @@ impl DataNode for RemoteDataNode {
 pub struct DataNodeServer(Arc<dyn DataNode>);
 
 impl DataNodeServer {
-    /// The tonic service for a data node.
+    /// Returns the tonic service for a data node.
     #[must_use]
     pub fn service(node: Arc<dyn DataNode>) -> data_node_server::DataNodeServer<Self> {
         data_node_server::DataNodeServer::new(Self(node))

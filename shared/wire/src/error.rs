@@ -1,4 +1,5 @@
-//! One error for every call between roles, and its two faces: gRPC status and the failure of a part of a request.
+//! The error type of all calls between roles, and its conversions to and from a gRPC status and a per-shard
+//! `Failure`.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -9,34 +10,34 @@ use tricord_model::TenantError;
 
 use crate::proto::datanode::Failure;
 
-/// What kind of failure it is, which decides who retries and what users see.
+/// The category of an error, which determines whether the caller retries and which status users see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
-    /// The request is wrong and will stay wrong.
+    /// The request is invalid, and a retry cannot succeed.
     Invalid,
-    /// What was asked for does not exist.
+    /// The requested item does not exist.
     NotFound,
-    /// The shard map moved on: fetch it, plan again.
+    /// The caller's shard map is out of date. Refresh it and plan again.
     StaleEpoch,
-    /// This node is not the shard's primary, or holds no live replica of it.
+    /// This node is not the shard's primary, or has no live replica of the shard.
     NotServing,
-    /// A series is named by its fingerprint alone and is not known: send its labels.
+    /// A series was sent without labels and its fingerprint is unknown. Resend it with labels.
     UnknownSeries,
-    /// A compare-and-set lost, or the thing exists already.
+    /// A compare-and-set failed, or the item already exists.
     Conflict,
-    /// Nobody answers, or the node is shutting down.
+    /// The node is unreachable or shutting down.
     Unavailable,
-    /// Too much at once: come back later.
+    /// The node is overloaded. Retry later.
     Overloaded,
-    /// A limit of the query or tenant is passed; the text says which and how to raise it.
+    /// A query or tenant limit was exceeded. The message names the limit and how to raise it.
     Limit,
-    /// Time ran out.
+    /// The deadline expired.
     Timeout,
-    /// The caller went away.
+    /// The caller canceled the request.
     Cancelled,
-    /// Stored data is damaged.
+    /// Stored data is corrupt.
     Corrupt,
-    /// A bug or a broken machine.
+    /// A bug or a system failure.
     Internal,
 }
 
@@ -57,7 +58,7 @@ impl ErrorKind {
         (Self::Internal, "internal", Code::Internal),
     ];
 
-    /// The kind's name on the wire.
+    /// Returns the name that identifies the kind in RPC messages.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         Self::ALL.iter().find(|(kind, ..)| *kind == self).map_or("internal", |(_, name, _)| name)
@@ -80,40 +81,40 @@ impl FromStr for ErrorKind {
     }
 }
 
-/// A failed call between roles.
+/// The error of a call between roles.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// What kind of failure it is.
+    /// The error category.
     pub kind: ErrorKind,
-    /// For people: lowercase, with what to do where that is known.
+    /// A human-readable, lowercase message that suggests a fix if one is known.
     pub message: String,
-    /// When to come back, where the failing side knows.
+    /// How long to wait before retrying, if the server provided a hint.
     pub retry_after: Option<Duration>,
 }
 
-/// The gRPC metadata key that carries the exact kind; codes alone are too coarse.
+/// The gRPC metadata key for the error kind, because status codes are too coarse.
 const KIND_KEY: &str = "tricord-error-kind";
-/// The gRPC metadata key that carries the wait in milliseconds.
+/// The gRPC metadata key for the retry delay in milliseconds.
 const RETRY_KEY: &str = "tricord-retry-after-ms";
 
 impl Error {
-    /// An error of a kind with a text for people.
+    /// Creates an error with a human-readable message.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into(), retry_after: None }
     }
 
-    /// An [`ErrorKind::Overloaded`] that says when to come back.
+    /// Creates an [`ErrorKind::Overloaded`] error with a retry delay.
     pub fn overloaded(message: impl Into<String>, retry_after: Duration) -> Self {
         Self { kind: ErrorKind::Overloaded, message: message.into(), retry_after: Some(retry_after) }
     }
 
-    /// An [`ErrorKind::Internal`] from whatever went wrong.
+    /// Creates an [`ErrorKind::Internal`] error from any other error.
     pub fn internal(error: impl std::fmt::Display) -> Self {
         Self::new(ErrorKind::Internal, error.to_string())
     }
 
-    /// Whether the same request may succeed later, perhaps elsewhere.
+    /// Returns whether the same request may succeed later or on another node.
     #[must_use]
     pub fn retryable(&self) -> bool {
         use ErrorKind as K;
@@ -123,7 +124,7 @@ impl Error {
         )
     }
 
-    /// The error as the failure of one part of a request.
+    /// Converts the error to the `Failure` that reports it for one shard of a request.
     #[must_use]
     pub fn to_failure(&self) -> Failure {
         Failure {
@@ -164,14 +165,15 @@ impl From<Status> for Error {
     fn from(status: Status) -> Self {
         let text = |key: &str| status.metadata().get(key).and_then(|value| value.to_str().ok());
         let named = text(KIND_KEY).and_then(|name| name.parse().ok());
-        // Without the key the status was made by the transport: a refused or broken connection is `Unavailable` or
-        // `Unknown`, and both may be tried elsewhere.
+        // A status without the kind key comes from the transport. A failed or broken connection is reported
+        // as `Unavailable` or `Unknown`, and both can be retried on another node.
         let transport = match status.code() {
             Code::Unknown => ErrorKind::Unavailable,
             Code::ResourceExhausted | Code::OutOfRange => ErrorKind::Limit,
-            // So the transport ends a call at its deadline. Who gives a call up does not read how it ended.
+            // The transport reports an expired deadline as `Cancelled`. A caller that really cancels a call
+            // never sees its status.
             Code::Cancelled => ErrorKind::Timeout,
-            // What listens there is something else, or older; the right one may be elsewhere.
+            // The peer is a different service or an older release, so another address may work.
             _ if named.is_none() && is_strange(&status) => ErrorKind::Unavailable,
             code => ErrorKind::from_code(code),
         };
@@ -188,13 +190,14 @@ impl From<Status> for Error {
     }
 }
 
-/// Whether an answer comes from something that is no service of ours.
+/// Returns whether the status comes from a server that does not implement the called service.
 fn is_strange(status: &Status) -> bool {
     let http = ["grpc-status header missing", "while receiving response with status"];
     status.code() == Code::Unimplemented || http.iter().any(|part| status.message().contains(part))
 }
 
-/// What the transport says, down to why: "tcp connect error" alone tells nobody what to do.
+/// Returns the status message followed by its chain of causes, because "tcp connect error" is not actionable
+/// without them.
 fn with_causes(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut cause = std::error::Error::source(status);

@@ -1,8 +1,8 @@
-//! How roles talk: the protobuf messages, one trait per service, the gRPC client and server for each trait, and the
-//! one place where error kinds become gRPC codes.
+//! RPC between roles: the protobuf messages, one trait per service, the gRPC client and server for each
+//! trait, and the mapping of error kinds to gRPC codes.
 //!
-//! A role calls another through the trait. In one process the trait object is the other role's service itself; across
-//! processes it is the client of this crate. There is no second code path.
+//! A role always calls another role through its trait. Within a process, the trait object is the other role's
+//! service itself. Between processes, it is this crate's gRPC client. There is no second code path.
 
 mod data_node;
 mod error;
@@ -12,10 +12,10 @@ pub use data_node::{DataNode, DataNodeServer, RemoteDataNode, ResponseStream};
 pub use error::{Error, ErrorKind};
 pub use metadata::{Metadata, MetadataServer, RemoteMetadata};
 
-/// The messages, as prost generates them from `proto/`.
+/// The messages that prost generates from `proto/`.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
 pub mod proto {
-    /// Messages of data nodes.
+    /// Messages of the data node service.
     pub mod datanode {
         tonic::include_proto!("tricord.datanode.v1");
     }
@@ -25,5 +25,5 @@ pub mod proto {
     }
 }
 
-/// The largest message between roles, in bytes; larger answers are streamed in pieces.
+/// Maximum size of an RPC message in bytes. Larger responses are streamed in chunks.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 20;

@@ -11,17 +11,17 @@ use crate::proto::metadata::metadata_client::MetadataClient;
 use crate::proto::metadata::{self as pb, metadata_server};
 use crate::{Error, MAX_MESSAGE_BYTES, ResponseStream};
 
-/// Writes the trait, the gRPC client and the gRPC server for calls with one request and one answer.
+/// Generates the trait, the gRPC client and the gRPC server from a list of unary calls.
 macro_rules! metadata_service {
     ($($(#[$doc:meta])* $method:ident($request:ident) -> $response:ident;)*) => {
-        /// What the metadata service offers. Implemented by the service itself and by [`RemoteMetadata`].
+        /// The metadata service API. Implemented by the service itself and by [`RemoteMetadata`].
         ///
-        /// Calls that need the leader are answered with `NotServing` by the other members, with the leader's address
-        /// in the message's last word where it is known.
+        /// A member that is not the leader rejects leader-only calls with `NotServing`. If it knows the
+        /// leader's address, the error message ends with that address.
         #[async_trait::async_trait]
         pub trait Metadata: Send + Sync + 'static {
             $($(#[$doc])* async fn $method(&self, request: pb::$request) -> Result<pb::$response, Error>;)*
-            /// The shard map, now and at every change.
+            /// Streams the current shard map and every later change.
             async fn watch(&self, request: pb::WatchRequest) -> Result<ResponseStream<pb::ShardMap>, Error>;
         }
 
@@ -54,48 +54,48 @@ macro_rules! metadata_service {
 }
 
 metadata_service! {
-    /// Gives a new process its node id, or greets a known one.
+    /// Assigns a node ID to a new process, or re-registers a known one.
     register(RegisterRequest) -> RegisterResponse;
-    /// Says that a node lives.
+    /// Reports that a node is alive.
     heartbeat(HeartbeatRequest) -> HeartbeatResponse;
-    /// Says that a process without shards lives, and what it knows of tenants and tokens.
+    /// Reports that a process without shards is alive, along with its tenant and token usage.
     visit(HeartbeatRequest) -> HeartbeatResponse;
-    /// Changes one shard's place, compare-and-set on its epoch.
+    /// Changes one shard's configuration, with a compare-and-set on its epoch.
     propose(ProposeRequest) -> ProposeResponse;
-    /// Tells what the service knows.
+    /// Returns the cluster status.
     status(MetadataStatusRequest) -> MetadataStatusResponse;
     /// Creates the cluster.
     init(InitRequest) -> InitResponse;
     /// Adds or removes a member of the Raft group.
     change_member(ChangeMemberRequest) -> ChangeMemberResponse;
-    /// Marks a node as leaving.
+    /// Starts or cancels draining a node.
     drain(DrainRequest) -> DrainResponse;
-    /// Says that a node is lost for good.
+    /// Declares a node permanently lost.
     gone(GoneRequest) -> GoneResponse;
-    /// Changes what one tenant may send.
+    /// Changes a tenant's limit overrides.
     set_limits(SetLimitsRequest) -> SetLimitsResponse;
-    /// Makes, changes and withdraws tokens.
+    /// Creates, updates or revokes an API token.
     set_credential(SetCredentialRequest) -> SetCredentialResponse;
-    /// Tells which groups of rules have changed, and who evaluates them.
+    /// Returns the rule groups that have changed, and the rulers that evaluate them.
     rule_groups(RuleGroupsRequest) -> RuleGroupsResponse;
-    /// Puts a group of rules in place, or removes it.
+    /// Creates, replaces or deletes a rule group.
     set_rule_group(SetRuleGroupRequest) -> SetRuleGroupResponse;
-    /// Lends buckets of rule groups to a process that evaluates them.
+    /// Grants a ruler a lease on buckets of rule groups.
     lease_rules(LeaseRulesRequest) -> LeaseRulesResponse;
     /// Enters or leaves the restoring state.
     set_restoring(SetRestoringRequest) -> SetRestoringResponse;
-    /// Raft between members.
+    /// Carries Raft messages between members.
     raft(RaftRequest) -> RaftResponse;
 }
 
-/// A metadata member in another process.
+/// The gRPC client for a metadata member in another process.
 #[derive(Clone)]
 pub struct RemoteMetadata {
     client: MetadataClient<Channel>,
 }
 
 impl RemoteMetadata {
-    /// A client over a channel (which may connect lazily).
+    /// Creates a client on `channel`, which may connect lazily.
     #[must_use]
     pub fn new(channel: Channel) -> Self {
         let client = MetadataClient::new(channel)
@@ -109,7 +109,7 @@ impl RemoteMetadata {
 pub struct MetadataServer(Arc<dyn Metadata>);
 
 impl MetadataServer {
-    /// The tonic service for a metadata member.
+    /// Returns the tonic service for a metadata member.
     #[must_use]
     pub fn service(member: Arc<dyn Metadata>) -> metadata_server::MetadataServer<Self> {
         metadata_server::MetadataServer::new(Self(member))

@@ -130,8 +130,8 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de> {
     }
 }
 
-/// Resolves an unquoted scalar to a boolean, number or string. `serde_yaml_ng` decides, because it writes
-/// our YAML output and quotes exactly the strings that it would resolve to another type.
+/// Resolves an unquoted scalar to a boolean, number or string. This delegates to `serde_yaml_ng`, because
+/// that crate writes our YAML output and quotes exactly the strings that it would resolve to another type.
 fn visit_plain_scalar<'de, V: Visitor<'de>>(text: &str, visitor: V) -> Result<V::Value, Error> {
     let is_word = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
     let value = if is_word { serde_yaml_ng::from_str(text).unwrap_or(Value::Null) } else { Value::Null };

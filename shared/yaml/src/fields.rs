@@ -1,4 +1,5 @@
-//! Strict reading of a tree: types, unknown and repeated fields, and merges (`<<`).
+//! Reads typed fields from a YAML tree. Applies merge keys (`<<`), and reports type errors, unknown fields
+//! and duplicate keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,20 +7,20 @@ use tricord_model::units_ms;
 
 use super::{Kind, Node, Place, YamlError};
 
-/// Reads values and collects what is wrong with them; each reading answers something in any case, so that one run finds
-/// all errors.
+/// Reads typed values and collects errors. After an error, a method returns `None` or skips the invalid
+/// value, so that one pass finds all errors.
 #[derive(Clone, Debug, Default)]
 pub struct Reader {
-    /// What was wrong so far, in the order in which it was found.
+    /// The errors found so far, in order.
     pub errors: Vec<YamlError>,
-    /// Whether fields that nobody knows are passed over.
+    /// Whether unknown fields are skipped instead of reported.
     pub ignore_unknown_fields: bool,
 }
 
 /// The fields of a map.
 #[derive(Clone, Debug)]
 pub struct Fields<'a> {
-    /// Where the map begins.
+    /// The position of the start of the map.
     pub place: Place,
     entries: Vec<Entry<'a>>,
 }
@@ -27,20 +28,20 @@ pub struct Fields<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry<'a> {
     pub(crate) name: &'a str,
-    /// Where the name stands.
+    /// The position of the key.
     pub(crate) place: Place,
     pub(crate) value: &'a Node,
 }
 
 impl<'a> Fields<'a> {
-    /// A field that is there and not null.
+    /// Returns the value of a field, or `None` if it is missing or null.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&'a Node> {
         let found = self.entries.iter().find(|entry| entry.name == name);
         found.map(|entry| entry.value).filter(|value| !value.is_null())
     }
 
-    /// Where the value of a field stands; the place of the map where there is none.
+    /// Returns the position of a field's value, or the position of the map if the field is missing or null.
     #[must_use]
     pub fn place_of(&self, name: &str) -> Place {
         self.get(name).map_or(self.place, |value| value.place)
@@ -48,7 +49,7 @@ impl<'a> Fields<'a> {
 }
 
 impl Reader {
-    /// Notes an error.
+    /// Records an error at `position`.
     pub fn refuse(&mut self, place: Place, message: impl Into<String>) {
         self.errors.push(YamlError { place, message: message.into() });
     }
@@ -57,7 +58,8 @@ impl Reader {
         self.refuse(node.place, format!("{what} must be {wanted}, not {}", node.describe()));
     }
 
-    /// The fields of a map, of which only the known ones may be there. `what` names the map in errors.
+    /// Reads the fields of a map, and reports any that are not in `known_fields`. `description` names the map
+    /// in errors.
     pub fn fields<'a>(&mut self, node: &'a Node, what: &str, known: &[&str]) -> Fields<'a> {
         let mut fields = Fields { place: node.place, entries: self.entries(node, what) };
         if !self.ignore_unknown_fields {
@@ -71,7 +73,7 @@ impl Reader {
         fields
     }
 
-    /// Names with values, those of merged maps behind the map's own.
+    /// Returns the entries of a map, followed by the entries of merged maps that it does not override.
     pub(crate) fn entries<'a>(&mut self, node: &'a Node, what: &str) -> Vec<Entry<'a>> {
         let entries = match &node.kind {
             Kind::Null(_) => return Vec::new(),
@@ -130,15 +132,15 @@ impl Reader {
         Some((text, *plain, node.place))
     }
 
-    /// A text; numbers are texts too.
+    /// Reads a string. Any scalar is accepted as written, including a number.
     pub fn text(&mut self, fields: &Fields<'_>, name: &str) -> Option<String> {
         self.scalar(fields, name, "a text").map(|(text, ..)| text.to_owned())
     }
 
-    /// A duration such as `1h30m`, in milliseconds.
+    /// Reads a duration such as `1h30m`, in milliseconds.
     pub fn duration_ms(&mut self, fields: &Fields<'_>, name: &str) -> Option<i64> {
         let (text, _, place) = self.scalar(fields, name, "a duration")?;
-        // Prometheus counts nanoseconds, which end after 292 years.
+        // Prometheus stores durations as 64-bit nanoseconds, which overflow after 292 years.
         let longest = i64::MAX as u64 / 1_000_000;
         let ms = if text == "0" { Some(0) } else { units_ms(text).filter(|ms| *ms <= longest) };
         if ms.is_none() {
@@ -148,7 +150,7 @@ impl Reader {
         ms.and_then(|ms| i64::try_from(ms).ok())
     }
 
-    /// A whole number.
+    /// Reads an unquoted integer.
     pub fn integer(&mut self, fields: &Fields<'_>, name: &str) -> Option<i64> {
         let (text, plain, place) = self.scalar(fields, name, "a whole number")?;
         let number = text.parse().ok().filter(|_| plain);
@@ -158,7 +160,7 @@ impl Reader {
         number
     }
 
-    /// Any number; the words of YAML for infinity and NaN, and those of PromQL, are numbers too.
+    /// Reads an unquoted number. Accepts both the YAML and the PromQL spellings of infinity and NaN.
     pub fn float(&mut self, fields: &Fields<'_>, name: &str) -> Option<f64> {
         let (text, plain, place) = self.scalar(fields, name, "a number")?;
         let number = match text {
@@ -174,7 +176,7 @@ impl Reader {
         number
     }
 
-    /// Yes or no, in the words of YAML.
+    /// Reads an unquoted boolean: `true`, `yes`, `on`, `false`, `no` or `off`, in any case.
     pub fn boolean(&mut self, fields: &Fields<'_>, name: &str) -> Option<bool> {
         let (text, plain, place) = self.scalar(fields, name, "true or false")?;
         let value = match text.to_ascii_lowercase().as_str() {
@@ -188,7 +190,7 @@ impl Reader {
         value
     }
 
-    /// The items of a list; none where the field is missing.
+    /// Reads the items of a list. Returns an empty slice if the field is missing.
     pub fn list<'a>(&mut self, fields: &Fields<'a>, name: &str) -> &'a [Node] {
         match fields.get(name).map(|node| (node, &node.kind)) {
             None => &[],
@@ -200,7 +202,7 @@ impl Reader {
         }
     }
 
-    /// A list of texts.
+    /// Reads a list of strings.
     pub fn texts(&mut self, fields: &Fields<'_>, name: &str) -> Vec<String> {
         let mut texts = Vec::new();
         for item in self.list(fields, name) {
@@ -212,7 +214,7 @@ impl Reader {
         texts
     }
 
-    /// Names with texts, each with the place of the text.
+    /// Reads a map of strings, with the position of each value.
     pub fn map(&mut self, fields: &Fields<'_>, name: &str) -> BTreeMap<String, (String, Place)> {
         let Some(node) = fields.get(name) else { return BTreeMap::new() };
         let mut map = BTreeMap::new();
@@ -235,7 +237,7 @@ impl Reader {
 mod tests {
     use super::*;
 
-    /// Reads a map with some fields, and answers what was wrong.
+    /// Runs `read` on a map with the known fields `a` and `b`, and returns the error messages.
     fn errors(text: &str, read: impl FnOnce(&mut Reader, &Fields<'_>)) -> Vec<String> {
         let root = crate::read(text).unwrap().root.unwrap();
         let mut reader = Reader::default();

@@ -1,9 +1,9 @@
 //! The YAML reader for all configuration and rule files.
 //!
-//! [`decode`] converts a file's bytes to text. [`read`] and [`read_all`] parse the text into a tree of bounded size
-//! whose nodes have a line and a column. The tree has two consumers: [`from_str`] deserializes it with serde and
-//! stops at the first error, and [`Reader`] reads it field by field and collects all errors. Both apply merge keys
-//! and reject duplicate keys.
+//! [`decode`] converts a file's bytes to text. [`parse_first_document`] and [`parse_documents`] parse the
+//! text into a tree of bounded size whose nodes have a line and a column. The tree has two consumers:
+//! [`from_str`] deserializes it with serde and stops at the first error, and [`FieldReader`] reads it field
+//! by field and collects all errors. Both apply merge keys and reject duplicate keys.
 //!
 //! As in Prometheus, the expected type determines the meaning of a scalar: `expr: 1` is a string, and
 //! `limit: "1"` is not a number.

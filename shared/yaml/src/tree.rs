@@ -1,4 +1,5 @@
-//! From text to a tree. Aliases become copies of what they name; depth and size are bounded, as files come from outside.
+//! Parses YAML text into a node tree. Aliases are expanded into copies of the anchored node. Depth and size
+//! are limited, because the input is untrusted.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -7,42 +8,41 @@ use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, Tag};
 
 use super::{Place, YamlError};
 
-/// The longest text that is read.
 const MAX_BYTES: usize = 16 << 20;
-/// The most lists and maps in one another.
+/// The maximum nesting depth of lists and maps.
 const MAX_DEPTH: usize = 64;
-/// The most nodes, copies of aliases included.
+/// The maximum number of nodes, including the copies that anchors and aliases create.
 const MAX_NODES: usize = 1 << 20;
-/// So many bytes of a text count as a further node.
+/// A scalar counts as one additional node toward [`MAX_NODES`] for each multiple of this length.
 const NODE_BYTES: usize = 32;
 const NULL_SPELLINGS: [&str; 5] = ["", "~", "null", "Null", "NULL"];
 
-/// A node with its place.
+/// A node of the YAML tree, with its source position.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {
-    /// Where it begins.
+    /// The position of the start of the node.
     pub place: Place,
-    /// What it is.
+    /// The type and content of the node.
     pub kind: Kind,
 }
 
-/// The kinds of nodes.
+/// The type and content of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Kind {
     /// A null value with its spelling: `~`, `null`, or the empty string.
     Null(&'static str),
-    /// Any other scalar as it is written, without its quotes.
+    /// Any other scalar.
     Scalar {
-        /// The text.
+        /// The text as written, without quotes.
         text: String,
-        /// Whether it has no quotes, so that it may stand for a number.
+        /// Whether the scalar can be a number or boolean, because it is unquoted or tagged with such a type.
         plain: bool,
         /// Whether it has an application-specific tag, such as `!env`.
         has_custom_tag: bool,
     },
     /// A list.
     List(Vec<Node>),
-    /// Keys with values, in their order. A key may stand there twice.
+    /// Key-value pairs in source order, which may include duplicate keys.
     Map(Vec<(Node, Node)>),
 }
 
@@ -68,7 +68,7 @@ impl Node {
         }
     }
 
-    /// What it counts without those in it.
+    /// Returns the size that counts toward [`MAX_NODES`], excluding children.
     fn own_size(&self) -> usize {
         match &self.kind {
             Kind::Scalar { text, .. } => 1 + text.len() / NODE_BYTES,
@@ -76,7 +76,7 @@ impl Node {
         }
     }
 
-    /// How many nodes there are, this one included.
+    /// Returns the size that counts toward [`MAX_NODES`], including children.
     fn size(&self) -> usize {
         match &self.kind {
             Kind::Null(_) | Kind::Scalar { .. } => self.own_size(),
@@ -87,7 +87,7 @@ impl Node {
         }
     }
 
-    /// What it is, for messages.
+    /// Returns the node's type for error messages.
     pub(super) fn describe(&self) -> &'static str {
         match self.kind {
             Kind::Null(_) => "nothing",
@@ -101,9 +101,9 @@ impl Node {
 /// The first non-empty document of a file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Document {
-    /// What it holds; `None` where the text is empty.
+    /// The root node, or `None` if the file has no non-empty document.
     pub root: Option<Node>,
-    /// Whether something follows it, which nobody reads.
+    /// Whether another document follows. Its content is ignored.
     pub more: bool,
 }
 
@@ -166,7 +166,7 @@ fn parse(text: &str, roots: &mut Vec<Node>) -> Result<(), YamlError> {
     Ok(())
 }
 
-/// Returns whether the parser rejects `text`, as opposed to a size limit.
+/// Returns whether `text` has a syntax error. Size limits are not checked.
 pub(crate) fn has_syntax_error(text: &str) -> bool {
     Parser::new_from_str(text).any(|event| event.is_err())
 }
@@ -194,7 +194,8 @@ fn scalar(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> Kind {
     }
 }
 
-/// Where the `|` or `>` of a block stands whose text begins at a place: that is where others find the value.
+/// Returns the position of the `|` or `>` indicator of the block scalar whose content starts at
+/// `content_start`. Other YAML parsers report the value at that position.
 fn sign_of_block(lines: &[&str], text: Place) -> Place {
     let before = lines.iter().take(text.line.saturating_sub(1) as usize).enumerate();
     let Some((line, header)) = before.rev().find(|(_, line)| !line.trim().is_empty()) else { return text };
@@ -224,7 +225,7 @@ fn number(value: usize) -> u32 {
     u32::try_from(value).unwrap_or(u32::MAX)
 }
 
-/// A list or a map that has begun.
+/// A list or map whose end event has not arrived yet.
 struct Open {
     place: Place,
     anchor: usize,
@@ -233,11 +234,11 @@ struct Open {
 
 enum Content {
     List(Vec<Node>),
-    /// Whole entries, and the key whose value is to come.
+    /// The complete entries, and a key whose value has not been parsed yet.
     Map(Vec<(Node, Node)>, Option<Node>),
 }
 
-/// The tree as far as it was read.
+/// Builds a tree from parser events.
 #[derive(Default)]
 struct Tree {
     root: Option<Node>,
@@ -272,7 +273,7 @@ impl Tree {
                 let size = node.size();
                 self.count(size, place)?;
                 let Some(node) = self.anchors.get(&anchor) else { return Ok(()) };
-                // Errors are to name the place of the alias, as what it names is right elsewhere.
+                // Report errors at the alias, because the anchored node may be valid where it is defined.
                 let node = Node { place, kind: node.kind.clone() };
                 self.put(node, 0)
             }
@@ -295,7 +296,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Takes note of nodes before there is memory for them.
+    /// Counts `nodes` toward [`MAX_NODES`]. Call this before copying nodes, so that the limit bounds memory.
     fn count(&mut self, nodes: usize, place: Place) -> Result<(), YamlError> {
         self.nodes += nodes;
         match self.nodes > MAX_NODES {

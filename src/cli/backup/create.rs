@@ -26,40 +26,43 @@ Examples:
   tricord cluster backup --into s3://bucket/tricord --every 1d --keep 7 --metadata 10.0.0.1:7301
   tricord cluster backup --into /backup --data-nodes 10.0.1.1:7301    (while metadata is lost)";
 
-/// Copies all data of a cluster, or of a single process, into a directory or into object storage while it runs
+/// Backs up a running cluster or single process to a directory or object storage
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct BackupArguments {
-    /// Where backups are kept: a directory, s3://BUCKET/PREFIX, gs://… or az://…; empty, new, or with earlier backups
+    /// Backup location: a directory, s3://BUCKET/PREFIX, gs://… or az://…. It must be new, empty or contain
+    /// earlier backups
     #[arg(long, value_name = "PLACE")]
     pub(super) into: PathBuf,
-    /// Copy straight from data nodes, without metadata: the --rpc-listen of one or more of them
+    /// Copy directly from data nodes, without the metadata group: the --rpc-listen addresses of one or more
+    /// data nodes
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
     pub(crate) data_nodes: Vec<String>,
-    /// Leave shards out that no replica can give, instead of failing
+    /// Skip shards that have no available replica instead of failing
     #[arg(long)]
     partial: bool,
-    /// Then remove this cluster's backups before the last so many, but never the last one with all shards
+    /// After the backup, keep only this many backups of the cluster. The newest backup with all shards is
+    /// never deleted
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
     #[command(flatten)]
     pub(crate) schedule: Schedule,
     #[command(flatten)]
     throttle: ThrottleArguments,
-    /// Cut a shard into files of no more than so many bytes, before they are compressed; 64MiB at most
+    /// Maximum uncompressed size of each backup file, up to 64MiB
     #[arg(long, value_name = "BYTES", default_value = "8MiB", value_parser = cli::at_least(ByteSize::kib(64)))]
     part_bytes: ByteSize,
     #[command(flatten)]
     patience: TimeoutArguments,
 }
 
-// When backups are taken. Not a doc comment: that would become the help of the command.
+// The schedule of periodic backups. Not a doc comment: that would become the help of the command.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Schedule {
-    /// Go on for ever, with a backup every so often, such as 1d
+    /// Keep running and create a backup at this interval, such as 1d
     #[arg(long, value_name = "DURATION", value_parser = at_least_a_second, conflicts_with = "data_nodes")]
     pub(crate) every: Option<Duration>,
-    /// Serve /metrics and /health/live here, with --every
+    /// Address that serves /metrics and /health/live; requires --every
     #[arg(id = "metrics_listen", long = "http-listen", value_name = "HOST:PORT", requires = "every")]
     pub(super) http_listen: Option<String>,
 }
@@ -77,7 +80,7 @@ pub(crate) async fn run(cluster: &Cluster, arguments: &BackupArguments) -> Resul
     print_summary(&create(cluster, &map, arguments, REPORTER).await?, arguments)
 }
 
-/// Runs the command once with the shard map known to the data nodes. A replica serves a copy only while it
+/// Runs the command once with the shard map known to the data nodes. A replica serves a backup only while it
 /// holds a lease, so the content of the backup does not depend on the source of the map.
 pub(crate) async fn run_without_metadata(arguments: &BackupArguments) -> Result<()> {
     let found = survey(&Tcp, &arguments.data_nodes, "").await?;

@@ -22,10 +22,10 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct ListArguments {
-    /// Where they are kept, as `tricord cluster backup --into` was told
+    /// Backup location, as passed to `tricord cluster backup --into`
     #[arg(long = "in", value_name = "PLACE")]
     place: PathBuf,
-    /// For machines
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -81,7 +81,8 @@ pub(crate) async fn run(arguments: &ListArguments) -> Result<()> {
             Ok(None) if folder.is_in_progress() => {
                 ("being written, or marks that backups are read".to_owned(), None)
             }
-            // The backup was deleted or interrupted. Its directory may still hold files that other backups use.
+            // The backup was deleted or interrupted. Its directory may still hold files that other backups
+            // use.
             Ok(None) => continue,
             Err(error) => (format!("{error:#}"), None),
         };
@@ -103,6 +104,7 @@ pub(crate) async fn run(arguments: &ListArguments) -> Result<()> {
     })
 }
 
+/// Returns the value of the `state` field. The values are part of the JSON output and must not change.
 fn state(manifest: &Manifest) -> String {
     match manifest.missing.len() as u64 {
         0 => "whole".to_owned(),

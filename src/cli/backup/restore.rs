@@ -22,19 +22,20 @@ Examples:
   tricord cluster restore --from s3://bucket/tricord/20260131T020000Z-1c24f0 --metadata 10.0.0.1:7301
   tricord cluster restore --from /backup              (into a single process on this machine)";
 
-/// Fills an empty cluster, or an empty single process, with a backup
+/// Restores a backup into an empty cluster or single process
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct RestoreArguments {
-    /// Where backups are kept, for the newest one, or PLACE/NAME for that of a name; see `tricord cluster backups`
+    /// Backup to restore: LOCATION for the newest backup, or LOCATION/NAME for a specific one (see
+    /// `tricord cluster backups`)
     #[arg(long, value_name = "PLACE")]
     from: PathBuf,
-    /// Restore a backup that lacks shards
+    /// Allow restoring a backup with missing shards
     #[arg(long)]
     partial: bool,
     #[command(flatten)]
     throttle: ThrottleArguments,
-    /// How long to wait until enough copies are made [default: for ever]
+    /// Maximum time to wait until the restored shards have enough in-sync replicas [default: unlimited]
     #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = cli::seconds)]
     wait: Option<Duration>,
     #[command(flatten)]

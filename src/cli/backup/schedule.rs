@@ -125,8 +125,8 @@ async fn backup_if_due(
     Ok(every.saturating_sub(started.elapsed()))
 }
 
-/// Returns the time until the next backup, or `None` if it is due. A start time in the future indicates a wrong clock, so
-/// it also makes the backup due.
+/// Returns the time until the next backup, or `None` if it is due. A start time in the future indicates clock
+/// skew, so it also makes the backup due.
 fn wait(newest: jiff::Timestamp, now: jiff::Timestamp, every: Duration) -> Option<Duration> {
     let age = Duration::try_from(now.duration_since(newest)).ok()?;
     every.checked_sub(age).filter(|wait| !wait.is_zero())

@@ -1,4 +1,4 @@
-//! `tricord cluster drain`: empties a data node, and says how far that is.
+//! `tricord cluster drain`: moves all replicas off a data node and reports the progress.
 
 use std::time::{Duration, Instant};
 
@@ -10,24 +10,24 @@ use tricord_wire::proto::metadata::DrainRequest;
 use crate::cli::TimeoutArguments;
 use crate::cli::{self, table};
 
-/// How often the rest is asked for.
+/// Poll interval for the drain's progress.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// Moves everything off a data node, before it is taken away
+/// Moves all replicas off a data node so that it can be removed
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// The node's id, from `cluster status`
+    /// Node ID, as shown by `cluster status`
     node: u64,
-    /// Take the mark back
+    /// Cancel the drain
     #[arg(long)]
     undo: bool,
-    /// Mark it and return at once
+    /// Start the drain and return without waiting for it to finish
     #[arg(long)]
     no_wait: bool,
-    /// How long to wait until nothing is left there [default: for ever]
+    /// Maximum time to wait for the drain to finish [default: unlimited]
     #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = cli::seconds, conflicts_with = "no_wait")]
     wait: Option<Duration>,
-    /// Drain even where shards are then left with fewer copies than --replicas
+    /// Drain even if shards end up with fewer replicas than --replicas
     #[arg(long)]
     allow_fewer_copies: bool,
     #[command(flatten)]

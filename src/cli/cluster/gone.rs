@@ -1,4 +1,5 @@
-//! `tricord cluster gone`: a data node that is lost for good need not be waited for.
+//! `tricord cluster gone`: marks a data node as permanently lost, so that re-replication starts without
+//! waiting for it.
 
 use anyhow::Result;
 use clap::Args;
@@ -9,16 +10,16 @@ use tricord_wire::proto::metadata::GoneResponse;
 use crate::cli::TimeoutArguments;
 use crate::cli::table;
 
-/// Says that a data node which does not answer is lost for good: its copies are made elsewhere at once
+/// Marks an unreachable data node as permanently lost and immediately re-replicates its shards
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// The node's id, from `cluster status`
+    /// Node ID, as shown by `cluster status`
     node: u64,
     #[command(flatten)]
     patience: TimeoutArguments,
 }
 
-/// Says so to metadata, and prints what follows from it.
+/// Marks the node as lost in the metadata group and prints the effect on its replicas.
 pub(super) async fn run(cluster: &Cluster, arguments: &Arguments) -> Result<()> {
     let node = NodeId(arguments.node);
     let answer = cluster.gone(node, arguments.patience.timeout).await?;

@@ -1,4 +1,4 @@
-//! `tricord cluster init`: creates a cluster, once.
+//! `tricord cluster init`: creates a cluster.
 
 use std::time::Duration;
 
@@ -15,20 +15,20 @@ use crate::cli::TimeoutArguments;
 use crate::cli::table;
 use crate::config::Settings;
 
-/// How long the answer to the request is waited for once the cluster is known to exist.
+/// How long to keep waiting for the init response after the cluster is known to exist.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// How long the cluster is looked for whose existence refuses the request.
+/// Timeout for fetching the status of the existing cluster after init fails with a conflict.
 const CONFLICT_LIMIT: Duration = Duration::from_secs(10);
 
-/// Creates the cluster, once: the metadata members form a group and choose its id
+/// Creates the cluster: the metadata members form a Raft group and generate the cluster ID
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Succeed when the cluster exists already
+    /// Succeed if the cluster already exists
     #[arg(long)]
     if_absent: bool,
     #[command(flatten)]
     patience: TimeoutArguments,
-    /// For machines
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -67,13 +67,14 @@ pub(super) async fn run(
     table::print(&format!("cluster {cluster_id} {what}\n{missing}"))
 }
 
-/// What `--if-absent` came to.
+/// The result of a successful `cluster init`.
 enum Outcome {
     Created(String),
     Exists(Box<pb::MetadataStatusResponse>),
 }
 
-/// Creates the cluster unless one of the members knows it. The first one creates it, and may be away though it exists.
+/// Creates the cluster unless it already exists. The init request goes to the first member, which may be down
+/// although the cluster exists, so the cluster status is requested concurrently.
 async fn create_if_absent(
     cluster: &Cluster,
     request: pb::InitRequest,
@@ -95,7 +96,7 @@ async fn create_if_absent(
         (Some(Ok(answer)), _) => Ok(Outcome::Created(answer.cluster_id)),
         (_, Some(existing)) => Ok(Outcome::Exists(Box::new(existing))),
         (Some(Err(error)), None) if error.kind == ErrorKind::Conflict => {
-            // Where nobody leads it, the refusal says more than that.
+            // If the existing cluster has no leader, the conflict is the more useful error.
             let existing = cluster.status(limit.min(CONFLICT_LIMIT)).await;
             existing.map(|existing| Outcome::Exists(Box::new(existing))).map_err(|_| error)
         }

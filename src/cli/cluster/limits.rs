@@ -1,4 +1,4 @@
-//! `tricord tenant limits`: what single tenants may send, where that differs from the settings.
+//! `tricord tenant limits`: shows and sets per-tenant overrides of the configured limits.
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -19,54 +19,54 @@ Examples:
   tricord tenant limits shop --rate 50000 --burst 1000000
   tricord tenant limits shop --clear                       (all of them as the settings say again)";
 
-/// Shows and changes what single tenants may send
+/// Shows and sets per-tenant limit overrides
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Arguments {
-    /// Without it all are shown
+    /// Tenant ID [default: show all tenants]
     tenant: Option<String>,
-    /// Samples and spans per second over time; 0 for no bound
+    /// Sustained ingestion rate in samples, spans and log records per second; 0 for unlimited
     #[arg(long, value_name = "N", requires = "tenant")]
     rate: Option<u64>,
-    /// Samples and spans that may come at once on top
+    /// Burst size allowed in addition to the sustained ingestion rate
     #[arg(long, value_name = "N", requires = "tenant")]
     burst: Option<u64>,
-    /// Labels of a series, its name included
+    /// Maximum number of labels per series, including the metric name
     #[arg(long, value_name = "N", requires = "tenant")]
     max_labels: Option<u64>,
-    /// Length of a label's name
+    /// Maximum length of a label name
     #[arg(long, value_name = "BYTES", requires = "tenant")]
     max_label_name_bytes: Option<ByteSize>,
-    /// Length of a label's value
+    /// Maximum length of a label value
     #[arg(long, value_name = "BYTES", requires = "tenant")]
     max_label_value_bytes: Option<ByteSize>,
-    /// Series in use, in the whole cluster; 0 for no bound
+    /// Maximum number of active series across the cluster; 0 for unlimited
     #[arg(long, value_name = "N", requires = "tenant")]
     max_series: Option<u64>,
-    /// Spans per second over time; 0 for no bound
+    /// Sustained ingestion rate in spans per second; 0 for unlimited
     #[arg(long, value_name = "N", requires = "tenant")]
     span_rate: Option<u64>,
-    /// Log records per second over time; 0 for no bound
+    /// Sustained ingestion rate in log records per second; 0 for unlimited
     #[arg(long, value_name = "N", requires = "tenant")]
     log_rate: Option<u64>,
-    /// Queries that run at once on a proxy
+    /// Maximum number of concurrent queries per proxy
     #[arg(long, value_name = "N", requires = "tenant")]
     max_concurrent_queries: Option<u64>,
-    /// Raw samples that one query may read and hold
+    /// Maximum number of raw samples that a query may load into memory
     #[arg(long, value_name = "N", requires = "tenant")]
     max_query_samples: Option<u64>,
-    /// What one data node may answer to a part of a query
+    /// Maximum size of a data node's response to one query fragment
     #[arg(long, value_name = "BYTES", requires = "tenant")]
     max_query_bytes: Option<ByteSize>,
-    /// The longest time for a query
+    /// Query timeout
     #[arg(long, value_name = "DURATION", requires = "tenant")]
     max_query_time: Option<HumanDuration>,
-    /// Take everything back that was said of the tenant before
+    /// Remove all overrides of the tenant
     #[arg(long, requires = "tenant")]
     clear: bool,
     #[command(flatten)]
     patience: TimeoutArguments,
-    /// For machines
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -90,7 +90,7 @@ impl Arguments {
     }
 }
 
-/// Shows all, shows one, or changes one.
+/// Applies the requested changes, if any, and prints the overrides of one tenant or all tenants.
 pub(crate) async fn run(cluster: &Cluster, arguments: &Arguments) -> Result<()> {
     let (said, tenant, clear) = (arguments.given(), arguments.tenant.as_ref(), arguments.clear);
     let limit = arguments.patience.timeout;
@@ -140,7 +140,7 @@ fn as_text(tenant: Option<&String>, limits: &[(String, LimitOverrides)]) -> Stri
         let what = if tenant.is_some() { "limits" } else { "limits of its own" };
         return format!("{who} {what} here: what ingester.limits in the settings says holds\n");
     }
-    // Of many limits each tenant has few.
+    // Print one row per override, because a tenant usually overrides only a few of the many limits.
     let mut rows = Vec::new();
     for (tenant, of) in limits {
         for (name, value) in LimitOverrides::NAMES.iter().zip(of.values()) {

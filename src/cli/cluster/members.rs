@@ -1,4 +1,4 @@
-//! `tricord cluster join|remove|replace`: the members of the metadata group.
+//! `tricord cluster join|remove|replace`: changes the membership of the metadata group.
 
 use std::time::Duration;
 
@@ -10,41 +10,42 @@ use tricord_wire::proto::metadata as pb;
 use crate::cli::TimeoutArguments;
 use crate::cli::table;
 
-/// A member that the leader has not heard for so long does not answer, in milliseconds: it asks several times a second.
+/// A member counts as unreachable if the leader has had no response from it for this many milliseconds. The
+/// leader sends several heartbeats per second.
 const SILENT_AFTER_MS: u64 = 3_000;
 
 /// Adds a member to the metadata group
 #[derive(Debug, Args)]
 pub(crate) struct JoinArguments {
-    /// The new member's --rpc-listen
+    /// The new member's --rpc-listen address
     #[arg(value_name = "HOST:PORT")]
     address: String,
     #[command(flatten)]
     patience: TimeoutArguments,
 }
 
-/// Takes a member out of the metadata group
+/// Removes a member from the metadata group
 #[derive(Debug, Args)]
 pub(crate) struct RemoveArguments {
-    /// The old member's id, from `cluster status`
+    /// ID of the member to remove, as shown by `cluster status`
     member: u64,
     #[command(flatten)]
     patience: TimeoutArguments,
 }
 
-/// Adds a metadata member in the place of another one, which may be lost
+/// Replaces a metadata member, which may be lost, with a new member
 #[derive(Debug, Args)]
 pub(crate) struct ReplaceArguments {
-    /// The old member's id, from `cluster status`
+    /// ID of the member to replace, as shown by `cluster status`
     member: u64,
-    /// The new member's --rpc-listen
+    /// The new member's --rpc-listen address
     #[arg(value_name = "HOST:PORT")]
     address: String,
     #[command(flatten)]
     patience: TimeoutArguments,
 }
 
-/// Lets a process that runs `tricord metadata` on an empty directory become a member.
+/// Adds a member. The process must run `tricord metadata` with an empty data directory.
 pub(super) async fn join(cluster: &Cluster, arguments: &JoinArguments) -> Result<()> {
     let JoinArguments { address, patience } = arguments;
     let request = pb::ChangeMemberRequest { rpc: address.clone(), ..Default::default() };
@@ -53,19 +54,20 @@ pub(super) async fn join(cluster: &Cluster, arguments: &JoinArguments) -> Result
     table::print(&format!("{address} is a member now\n\n{}", render(&members)))
 }
 
-/// Takes a member out of the group; its process can be switched off then.
+/// Removes a member, whose process can then be shut down.
 pub(super) async fn remove(cluster: &Cluster, arguments: &RemoveArguments) -> Result<()> {
     let RemoveArguments { member, patience } = *arguments;
     let members = take_out(cluster, patience.timeout, member).await?;
     table::print(&format!("member {member} is gone\n\n{}", render(&members)))
 }
 
-/// A new member in the place of another one, which may be lost, and at whose address the new one may be.
+/// Replaces a member, which may be lost. The new member may reuse the old member's address.
 pub(super) async fn replace(cluster: &Cluster, arguments: &ReplaceArguments) -> Result<()> {
     let (member, address, limit) = (arguments.member, &arguments.address, arguments.patience.timeout);
     let request = pb::ChangeMemberRequest { rpc: address.clone(), member, remove: false };
     let mut members = add(cluster, limit, request).await?;
-    // A leader of an older build only adds, and takes whatever it knows at the address for the new one.
+    // A leader with an older version only adds members, and mistakes an existing member at this address for
+    // the new member.
     if !stands(&members, address, Some(member)) {
         bail!(
             "nothing was replaced: the metadata member that leads is of an older build, which cannot put a new member at \
@@ -78,7 +80,7 @@ pub(super) async fn replace(cluster: &Cluster, arguments: &ReplaceArguments) -> 
     table::print(&format!("{address} is in the place of member {member}\n\n{}", render(&members)))
 }
 
-/// Whether a member at an address votes that is not the one to be replaced.
+/// Returns whether a member other than `replaced` is a voter at `address`.
 fn stands(members: &[pb::MemberStatus], address: &str, replaced: Option<u64>) -> bool {
     members.iter().any(|one| one.rpc == address && one.voter && Some(one.member) != replaced)
 }
@@ -102,7 +104,7 @@ async fn take_out(cluster: &Cluster, limit: Duration, member: u64) -> Result<Vec
     cluster.change_member(request, limit).await.with_context(|| format!("member {member} was not removed"))
 }
 
-/// The members as a table, and how many of them may be lost.
+/// Renders the members as a table, followed by their [`summary`].
 pub(super) fn render(members: &[pb::MemberStatus]) -> String {
     let rows = members.iter().map(|member| {
         let votes = if member.voter { "voter" } else { "learner" };
@@ -112,10 +114,10 @@ pub(super) fn render(members: &[pb::MemberStatus]) -> String {
     format!("{table}\n{}", summary(members))
 }
 
-/// How many members may still be lost, and which are missing.
+/// Describes how many more failures the group can tolerate and which voters are unreachable.
 pub(super) fn summary(members: &[pb::MemberStatus]) -> String {
     let voters: Vec<_> = members.iter().filter(|member| member.voter).collect();
-    // Members of an older build do not say who answers.
+    // Older versions do not report when each member last responded.
     let tells = members.iter().any(|member| member.heard_age_ms.is_some());
     let is_silent = |age_ms: Option<u64>| tells && age_ms.is_none_or(|age_ms| age_ms > SILENT_AFTER_MS);
     let silent: Vec<_> = voters.iter().filter(|member| is_silent(member.heard_age_ms)).collect();

@@ -1,6 +1,6 @@
-//! `tricord cluster recover`: a new metadata group for a cluster that has lost its own, from what the data nodes know.
+//! `tricord cluster recover`: rebuilds a lost metadata group from the state of the data nodes.
 //!
-//! When that may be done is for [`Survey::check_lost`] to say.
+//! [`Survey::check_lost`] decides whether recovery is safe.
 
 use std::time::Duration;
 
@@ -24,21 +24,22 @@ on their empty directories, it is discarded, provided that it never had data.
 Example:
   tricord cluster recover --metadata 10.0.0.1:7301,10.0.0.2:7301,10.0.0.3:7301 --data-nodes 10.0.1.1:7301";
 
-/// Forms a new metadata group for a cluster that has lost its own for good
+/// Forms a new metadata group for a cluster that has permanently lost its metadata
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Arguments {
-    /// The --rpc-listen of data nodes; those that they know need not be named
+    /// The --rpc-listen addresses of one or more data nodes; the other nodes are discovered from them
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', required = true)]
     data_nodes: Vec<String>,
-    /// The cluster's id, as the command prints it without this flag: the old metadata group is lost for good
+    /// Confirm that the old metadata group is permanently lost. The value is the cluster ID, which the
+    /// command prints without this flag
     #[arg(long, value_name = "CLUSTER")]
     confirm: Option<String>,
     #[command(flatten)]
     patience: TimeoutArguments,
 }
 
-/// How long the new members may take to elect their first leader.
+/// Minimum time allowed for the new members to elect their first leader.
 const FIRST_LEADER_LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs the command.
@@ -64,7 +65,8 @@ pub(super) async fn run(cluster: &Cluster, members: Vec<String>, arguments: &Arg
         );
     };
     ensure!(confirmed == id, "the data nodes are of cluster {id}, not {confirmed}: nothing is changed");
-    // From here on no second group can be made from the same nodes. What they say now is what counts.
+    // Claim the data nodes, so that no second group can be recovered from them. Only the state that they
+    // report after the claim is authoritative.
     let claim = format!("{:032x}", rand::random::<u128>());
     let found = survey(&Tcp, nodes, &claim).await?;
     found.check_lost()?;
@@ -92,8 +94,8 @@ pub(super) async fn run(cluster: &Cluster, members: Vec<String>, arguments: &Arg
     Ok(())
 }
 
-/// Fails unless a process waits there on an empty directory, of a build that knows what it is asked for.
-/// A member of an unused cluster is accepted too; the ID of that cluster is returned.
+/// Checks that the member at `address` supports recovery and has an empty data directory. A member of an
+/// unused cluster is also accepted, in which case the ID of that cluster is returned.
 async fn check_member(address: &str) -> Result<Option<String>> {
     let who = pb::RaftRequest { kind: pb::raft_request::Kind::Who.into(), ..Default::default() };
     let asked = tokio::time::timeout(super::CONNECT_LIMIT, Tcp.metadata(address)?.raft(who)).await;

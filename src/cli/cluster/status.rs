@@ -1,5 +1,5 @@
-//! What `tricord cluster status` prints for people: how the cluster is, and tables of members, nodes and shards. What is
-//! in them is for `tricord_view` to work out.
+//! `tricord cluster status`: prints a health summary and tables of members, processes, nodes and shards.
+//! `tricord_view` computes the contents.
 
 use anyhow::{Context, Result};
 use clap::Args;
@@ -9,12 +9,12 @@ use tricord_view::{ClusterView, NodeView, ProcessView, ShardState};
 use crate::cli::TimeoutArguments;
 use crate::cli::table;
 
-/// Prints nodes, shards, in-sync sets and lag
+/// Shows nodes, shards, in-sync replicas and replication lag
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     patience: TimeoutArguments,
-    /// For machines
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -30,7 +30,7 @@ pub(super) async fn run(cluster: &Cluster, arguments: &Arguments) -> Result<()> 
     })
 }
 
-/// The whole text.
+/// Renders the human-readable output.
 fn text(view: &ClusterView) -> String {
     let states =
         [ShardState::Ok, ShardState::Degraded, ShardState::ReadOnly, ShardState::NoPrimary, ShardState::Down];
@@ -66,7 +66,7 @@ fn members(view: &ClusterView) -> String {
     table::render(&["metadata", "rpc", "kind", ""], &rows.collect::<Vec<_>>())
 }
 
-/// Those that store no shards. An older leader does not tell of them.
+/// Renders the processes that store no shards. A leader with an older version does not report them.
 fn processes(view: &ClusterView) -> String {
     let row = |process: &ProcessView| {
         let heard = format!("{:.1}s", process.heartbeat_age_ms as f64 / 1e3);

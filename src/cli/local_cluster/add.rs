@@ -1,5 +1,5 @@
-//! `tricord local-cluster --add-node`: asks the running local cluster of a directory for one more data node. The request
-//! is a signal, since both run on one machine; the answer is a new row in `cluster.json`.
+//! `tricord local-cluster --add-node`: adds a data node to a running local cluster. The command sends SIGUSR1
+//! to the supervising process and waits for a new entry in `cluster.json`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,12 +17,12 @@ use super::{refuse_taken_ports, take_ids, wait_ready};
 use crate::cli::table;
 use crate::server::data_dir;
 
-/// How long a new node may take to become ready.
+/// Timeout for a new node to become ready.
 const READY_LIMIT: Duration = Duration::from_secs(60);
-/// How long the running cluster may take to answer.
+/// Timeout for the new node to appear in `cluster.json`.
 const ANSWER_LIMIT: Duration = Duration::from_secs(75);
 
-/// What the running cluster listens to.
+/// Installs the handler for SIGUSR1, which requests a new data node.
 pub(super) fn requests() -> Result<tokio::signal::unix::Signal> {
     signal(SignalKind::user_defined1()).context("cannot take signals")
 }
@@ -31,7 +31,8 @@ pub(super) fn requests() -> Result<tokio::signal::unix::Signal> {
 pub(super) async fn one_node(children: &mut Children, topology: &mut Topology) -> Result<()> {
     let process = plan::added(topology, topology.added + 1);
     refuse_taken_ports(std::slice::from_ref(&process))?;
-    // Before it starts: a node that has once registered must be there again after a restart of the whole.
+    // Persist the count before the node starts: once it has registered, it must be part of the cluster after
+    // a restart.
     plan::write_added(&topology.dir, topology.added + 1)?;
     topology.added += 1;
     tracing::info!(process = process.name, "a data node is added");
@@ -41,7 +42,7 @@ pub(super) async fn one_node(children: &mut Children, topology: &mut Topology) -
     take_ids(children, &cluster).await
 }
 
-/// Asks the cluster that runs in a directory.
+/// Requests a new data node from the cluster that is running in `dir`, and waits for it.
 pub(super) async fn ask(dir: &Path) -> Result<()> {
     let list = dir.join("cluster.json");
     let before = rows(&list).with_context(|| {

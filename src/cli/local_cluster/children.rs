@@ -1,5 +1,5 @@
-//! The child processes: started with logs of their own, started again when they end, and stopped in an order that loses
-//! nothing.
+//! Supervises the child processes of a local cluster. Each child has its own log file and is restarted when
+//! it exits. On shutdown, the roles stop in an order that loses no data.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
@@ -15,28 +15,28 @@ use super::nodes::DrainedNodes;
 use super::plan::{self, Process};
 use super::restart::Restart;
 
-/// How long a process may take to drain before it is killed.
+/// Timeout for a graceful shutdown, after which the process is killed.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
-/// The processes of a cluster, each with its row of the table.
+/// The child processes of a local cluster.
 pub(super) struct Children {
     dir: PathBuf,
     binary: PathBuf,
     processes: Vec<Process>,
-    /// In the order of the rows; `None` once ended.
+    /// Parallel to `processes`. `None` if the process has exited.
     running: Vec<Option<Child>>,
-    /// In the order of the rows.
+    /// Parallel to `processes`.
     restarts: Vec<Restart>,
 }
 
 impl Children {
-    /// None yet. Those that are added end with this value.
+    /// Creates a supervisor without children. Dropping it kills all children that were added.
     pub(super) fn new(dir: &Path) -> Result<Self> {
         let binary = std::env::current_exe().context("cannot find this program's own file")?;
         let (processes, running, restarts) = (Vec::new(), Vec::new(), Vec::new());
         Ok(Self { dir: dir.to_owned(), binary, processes, running, restarts })
     }
 
-    /// Starts one more.
+    /// Starts a process and adds it to the supervised children.
     pub(super) fn add(&mut self, mut process: Process) -> Result<()> {
         let child = spawn(&self.binary, &process, &self.dir)?;
         process.pid = child.id();
@@ -54,12 +54,12 @@ impl Children {
         &mut self.processes
     }
 
-    /// Where the processes of a role are called by others.
+    /// Returns the RPC addresses of the processes with `role`.
     pub(super) fn addresses(&self, role: &str) -> Vec<String> {
         self.processes.iter().filter(|process| process.role == role).filter_map(|p| p.rpc.clone()).collect()
     }
 
-    /// An error with the last lines of its log when a process has ended.
+    /// Fails if a process has exited. The error includes the tail of its log.
     pub(super) fn fail_if_ended(&mut self) -> Result<()> {
         for (process, running) in self.processes.iter().zip(&mut self.running) {
             let Some(status) = ended(running) else { continue };
@@ -74,14 +74,15 @@ impl Children {
         Ok(())
     }
 
-    /// Whether a data node has ended and was not started again.
+    /// Returns whether a data node has exited and has not been restarted.
     pub(super) fn lacks_data_node(&self) -> bool {
         let mut rows = self.processes.iter().zip(&self.running);
         rows.any(|(process, running)| process.role == "querier" && running.is_none())
     }
 
-    /// Says which processes have ended since the last look, and starts them again where that is wanted, but for drained
-    /// data nodes. The others go on: that is what a cluster is for. Returns whether a process has another id now.
+    /// Logs the processes that have exited since the last call and, if `restart` is set, restarts them after
+    /// a backoff. Drained data nodes stay stopped, and the other processes keep running. Returns whether any
+    /// PID changed.
     pub(super) fn look(&mut self, restart: bool, drained: &DrainedNodes) -> bool {
         let now = Instant::now();
         let mut changed = false;
@@ -120,7 +121,7 @@ impl Children {
         changed
     }
 
-    /// Stops everything: those that take from users first, then the data nodes, then metadata.
+    /// Stops all processes: first the ingesters and proxies, then the data nodes, then the metadata members.
     pub(super) async fn stop(&mut self) {
         for roles in [&["ingester", "proxy"][..], &["querier"], &["metadata"]] {
             let of_role = |process: &Process| roles.contains(&process.role);
@@ -128,7 +129,7 @@ impl Children {
                 let pid =
                     running.as_ref().and_then(Child::id).and_then(|pid| Pid::from_raw(pid.cast_signed()));
                 if let Some(pid) = pid.filter(|_| of_role(process)) {
-                    // It may have ended in between, which is what is wanted.
+                    // The signal fails if the process has already exited, which is fine.
                     let _ = kill_process(pid, Signal::TERM);
                 }
             }
@@ -163,14 +164,15 @@ fn spawn(binary: &Path, process: &Process, dir: &Path) -> Result<Child> {
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(log)
-        // A Ctrl-C at the terminal is for the parent, which stops its children in order.
+        // Use a separate process group so that Ctrl-C reaches only the parent, which stops its children in
+        // order.
         .process_group(0)
         .kill_on_drop(true)
         .spawn()
         .with_context(|| format!("cannot start {}", process.name))
 }
 
-/// The last lines of a log, for an error text.
+/// Returns the end of a log file for use in an error message.
 fn last_lines(path: &Path) -> String {
     const TAIL_BYTES: u64 = 2_000;
     let mut text = Vec::new();

@@ -1,5 +1,5 @@
-//! The data nodes of a local cluster as metadata knows them: they get their ids in the order of their names, and those that
-//! were emptied by `tricord cluster drain` stay off once they have ended.
+//! Registration and drain state of the data nodes in a local cluster. Nodes receive their IDs in the order of
+//! their names. A node that `tricord cluster drain` has emptied is not restarted after it exits.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,12 +11,13 @@ use tricord_wire::proto::metadata::MetadataStatusResponse;
 
 use super::plan::{self, Process};
 
-/// Says which data nodes stay off: metadata forgets a node that holds nothing after a while.
+/// Lists the drained data nodes. They are stored on disk because the metadata group eventually removes an
+/// empty node.
 const FILE: &str = "drained-nodes";
-/// How often it is asked while a data node is off.
+/// Poll interval for the drain state while a data node is stopped.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// Whether one of the data nodes has had an id from metadata.
+/// Returns whether any data node has registered with the metadata group before.
 pub(super) fn any_registered(processes: &[Process], dir: &Path) -> Result<bool> {
     for process in processes.iter().filter(|process| process.role == "querier") {
         if identity(process, dir)?.is_some() {
@@ -26,7 +27,7 @@ pub(super) fn any_registered(processes: &[Process], dir: &Path) -> Result<bool> 
     Ok(false)
 }
 
-/// What a data node keeps of its registration.
+/// Loads a data node's stored identity, if it has registered.
 fn identity(process: &Process, dir: &Path) -> Result<Option<Identity>> {
     Ok(Identity::load(&home(process, dir))?.filter(Identity::is_registered))
 }
@@ -35,8 +36,9 @@ fn home(process: &Process, dir: &Path) -> PathBuf {
     plan::folder(dir, &process.name).join("querier")
 }
 
-/// Registers the data nodes that have no id yet, one after the other, and notes the ids of all. Metadata gives them shards
-/// soon after; until they are ready the heartbeats that come back speak for them, so that nobody takes their place.
+/// Registers the data nodes that have no ID yet, sequentially, and stores each node's ID in `processes`. The
+/// metadata group assigns shards soon after registration. The returned heartbeats run on behalf of the new
+/// nodes until they are ready, so that their shards are not reassigned.
 pub(super) async fn enlist(
     cluster: &Cluster,
     processes: &mut [Process],
@@ -67,7 +69,7 @@ pub(super) async fn enlist(
     Ok(beating)
 }
 
-/// The data nodes that are drained, by the names of their processes.
+/// The drained data nodes, by process name.
 #[derive(Debug)]
 pub(super) struct DrainedNodes {
     file: PathBuf,
@@ -76,7 +78,7 @@ pub(super) struct DrainedNodes {
 }
 
 impl DrainedNodes {
-    /// Those that are known from earlier runs.
+    /// Loads the nodes that earlier runs recorded as drained.
     pub(super) fn load(dir: &Path) -> Result<Self> {
         let file = dir.join(FILE);
         let text = match std::fs::read_to_string(&file) {
@@ -86,12 +88,13 @@ impl DrainedNodes {
         Ok(Self { file, names: text.lines().map(str::to_owned).collect(), asked: None })
     }
 
-    /// Whether a process is one of them.
+    /// Returns whether `process` is a drained data node.
     pub(super) fn contains(&self, process: &Process) -> bool {
         self.names.contains(&process.name)
     }
 
-    /// Asks metadata again, where that was not done just now. While it does not answer, what was known holds.
+    /// Fetches the drain state from the metadata group, at most once per [`POLL_INTERVAL`]. If the request
+    /// fails, the previous state stays in effect.
     pub(super) async fn refresh(
         &mut self,
         cluster: &Cluster,

@@ -1,5 +1,5 @@
-//! Which processes a local cluster has, with their ports and flags: the same for the same arguments, so that a known
-//! directory comes up again as it was.
+//! Computes the processes of a local cluster, with their ports and flags. The result is deterministic, so a
+//! cluster restarts from its directory with the same addresses.
 
 use std::path::{Path, PathBuf};
 
@@ -8,12 +8,11 @@ use serde::Serialize;
 
 use super::Arguments;
 
-/// Ports that each process has for itself.
 const PORTS_EACH: u16 = 10;
-/// Says how many data nodes were added since the cluster was created.
+/// Stores the number of data nodes that were added after the cluster was created.
 const ADDED_FILE: &str = "added-nodes";
 
-/// What the whole should look like.
+/// The desired process counts and settings of a local cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Topology {
     pub(crate) metadata: u16,
@@ -26,7 +25,7 @@ pub(crate) struct Topology {
     pub(crate) replicas: u32,
     pub(crate) min_insync: u32,
     pub(crate) flags: Vec<String>,
-    /// Data nodes that were added while the cluster ran.
+    /// The number of data nodes added with `--add-node`.
     pub(crate) added: u16,
 }
 
@@ -34,7 +33,8 @@ impl Topology {
     pub(crate) fn new(arguments: &Arguments) -> Result<Self> {
         let data_nodes = arguments.data_nodes;
         let replicas = arguments.replicas.unwrap_or_else(|| u32::from(data_nodes).min(3));
-        // Absolute: whoever starts a process again by its arguments may be elsewhere.
+        // Use an absolute path, so that a process can be restarted with its recorded arguments from any
+        // working directory.
         let dir = std::path::absolute(&arguments.data_dir)?;
         let topology = Self {
             metadata: arguments.metadata,
@@ -74,26 +74,26 @@ impl Topology {
     }
 }
 
-/// One process: how it is started, and its row in the table and in `cluster.json`.
+/// A child process: its command line, and its entry in the printed table and in `cluster.json`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Process {
     /// `metadata`, `querier`, `ingester` or `proxy`.
     pub(crate) role: &'static str,
-    /// `querier-2`: the name of its folder and its log.
+    /// The name of its directory and log file, such as `querier-2`.
     pub(crate) name: String,
-    /// The id that metadata gave it, or the number within its role where it has none.
+    /// The ID that the metadata group assigned, or else the process's ordinal within its role.
     pub(crate) id: u64,
     pub(crate) pid: Option<u32>,
     pub(crate) http: String,
-    /// Where other roles reach it; absent for those that nobody calls.
+    /// The RPC address. `None` for roles that serve no RPCs.
     pub(crate) rpc: Option<String>,
     pub(crate) otlp_grpc: Option<String>,
     pub(crate) otlp_http: Option<String>,
-    /// How to start the same process again by hand.
+    /// The command line arguments, for restarting the process manually.
     pub(crate) args: Vec<String>,
 }
 
-/// All processes, in the order in which they are started.
+/// Returns all processes in start order.
 pub(crate) fn processes(topology: &Topology) -> Vec<Process> {
     let roles = [
         ("metadata", topology.metadata),
@@ -114,7 +114,8 @@ pub(crate) fn processes(topology: &Topology) -> Vec<Process> {
     processes
 }
 
-/// A data node that was added, after all that were there from the beginning.
+/// Returns the added data node with the 1-based index `number`. Its ports follow those of the initial
+/// processes.
 pub(crate) fn added(topology: &Topology, number: u16) -> Process {
     let at_first = topology.metadata + topology.data_nodes + topology.ingesters + topology.proxies;
     let port = topology.base_port + (at_first + number - 1) * PORTS_EACH;
@@ -126,7 +127,7 @@ fn members(topology: &Topology) -> String {
     members.collect::<Vec<_>>().join(",")
 }
 
-/// How many nodes have been added to the cluster in a directory.
+/// Reads the number of data nodes that were added to the cluster in `dir`.
 fn read_added(dir: &Path) -> Result<u16> {
     let path = dir.join(ADDED_FILE);
     match std::fs::read_to_string(&path) {
@@ -136,7 +137,7 @@ fn read_added(dir: &Path) -> Result<u16> {
     }
 }
 
-/// Remembers the added nodes, so that the next start has them too.
+/// Persists the number of added data nodes, so that the next start includes them.
 pub(crate) fn write_added(dir: &Path, added: u16) -> Result<()> {
     let path = dir.join(ADDED_FILE);
     std::fs::write(&path, added.to_string()).with_context(|| format!("cannot write {}", path.display()))
@@ -176,12 +177,12 @@ fn process(topology: &Topology, role: &'static str, number: u16, port: u16, memb
     }
 }
 
-/// The folder of one process.
+/// Returns the data directory of a process.
 pub(crate) fn folder(dir: &Path, name: &str) -> PathBuf {
     dir.join(name)
 }
 
-/// The file that one process logs to.
+/// Returns the path of a process's log file.
 pub(crate) fn log_file(dir: &Path, name: &str) -> PathBuf {
     dir.join(format!("{name}.log"))
 }

@@ -11,7 +11,7 @@ const BACKOFF: ExponentialBuilder =
 /// The uptime after which the backoff starts over.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 
-/// The restarts of one process.
+/// The restart schedule of one process.
 #[derive(Debug)]
 pub(super) struct Restart {
     started: Instant,
@@ -35,7 +35,7 @@ impl Restart {
         delay
     }
 
-    /// Whether it is to start now; it is then taken as started.
+    /// Returns whether a restart is due. If so, records the process as started at `now`.
     pub(super) fn is_due(&mut self, now: Instant) -> bool {
         let due = self.due.is_some_and(|due| due <= now);
         if due {

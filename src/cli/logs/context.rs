@@ -1,4 +1,4 @@
-//! The lines around one in its stream, whatever the query that has found it.
+//! Fetches the lines before and after a match in its stream, without the query's filters.
 
 use anyhow::Result;
 
@@ -6,9 +6,9 @@ use super::ask;
 use super::lines::{Labels, Line};
 use crate::cli::client::Server;
 
-/// How far from the line others are looked for.
+/// How far before and after a match to search for context: one day.
 const REACH_NS: i64 = 86_400_000_000_000;
-/// How many lines of the very same time are looked at. Loki answers no more.
+/// Maximum number of lines fetched for one timestamp. This is Loki's default limit per query.
 const MAX_OF_MOMENT: usize = 5000;
 
 /// A matching line with its context.
@@ -19,8 +19,8 @@ pub(super) struct ContextWindow {
     pub(super) lines: Vec<Line>,
 }
 
-/// Returns `line` with `count` lines before and after it. `later_matches` are the query's matches after `line`; they
-/// determine which of several equal lines it is.
+/// Returns `line` with `count` lines before and after it. `later_matches` are the query's matches after
+/// `line`; they determine which of several equal lines it is.
 pub(super) async fn around(
     server: &Server,
     line: &Line,
@@ -58,7 +58,7 @@ pub(super) async fn around(
     Ok(ContextWindow { skipped: moment, lines: around })
 }
 
-/// Selects a stream by all of its labels.
+/// Returns a selector that matches all of a stream's labels.
 fn selector(labels: &Labels) -> String {
     let matcher = |(name, value): (&String, &String)| format!("{name}={}", serde_json::json!(value));
     let matchers: Vec<String> = labels.iter().map(matcher).collect();

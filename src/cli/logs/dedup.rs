@@ -6,21 +6,23 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::lines::Line;
 
-/// A line: its time, and a hash of its stream and its text.
+/// A line's timestamp and the hash of its stream labels and text.
 type Key = (i64, u128);
 
-/// Lines that were shown, with how often: equal lines of one moment are lines of their own.
+/// Counts how often each line was printed. Identical lines with the same timestamp are distinct log records,
+/// so a set would not suffice.
 #[derive(Debug, Default)]
 pub(super) struct LineDeduplicator(HashMap<Key, u32>);
 
 impl LineDeduplicator {
-    /// Leaves those of an answer that were not there before. An answer has all lines from its start on, but for its end.
+    /// Returns the lines that have not been printed yet, and records them. `lines` must have no gaps: only
+    /// its end may be truncated.
     pub(super) fn fresh(&mut self, lines: Vec<Line>) -> Vec<Line> {
         self.fresh_after(&[], lines)
     }
 
-    /// Like [`Self::fresh`], for lines that start in the middle of a timestamp. `skipped` are the earlier lines of that
-    /// timestamp, which are counted to distinguish equal lines.
+    /// Like [`Self::retain_new`], for lines that start in the middle of a timestamp. `skipped` are the
+    /// earlier lines of that timestamp, which are counted to distinguish equal lines.
     pub(super) fn fresh_after(&mut self, skipped: &[Line], lines: Vec<Line>) -> Vec<Line> {
         let mut now: HashMap<Key, u32> = HashMap::new();
         for line in skipped {
@@ -40,7 +42,7 @@ impl LineDeduplicator {
         lines
     }
 
-    /// Forgets what will not be asked for again.
+    /// Evicts lines older than `time_ns`, which will not be queried again.
     pub(super) fn forget_before(&mut self, time_ns: i64) {
         self.0.retain(|(at_ns, _), _| *at_ns >= time_ns);
     }
@@ -48,7 +50,7 @@ impl LineDeduplicator {
 
 fn key(line: &Line) -> Key {
     let mut hash = Xxh3::new();
-    // No text has this byte, so that two texts are not taken for two others.
+    // 0xff never occurs in UTF-8, so it separates the strings unambiguously.
     for text in line.stream.iter().flat_map(|(name, value)| [name, value]).chain([&line.text]) {
         hash.update(text.as_bytes());
         hash.update(&[0xff]);
@@ -73,7 +75,7 @@ mod tests {
         };
         assert_eq!(fresh(&[(1, "a"), (2, "b"), (2, "b")]), ["a", "b", "b"]);
         assert_eq!(fresh(&[(1, "a"), (1, "late"), (2, "b"), (2, "b"), (2, "b")]), ["late", "b"]);
-        // The next page begins with the moment that the last one has ended in.
+        // The next page starts at the last timestamp of the previous page.
         assert_eq!(fresh(&[(2, "b"), (2, "b"), (2, "b"), (3, "b")]), ["b"]);
         seen.forget_before(3);
         assert_eq!(seen.0.len(), 1);

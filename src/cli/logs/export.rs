@@ -1,5 +1,5 @@
-//! All lines of a time, however many. They are shown as they come; where the connection breaks, it goes on behind the last
-//! one.
+//! `tricord logs --all`: streams all lines in a time range. If the connection breaks, the export resumes
+//! after the last line received.
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +10,12 @@ use super::follow::Failure;
 use super::lines::Exported;
 use crate::cli::client::Server;
 
-/// How long it waits before it goes on, and how often without a further line.
+/// Delay before resuming an interrupted export.
 const PAUSE: Duration = Duration::from_secs(1);
+/// How long to keep retrying without receiving a new line.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Prints all lines, until nobody reads them any more.
+/// Prints all matching lines. Stops early if the reader closes stdout.
 pub(super) async fn all(arguments: &Arguments, server: &Server, query: &str) -> Result<()> {
     let mut form = arguments.form(query);
     if arguments.allow_partial {
@@ -44,7 +45,7 @@ pub(super) async fn all(arguments: &Arguments, server: &Server, query: &str) -> 
     }
 }
 
-/// Prints what comes behind a cursor, and moves it along.
+/// Sends one export request and prints the lines after `cursor`, advancing the cursor with each line.
 async fn part(
     arguments: &Arguments,
     server: &Server,

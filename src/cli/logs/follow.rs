@@ -1,7 +1,8 @@
-//! Following lines live: the newest ones are asked for again and again.
+//! Tails logs by polling for new lines.
 //!
-//! Lines come late, so each round begins some seconds in the past and shows what was not there before. As long as the
-//! server is away or lacks shards, the beginning stays where it is: what came meanwhile is shown afterwards.
+//! Lines can arrive late, so each poll starts at a watermark a few seconds in the past and drops lines that
+//! were already printed. The watermark does not advance while the server is unreachable or returns partial
+//! results, so lines from that period are printed after it recovers.
 
 use std::time::{Duration, Instant};
 
@@ -11,27 +12,25 @@ use super::dedup::LineDeduplicator;
 use super::lines::{self, Line};
 use crate::cli::client::{HttpResponse, Server};
 
-/// The least time between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How late a line may come and still be shown.
+/// Lines that arrive later than this after their timestamp may not be printed.
 const LATE: Duration = Duration::from_secs(15);
-/// The lines of one answer, but where one moment has more. Loki gives no more.
+/// Lines per request, which is Loki's default limit. The page grows if a single timestamp has more lines.
 const PAGE: usize = 5_000;
-/// The most lines that Tricord answers at once.
+/// The maximum number of lines that Tricord returns for one query.
 const MAX_PAGE: usize = 50_000;
-/// An answer that takes longer will not come.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Why a request has failed.
+/// A failed request for log lines.
 pub(super) enum Failure {
-    /// The next one may succeed.
+    /// A retry may succeed.
     Passing(anyhow::Error),
-    /// None will.
+    /// A retry cannot succeed.
     Lasting(anyhow::Error),
 }
 
 impl Failure {
-    /// That of an answer which is none.
+    /// Classifies an error response: 5xx and 429 are transient.
     pub(super) fn of(status: reqwest::StatusCode, why: anyhow::Error) -> Self {
         match status.is_server_error() || status.as_u16() == 429 {
             true => Self::Passing(why),
@@ -40,29 +39,29 @@ impl Failure {
     }
 }
 
-/// What is followed.
+/// Polls a query and yields each matching line once.
 pub(super) struct Follow<'a> {
     server: &'a Server,
     query: &'a str,
-    /// From here on lines may still be new.
+    /// The start of the next poll. Older lines are assumed to have arrived.
     from_ns: i64,
     seen: LineDeduplicator,
-    /// Whether the last round had nothing to complain of.
+    /// Whether no warning has been logged since the last complete poll.
     is_well: bool,
 }
 
 impl<'a> Follow<'a> {
-    /// Begins a little before the time of an answer of the server.
+    /// Creates a follower that starts [`MAX_LATENESS`] before the server time in `response`.
     pub(super) fn after(answer: &HttpResponse, server: &'a Server, query: &'a str) -> Self {
         Self { server, query, from_ns: late_ns(answer), seen: LineDeduplicator::default(), is_well: true }
     }
 
-    /// The first moment that is followed.
+    /// Returns the timestamp at which the next poll starts.
     pub(super) fn start_ns(&self) -> i64 {
         self.from_ns
     }
 
-    /// The lines that are there already.
+    /// Polls once and returns the lines that already exist.
     pub(super) async fn present(&mut self) -> Result<Vec<Line>> {
         let mut present = Vec::new();
         let mut take = |lines| {
@@ -75,7 +74,7 @@ impl<'a> Follow<'a> {
         }
     }
 
-    /// Hands over new lines as they come, until nobody takes them any more.
+    /// Passes new lines to `print` until it returns false.
     pub(super) async fn run(mut self, mut show: impl FnMut(Vec<Line>) -> Result<bool>) -> Result<()> {
         loop {
             let began = Instant::now();
@@ -85,26 +84,27 @@ impl<'a> Follow<'a> {
                 Err(Failure::Lasting(error)) => return Err(error),
                 Err(Failure::Passing(error)) => self.complain(&format!("{error:#}; asking again")),
             }
-            // A server that takes long is not asked all the time.
+            // Poll a slow server less often, so that it is busy at most half of the time.
             tokio::time::sleep(PAUSE.max(began.elapsed())).await;
         }
     }
 
-    /// Tells what is wrong once, and not in every round.
+    /// Logs a warning once per outage instead of on every poll.
     fn complain(&mut self, why: &str) {
         if std::mem::take(&mut self.is_well) {
             tracing::warn!("{why}");
         }
     }
 
-    /// Hands over what is new in all answers from the beginning on, and moves the beginning if none lacked anything.
-    /// Answers whether the lines are still taken.
+    /// Fetches all pages from the watermark onward and passes new lines to `print`. Advances the watermark
+    /// unless a response was partial. Returns false if `print` does.
     async fn round(&mut self, show: &mut impl FnMut(Vec<Line>) -> Result<bool>) -> Result<bool, Failure> {
         let (mut start_ns, mut page, mut lacks) = (self.from_ns, PAGE, String::new());
         let mut next_ns = None;
         loop {
             let answer = self.ask(start_ns, page).await?;
-            // What comes while later pages are read is late by then.
+            // Derive the next watermark from the first page, because lines can arrive in its range while
+            // later pages are read.
             next_ns = next_ns.or_else(|| Some(late_ns(&answer)));
             lacks = if lacks.is_empty() { answer.lacks } else { lacks };
             let lines = lines::read(&answer.body, true).map_err(Failure::Lasting)?;
@@ -115,7 +115,8 @@ impl<'a> Follow<'a> {
             }
             match last_ns {
                 Some(last_ns) if count >= page && last_ns > start_ns => (start_ns, page) = (last_ns, PAGE),
-                // A page full of one moment would come again and again.
+                // The whole page has one timestamp, so the same request would return it again. Use a larger
+                // page.
                 Some(_) if count >= page && page < MAX_PAGE => page = (page * 2).min(MAX_PAGE),
                 Some(last_ns) if count >= page => (start_ns, page) = (last_ns + 1, PAGE),
                 _ => break,
@@ -143,14 +144,14 @@ impl<'a> Follow<'a> {
     }
 }
 
-/// The time of the oldest line that may still come after an answer. The server's clock counts: this machine's may be
-/// another.
+/// Returns the oldest timestamp that a line can still arrive with after `response`. Uses the server's clock,
+/// because the local clock may differ.
 fn late_ns(answer: &HttpResponse) -> i64 {
     let now = answer.date.unwrap_or_else(jiff::Timestamp::now);
     i64::try_from(now.as_nanosecond() - LATE.as_nanos() as i128).unwrap_or_default()
 }
 
-/// What the server says instead of an answer.
+/// Converts an error response to an error with the server's message.
 pub(super) fn refusal(answer: &HttpResponse) -> anyhow::Error {
     match answer.body.trim_end() {
         "" => anyhow!("{} answered {}", answer.url, answer.status),

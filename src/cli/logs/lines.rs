@@ -1,4 +1,4 @@
-//! Log lines out of the API's answers, in the order of their times, as text for people or as JSON.
+//! Parses log lines from Loki API responses, sorts them by time, and renders them as text or JSON.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -9,9 +9,9 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::json;
 
-/// Asks for a line's own labels beside it and not among those of its stream.
+/// Requests structured metadata and parsed labels separately from the stream labels.
 pub(crate) const HEADERS: [(&str, &str); 1] = [("X-Loki-Response-Encoding-Flags", "categorize-labels")];
-/// Where a stream's lines come from within their service; the first that there is.
+/// Labels that identify where a service runs, in order of preference.
 const PLACES: [&str; 9] = [
     "k8s_pod_name",
     "pod",
@@ -23,7 +23,7 @@ const PLACES: [&str; 9] = [
     "container_name",
     "container",
 ];
-/// How much of a name is shown.
+/// Label values in a stream name are truncated to this length.
 const MAX_NAME_CHARS: usize = 32;
 
 pub(super) type Labels = BTreeMap<String, String>;
@@ -47,7 +47,7 @@ struct Stream {
 #[derive(Deserialize)]
 struct Value(String, String, #[serde(default)] Own);
 
-/// What a line has beside the labels of its stream.
+/// The labels of a single line, in addition to those of its stream.
 #[derive(Debug, Default, Deserialize)]
 struct Own {
     #[serde(default, rename = "structuredMetadata")]
@@ -65,7 +65,7 @@ pub(crate) struct Line {
     own: Own,
 }
 
-/// An object of an export: a line, or at its end how it has ended.
+/// One JSON object of an export: either a log line, or the trailer that reports how the export ended.
 #[derive(Debug, Deserialize)]
 pub(super) struct Exported {
     #[serde(default)]
@@ -83,12 +83,12 @@ pub(super) struct Exported {
 }
 
 impl Exported {
-    /// Whether it is a line, and not the last object.
+    /// Returns whether this is a log line and not the trailer.
     pub(super) fn is_line(&self) -> bool {
         self.line.is_some()
     }
 
-    /// The line.
+    /// Converts the record to a log line.
     pub(super) fn line(self) -> Result<Line> {
         let (time, text) = (self.timestamp, self.line.unwrap_or_default());
         let time: jiff::Timestamp = time.parse().with_context(|| format!("a line has the time {time:?}"))?;
@@ -97,17 +97,18 @@ impl Exported {
     }
 }
 
-/// A duration as the API reads it.
+/// Formats a duration as an API parameter.
 pub(crate) fn duration(duration: Duration) -> String {
     format!("{}ms", duration.as_millis())
 }
 
-/// The lines of an answer, the oldest first. `is_forward` says whether they were asked for in that order.
+/// Parses a query response and returns its lines, oldest first. `is_forward` must match the direction of the
+/// query.
 pub(crate) fn read(body: &str, is_forward: bool) -> Result<Vec<Line>> {
     let reply: Reply = serde_json::from_str(body).context("the answer has no lines")?;
     let mut lines = Vec::new();
     for Stream { stream, mut values } in reply.data.result {
-        // Lines of one moment keep the order in which they came.
+        // Keep lines with the same timestamp in ingestion order.
         if !is_forward {
             values.reverse();
         }
@@ -122,7 +123,7 @@ pub(crate) fn read(body: &str, is_forward: bool) -> Result<Vec<Line>> {
 }
 
 impl Line {
-    /// Whether it is the same line, or one just like it.
+    /// Returns whether both lines have the same timestamp, text and structured metadata.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         (self.time_ns, &self.text, &self.own.metadata) == (other.time_ns, &other.text, &other.own.metadata)
     }
@@ -136,7 +137,7 @@ impl Line {
         jiff::Timestamp::from_nanosecond(self.time_ns.into()).unwrap_or_default()
     }
 
-    /// For people: time, level, where from, text.
+    /// Renders the line for a terminal: timestamp, level, stream name and text.
     pub(crate) fn text(&self) -> String {
         let level = self.label("detected_level").or_else(|| self.label("level"));
         let level = level.filter(|level| *level != "unknown").unwrap_or_default().to_uppercase();
@@ -144,7 +145,7 @@ impl Line {
         format!("{:.3} {level} {}: {}\n", self.time(), name(&self.stream), plain(self.text.trim_end()))
     }
 
-    /// For machines: an object in a line, with all labels together.
+    /// Renders the line as a single-line JSON object with all labels merged.
     pub(super) fn json(&self) -> String {
         let all = [&*self.stream, &self.own.metadata, &self.own.parsed];
         let labels: BTreeMap<_, _> = all.into_iter().flatten().collect();
@@ -153,7 +154,7 @@ impl Line {
     }
 }
 
-/// A short form of a stream's labels: its service, and where that runs.
+/// Returns a short name for a stream, such as `service/pod`.
 fn name(stream: &Labels) -> String {
     let service = stream.get("service_name").filter(|name| *name != "unknown_service");
     let place = PLACES.iter().find_map(|name| stream.get(*name)).filter(|place| Some(*place) != service);
@@ -172,7 +173,7 @@ fn name(stream: &Labels) -> String {
     }
 }
 
-/// The level in its colour, at a terminal.
+/// Colors a log level if stdout is a terminal and `NO_COLOR` is not set.
 fn painted(level: &str) -> String {
     let colour = match level.trim_start() {
         "ERROR" | "FATAL" | "CRITICAL" => 31,
@@ -185,12 +186,13 @@ fn painted(level: &str) -> String {
     if is_wanted { format!("\x1b[{colour}m{level}\x1b[0m") } else { level.to_owned() }
 }
 
-/// A text without what steers a terminal: a line may have come from anybody.
+/// Removes escape sequences and control characters. Log lines are untrusted and must not control the
+/// terminal.
 pub(crate) fn plain(text: &str) -> String {
     let (mut out, mut rest) = (String::with_capacity(text.len()), text.chars().peekable());
     while let Some(c) = rest.next() {
         match c {
-            // A colour, say: it ends with a letter.
+            // Skip a CSI sequence, such as a color code, up to its final byte.
             '\x1b' if rest.next_if_eq(&'[').is_some() => {
                 let _ = rest.by_ref().find(|c| ('@'..='~').contains(c));
             }

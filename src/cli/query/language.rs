@@ -1,15 +1,15 @@
-//! Which language a query is in, where that is certain.
+//! Detects the language of a query.
 
 use clap::ValueEnum;
 
 /// A query language.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Language {
-    /// Of metrics
+    /// Metrics
     Promql,
-    /// Of logs
+    /// Logs
     Logql,
-    /// Of traces
+    /// Traces
     Traceql,
 }
 
@@ -24,7 +24,8 @@ impl Language {
     }
 }
 
-/// Whether a LogQL query asks for lines and not for numbers: their selector is in no call.
+/// Returns whether a LogQL query is a log query and not a metric query, that is, its selector is not inside a
+/// function call.
 pub(super) fn wants_lines(query: &str) -> bool {
     tricord_rules::starts_with_selector(query)
 }
@@ -43,7 +44,7 @@ mod tests {
             r#"sum by (level) (rate({app="x"} |= "error" [5m]))"#,
             r#"bytes_rate({app="x"}[5m])"#,
             "{app=\"x\"} # all of it\n | logfmt",
-            // What is wrong in it is for LogQL to say.
+            // Invalid, but recognizable as LogQL, whose parser should report the error.
             r#"{app="x"} |= error"#,
         ] {
             assert_eq!(Language::of(query), Language::Logql, "{query}");
@@ -73,13 +74,13 @@ mod tests {
             r#"{name="x"} >> {name="y"}"#,
             "({} | rate()) / ({} | count_over_time())",
             "{ nestedSetParent < 0 } | select(status)",
-            // What is wrong in it is for TraceQL to say.
+            // Invalid, but recognizable as TraceQL, whose parser should report the error.
             r#"{ resource.service.name = }"#,
             r#"{ .a = 1 | rate()"#,
         ] {
             assert_eq!(Language::of(query), Language::Traceql, "{query}");
         }
-        // These are selectors too.
+        // These are also valid PromQL selectors.
         for query in [r#"{name="x"}"#, r#"{name=~"x|y"}"#] {
             assert_eq!(Language::of(query), Language::Promql, "{query}");
         }

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::cli::table;
 
-/// The data of an answer as a table.
+/// Renders the `data` field of a query response as a table.
 pub(super) fn render(data: &Value) -> Result<String> {
     let result = &data["result"];
     match data["resultType"].as_str() {
@@ -45,7 +45,7 @@ fn histogram(sample: &Value) -> String {
     format!("histogram count {} sum {}", of("count"), of("sum"))
 }
 
-/// `name{label="value"}` in the order that the server sent.
+/// Formats a series as `name{label="value"}`.
 fn series(metric: &Value) -> String {
     let Some(labels) = metric.as_object() else { return "{}".to_owned() };
     let name = labels.get("__name__").and_then(Value::as_str).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! TraceQL at the command line: what its queries ask for, and their answers for people: traces with the spans that were found,
-//! and series made of spans.
+//! Prepares TraceQL queries for `tricord query` and renders their results: traces with their matching spans,
+//! or metric series.
 
 use anyhow::{Context, Result};
 use serde_json::Value;
@@ -12,12 +12,13 @@ use tricord_traceql::value::duration_text;
 use crate::cli::logs::lines::plain;
 use crate::cli::table;
 
-/// Whether a query makes series, and does not find traces.
+/// Returns whether a query is a TraceQL metric query and not a trace search.
 pub(super) fn makes_series(query: &str) -> bool {
     parse(query).is_ok_and(|query| matches!(query.body, Body::Series(_)))
 }
 
-/// The query with the names of spans and of their services in the answer. What cannot be read is for the server to refuse.
+/// Appends a `select` of the span name and service name to a search. An invalid query is returned unchanged,
+/// so that the server reports the error.
 pub(super) fn with_names(text: &str) -> String {
     let Ok(mut query) = parse(text) else { return text.to_owned() };
     let Body::Spans(stages) = &mut query.body else { return text.to_owned() };
@@ -25,7 +26,7 @@ pub(super) fn with_names(text: &str) -> String {
     query.to_string()
 }
 
-/// An answer.
+/// Renders the response to a search or a metric query.
 pub(super) fn render(answer: &Value) -> Result<String> {
     if let Some(traces) = answer["traces"].as_array() {
         return Ok(if traces.is_empty() {
@@ -52,7 +53,7 @@ pub(super) fn render(answer: &Value) -> Result<String> {
     Ok(if rows.is_empty() { "nothing\n".to_owned() } else { table::render(heads, &rows) })
 }
 
-/// A trace in a line, and below it the spans that were found.
+/// Renders a summary line for a trace, followed by its matching spans.
 fn trace(trace: &Value) -> String {
     let start = jiff::Timestamp::from_nanosecond(number(&trace["startTimeUnixNano"]).into());
     let duration = match trace["durationMs"].as_i64().unwrap_or(0) {
@@ -93,13 +94,13 @@ fn span(span: &Value) -> String {
     format!("      {}\n", parts.join("  "))
 }
 
-/// A length of time with as many digits as one reads.
+/// Formats a duration with three significant digits.
 fn duration(nanos: i64) -> String {
     let unit = 10_i64.pow(nanos.checked_ilog10().unwrap_or(0).saturating_sub(2));
     duration_text((nanos.saturating_add(unit / 2)) / unit * unit)
 }
 
-/// `service: name`
+/// Formats a span name as `service: name`.
 fn called(service: &str, name: &str) -> String {
     let known = [service, name].map(plain);
     known.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
@@ -109,12 +110,12 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// A whole number, which is written as text.
+/// Parses an integer that is encoded as a JSON string.
 fn number(value: &Value) -> i64 {
     text(value).parse().unwrap_or(0)
 }
 
-/// The value of an attribute: the one field of an `AnyValue`.
+/// Returns the value of an attribute, which is the only field of its `AnyValue`.
 fn value(attribute: &Value) -> String {
     let value = attribute["value"].as_object().and_then(|value| value.values().next());
     match value {
@@ -124,14 +125,14 @@ fn value(attribute: &Value) -> String {
     }
 }
 
-/// `key=value` of all but the service, which stands before the span's name.
+/// Formats attributes as `key=value`. Omits the service name, which is printed before the span name.
 fn attributes(list: &Value) -> Vec<String> {
     let attributes = list.as_array().into_iter().flatten();
     let others = attributes.filter(|attribute| attribute["key"] != SERVICE_NAME);
     others.map(|attribute| format!("{}={}", plain(text(&attribute["key"])), value(attribute))).collect()
 }
 
-/// `{name="value"}`, or the name of the function where there are no others.
+/// Formats labels as `{name="value"}`, or as the function name if `__name__` is the only label.
 fn labels(list: &Value) -> String {
     let labels = list.as_array().into_iter().flatten();
     let (names, others): (Vec<_>, Vec<_>) = labels.partition(|label| label["key"] == "__name__");

@@ -1,4 +1,5 @@
-//! `tricord rules backfill`: writes what recording rules would have written in the past, over HTTP.
+//! `tricord rules backfill`: evaluates recording rules over a past time range and writes the results, using
+//! the server's HTTP APIs.
 
 mod evaluate;
 mod files;
@@ -33,9 +34,9 @@ use crate::cli::client::ClientOptions;
 use crate::cli::{self, query, stderr, table};
 use crate::config::CliOverrides;
 
-/// The interval of groups for which nobody names one.
+/// The evaluation interval if neither the group, `--eval-interval` nor the server specifies one.
 const DEFAULT_INTERVAL_MS: i64 = 60_000;
-/// How many groups are named in a sentence.
+/// Maximum number of group names in a message.
 const MAX_NAMES: usize = 5;
 
 const HELP: &str = "\
@@ -47,42 +48,42 @@ Examples:
   tricord rules backfill --start 2026-12-01T00:00:00Z --rule '^shop:' --dry-run rules.yaml
   tricord rules backfill --start 2026-12-01T00:00:00Z --url PROXY:7300 --write-url INGESTER:7300 rules.yaml";
 
-/// Evaluates recording rules over the past, and writes the results
+/// Evaluates recording rules over a past time range and writes the results
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(super) struct Arguments {
-    /// Files with rules
+    /// Rule files
     #[arg(required = true)]
     files: Vec<PathBuf>,
     #[command(flatten)]
     client: ClientOptions,
-    /// Where results are written, if not at --url: an ingester
+    /// URL of the ingester that receives the results [default: --url]
     #[arg(long, value_name = "URL")]
     write_url: Option<String>,
-    /// From when: RFC 3339 or seconds
+    /// Start of the time range, as RFC 3339 or Unix seconds
     #[arg(long)]
     start: String,
-    /// Until when [default: now]
+    /// End of the time range, as RFC 3339 or Unix seconds [default: now]
     #[arg(long)]
     end: Option<String>,
-    /// Only rules whose name matches; may be given several times
+    /// Backfill only rules whose name matches; can be repeated
     #[arg(long = "rule", value_name = "REGEX")]
     rules: Vec<String>,
-    /// Only groups whose name matches; may be given several times
+    /// Backfill only groups whose name matches; can be repeated
     #[arg(long = "group", value_name = "REGEX")]
     groups: Vec<String>,
-    /// The interval of groups that name none [default: the server's]
+    /// Evaluation interval for groups that do not set one [default: the server's interval]
     #[arg(long, value_name = "DURATION", value_parser = cli::seconds)]
     eval_interval: Option<Duration>,
-    /// The path or namespace that the groups have at the server, where it cannot be found by their names
+    /// File path or namespace of the groups on the server, needed if the group names are ambiguous
     #[arg(long)]
     namespace: Option<String>,
-    /// Show what would be evaluated, and do nothing
+    /// Print the planned evaluations without running them
     #[arg(long)]
     dry_run: bool,
 }
 
-/// The time whose rounds are written.
+/// The time range to backfill, and the time at which the command started.
 #[derive(Clone, Copy, Debug)]
 struct Span {
     start_ms: i64,
@@ -169,7 +170,7 @@ impl Arguments {
         Ok(Span { start_ms, end_ms, now_ms })
     }
 
-    /// The rounds of all groups, in the order in which the groups are written.
+    /// Plans the evaluations of all groups and returns the plans in execution order.
     fn plan(&self, chosen: Vec<SelectedGroup>, known: &[ServerGroup], span: Span) -> Result<Vec<GroupPlan>> {
         let rules: Vec<_> = chosen.iter().map(|chosen| (&chosen.group, chosen.rules.as_slice())).collect();
         let order = order::order(&rules);
@@ -194,8 +195,8 @@ impl Arguments {
         Ok(order.into_iter().filter_map(part).collect())
     }
 
-    /// The rounds of a group, at the very times that the server has for them. Groups that it does not have are added to
-    /// `unknown`, by their namespaces.
+    /// Plans a group's evaluations at the timestamps that the server uses for it. If the server does not have
+    /// the group, adds it to `unknown` under its namespace.
     fn rounds(
         &self,
         chosen: SelectedGroup,
@@ -229,7 +230,7 @@ impl Arguments {
         };
         let query_offset_ms = found.map_or(0, ServerGroup::query_offset_ms);
         let settings = Settings { interval_ms, query_offset_ms, ..Settings::default() };
-        // The samples are to lie between start and end, and the rounds are later than these.
+        // The range applies to sample timestamps, which precede the evaluation times by the query offset.
         let offset_ms = group.query_offset_ms.unwrap_or(query_offset_ms);
         let first_ms = schedule.at_or_after(span.start_ms.saturating_add(offset_ms));
         let last_ms = schedule.at_or_before(span.end_ms.saturating_add(offset_ms).min(span.now_ms));
@@ -238,7 +239,7 @@ impl Arguments {
     }
 }
 
-/// The first names of a list, and how many more there are.
+/// Joins the first [`MAX_LISTED_NAMES`] names and appends the number of remaining names.
 fn few(names: &[String]) -> String {
     let shown = names.iter().take(MAX_NAMES).cloned().collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(MAX_NAMES) {
@@ -247,7 +248,7 @@ fn few(names: &[String]) -> String {
     }
 }
 
-/// What is going to be evaluated, as a table.
+/// Renders the planned evaluations as a table.
 fn shown(planned: &[GroupPlan]) -> String {
     let row = |planned: &GroupPlan| {
         let interval_ms = planned.schedule.interval_ms().unsigned_abs();

@@ -1,4 +1,4 @@
-//! `tricord rules check`: whether files with rules are right, with all their errors.
+//! `tricord rules check`: validates rule files and reports all of their errors.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -13,7 +13,7 @@ use tricord_rules::{ReadOptions, RuleFile};
 use crate::cli::{stderr, table};
 use crate::config::file::{read_rule_file, read_rule_text};
 
-/// As promtool has it: something is doubtful, and that is to be an error.
+/// The exit code for lint failures with `--lint-fatal`, as in promtool.
 const DOUBTFUL: u8 = 3;
 
 const HELP: &str = "\
@@ -23,19 +23,19 @@ Examples:
   tricord rules check rules/*.yaml
   tricord rules check < rules.yaml";
 
-/// Checks files with recording and alerting rules
+/// Validates recording and alerting rule files
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(super) struct Arguments {
-    /// The files; without any, one is read from stdin
+    /// Rule files [default: read from stdin]
     files: Vec<PathBuf>,
-    /// What to look for beyond errors: duplicate-rules, all or none
+    /// Lint checks to run: duplicate-rules, all or none
     #[arg(long, default_value = "duplicate-rules", value_delimiter = ',', value_name = "WHAT")]
     lint: Vec<Lint>,
-    /// End with 3 where something is doubtful
+    /// Exit with code 3 if a lint check fails
     #[arg(long)]
     lint_fatal: bool,
-    /// Pass over fields that are unknown
+    /// Ignore unknown fields in rule files
     #[arg(long)]
     ignore_unknown_fields: bool,
 }
@@ -44,13 +44,13 @@ pub(super) struct Arguments {
 enum Lint {
     /// Rules with the same name and labels
     DuplicateRules,
-    /// All of these
+    /// All lint checks
     All,
-    /// Errors alone
+    /// No lint checks
     None,
 }
 
-/// How a file is.
+/// The result of checking a file, ordered by severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Verdict {
     Good,
@@ -77,7 +77,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<ExitCode> {
     })
 }
 
-/// Checks one text, and says what it found. `name` stands in front of its errors.
+/// Checks one file and prints the result. `prefix` precedes each error.
 fn check(name: &str, text: Result<String>, arguments: &Arguments) -> Result<Verdict> {
     let options = ReadOptions { ignore_unknown_fields: arguments.ignore_unknown_fields };
     let read = text.map_err(|error| vec![format!("{error:#}")]).and_then(|text| {
@@ -117,7 +117,7 @@ fn check(name: &str, text: Result<String>, arguments: &Arguments) -> Result<Verd
     Ok(Verdict::Good)
 }
 
-/// The names and labels that several rules of the file have.
+/// Returns each combination of name and labels that more than one rule in the file uses.
 fn duplicates(file: &RuleFile) -> Vec<String> {
     let mut counts: BTreeMap<(&str, Labels), usize> = BTreeMap::new();
     for rule in file.groups.iter().flat_map(|group| &group.rules) {

@@ -1,4 +1,4 @@
-//! `tricord rules test`: runs the tests of rules in files of promtool's format, over series in memory.
+//! `tricord rules test`: runs rule unit tests in promtool's format against in-memory series.
 
 mod compare;
 mod engine;
@@ -28,26 +28,26 @@ Examples:
   tricord rules test tests/*.yaml
   tricord rules test --run 'latency|errors' --diff tests.yaml";
 
-/// Runs tests of recording and alerting rules
+/// Runs unit tests for recording and alerting rules
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(super) struct Arguments {
-    /// Files with tests
+    /// Test files
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// Run only tests whose name matches; may be given several times
+    /// Run only tests whose name matches; can be repeated
     #[arg(long, value_name = "REGEX")]
     run: Vec<String>,
-    /// Show line by line how alerts differ
+    /// Show a line-by-line diff of expected and actual alerts
     #[arg(long)]
     diff: bool,
-    /// Say how long each test takes, and show all data at its end
+    /// Print the duration of each test and all series at its end
     #[arg(long)]
     debug: bool,
-    /// Write the results there as JUnit XML
+    /// Write the results to this file as JUnit XML
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
-    /// Pass over unknown fields in the files with rules
+    /// Ignore unknown fields in rule files
     #[arg(long)]
     ignore_unknown_fields: bool,
 }
@@ -122,7 +122,7 @@ fn run_file(path: &Path, is_chosen: &dyn Fn(&str) -> bool, arguments: &Arguments
     suite
 }
 
-/// The groups of all files with rules that a test file names, in the order of their evaluation.
+/// Loads the groups of all rule files that a test file references, in evaluation order.
 fn load(
     base: &Path,
     file: &TestFile,
@@ -147,7 +147,7 @@ fn load(
     for rule in others.filter(|rule| rule.expression.language() != Language::PromQl) {
         stderr::print(&format!("  WARNING: {} is not over metrics, and left out\n", rule.name));
     }
-    // Those that are not named come with the first one, as in promtool.
+    // As in promtool, groups that `group_eval_order` does not list sort with its first entry.
     groups.sort_by_key(|group| file.group_order.iter().position(|name| *name == group.name).unwrap_or(0));
     Ok(groups)
 }

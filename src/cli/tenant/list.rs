@@ -1,4 +1,4 @@
-//! What tenants have and send, beside what they may.
+//! `tricord tenant list`: shows each tenant's usage next to its limits.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +15,13 @@ const HELP: &str = "\
 Series are those in use now, items are samples, spans and log records of the last minute, and refused is what was refused in the \
 last minutes. Behind a stroke is what `tricord tenant limits` allows; what ingesters' settings say holds beside that.";
 
-/// Shows what tenants have and send, and what was refused
+/// Shows each tenant's active series, ingestion rate and rejected data
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     patience: TimeoutArguments,
-    /// For machines
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -39,7 +39,7 @@ pub(super) async fn run(cluster: &Cluster, arguments: &Arguments) -> Result<()> 
         .into_iter()
         .map(|of| (of.clone(), limits.remove(&of.tenant).unwrap_or_default()))
         .collect();
-    // Those that have limits, and nothing else lately.
+    // Include tenants that have limit overrides but no recent activity.
     tenants.extend(limits.into_iter().map(|(tenant, of)| (TenantUse { tenant, ..TenantUse::default() }, of)));
     tenants.sort_by(|(one, _), (other, _)| one.tenant.cmp(&other.tenant));
     if arguments.json {

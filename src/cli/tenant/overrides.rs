@@ -1,4 +1,4 @@
-//! Limits of tenants as Mimir's overrides file has them, so that those who come from there can take theirs along.
+//! Imports and exports tenant limits in the format of Mimir's overrides file, to ease migration from Mimir.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use crate::cli::TimeoutArguments;
 use crate::cli::{stderr, table};
 use crate::config::file;
 
-/// What each of Mimir's limits is called here.
+/// Pairs of a Mimir limit name and the equivalent Tricord name.
 const NAMES: [(&str, &str); 6] = [
     ("ingestion_rate", "rate"),
     ("ingestion_burst_size", "burst"),
@@ -25,16 +25,16 @@ const NAMES: [(&str, &str); 6] = [
     ("max_label_value_length", "max_label_value_bytes"),
 ];
 
-/// Takes over the limits of tenants from a file with Mimir's overrides
+/// Imports tenant limits from a Mimir overrides file
 #[derive(Debug, Args)]
 pub(crate) struct ImportArguments {
-    /// The file: `overrides: {TENANT: {LIMIT: VALUE}}`
+    /// Overrides file in the format `overrides: {TENANT: {LIMIT: VALUE}}`
     file: PathBuf,
     #[command(flatten)]
     patience: TimeoutArguments,
 }
 
-/// Prints the limits of tenants as a file with Mimir's overrides
+/// Prints tenant limits as a Mimir overrides file
 #[derive(Debug, Args)]
 pub(crate) struct ExportArguments {
     #[command(flatten)]
@@ -47,7 +47,7 @@ struct Overrides {
     overrides: BTreeMap<String, BTreeMap<String, Value>>,
 }
 
-/// A tenant's limits, and the names of those that there are none of here.
+/// Converts a tenant's Mimir limits. Also returns the names of the limits that Tricord does not support.
 fn read(of: &BTreeMap<String, Value>) -> Result<(LimitOverrides, Vec<String>)> {
     let (mut known, mut unknown) = (serde_json::Map::new(), Vec::new());
     for (name, value) in of {
@@ -57,7 +57,7 @@ fn read(of: &BTreeMap<String, Value>) -> Result<(LimitOverrides, Vec<String>)> {
         };
         let number = value.as_f64().filter(|number| *number >= 0.0);
         let Some(number) = number else { bail!("{name}: {value:?} is no number from 0 on") };
-        // Rates may have fractions there.
+        // Mimir allows fractional rates.
         known.insert((*own).to_owned(), (number.ceil() as u64).into());
     }
     Ok((serde_json::from_value(known.into())?, unknown))
@@ -73,7 +73,7 @@ fn write(of: &LimitOverrides) -> BTreeMap<String, Value> {
     own.filter_map(named).collect()
 }
 
-/// Reads a file, and sets what it says. What is not in it stays as it is.
+/// Sets the limits from an overrides file. Limits that the file does not mention are unchanged.
 pub(super) async fn import(cluster: &Cluster, arguments: &ImportArguments) -> Result<()> {
     let shown = arguments.file.display();
     let text = file::read_text(&arguments.file).with_context(|| format!("cannot read {shown}"))?;
@@ -105,7 +105,7 @@ pub(super) async fn import(cluster: &Cluster, arguments: &ImportArguments) -> Re
     table::print(&format!("{} have limits from {shown}\n", table::many(set, "tenant")))
 }
 
-/// Prints the limits that Mimir knows, too.
+/// Prints the limits that have a Mimir equivalent.
 pub(super) async fn export(cluster: &Cluster, arguments: &ExportArguments) -> Result<()> {
     let limits = cluster.status(arguments.patience.timeout).await?.map.unwrap_or_default().limits;
     let of = |of: pb::TenantLimits| {

@@ -1,4 +1,4 @@
-//! Tokens that the metadata group keeps. A token itself is printed once and stored nowhere: its hash is.
+//! Manages the API tokens in the metadata group. A token is printed once; only its hash is stored.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use tricord_wire::proto::metadata as pb;
 use crate::cli::TimeoutArguments;
 use crate::cli::{stderr, table};
 
-/// What all tokens begin with, so that tools which look for secrets in repositories know them.
+/// The prefix of all tokens, which lets secret scanners recognize them.
 const BEGIN: &str = "tricord_";
 
 const HELP: &str = "\
@@ -28,43 +28,43 @@ Examples:
   tricord tenant token ops --tenants '*' --rights read,admin
   tricord tenant token collector                  (a further secret)";
 
-/// Makes a token for some tenants, or a further secret of one
+/// Creates a token, or adds a secret to an existing token
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct CreateTokenArguments {
-    /// What it is called, as for whom it is
+    /// Token name, such as the name of the client that uses it
     name: String,
-    /// Whose data it is for; * stands for all
+    /// Tenants that the token can access; * matches all tenants
     #[arg(long, value_name = "TENANT,…", value_delimiter = ',')]
     tenants: Vec<String>,
-    /// What may be done with it: read, write, admin
+    /// Permissions of the token: read, write, admin
     #[arg(long, value_name = "RIGHT,…", value_delimiter = ',', value_parser = right)]
     rights: Vec<Right>,
     #[command(flatten)]
     patience: TimeoutArguments,
-    /// For machines
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
-/// Withdraws a token, or one of its secrets
+/// Revokes a token or one of its secrets
 #[derive(Debug, Args)]
 pub(crate) struct RevokeArguments {
-    /// The token
+    /// Token name
     name: String,
-    /// Only the secret of which `tricord tenant tokens` shows these digits
+    /// Revoke only the secret with this ID, as shown by `tricord tenant tokens`
     #[arg(long, value_name = "DIGITS")]
     secret: Option<String>,
     #[command(flatten)]
     patience: TimeoutArguments,
 }
 
-/// Lists tokens, with when each was last used
+/// Lists tokens and when each was last used
 #[derive(Debug, Args)]
 pub(crate) struct ListArguments {
     #[command(flatten)]
     patience: TimeoutArguments,
-    /// For machines
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -73,7 +73,7 @@ fn right(name: &str) -> Result<Right, String> {
     Right::from_name(name).ok_or_else(|| "give read, write or admin".to_owned())
 }
 
-/// Makes a token.
+/// Creates a token or adds a secret to it, and prints the secret.
 pub(super) async fn make(cluster: &Cluster, arguments: &CreateTokenArguments) -> Result<()> {
     let token = format!("{BEGIN}{}", URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
     let request = pb::SetCredentialRequest {
@@ -99,7 +99,7 @@ pub(super) async fn make(cluster: &Cluster, arguments: &CreateTokenArguments) ->
     table::print(&format!("{token}\n"))
 }
 
-/// Withdraws a token or a secret.
+/// Revokes a token or one of its secrets.
 pub(super) async fn revoke(cluster: &Cluster, arguments: &RevokeArguments) -> Result<()> {
     let RevokeArguments { name, secret, patience } = arguments;
     if secret.as_ref().is_some_and(String::is_empty) {
@@ -120,7 +120,7 @@ pub(super) async fn revoke(cluster: &Cluster, arguments: &RevokeArguments) -> Re
     })
 }
 
-/// Lists them.
+/// Lists all tokens and their secrets.
 pub(super) async fn list(cluster: &Cluster, arguments: &ListArguments) -> Result<()> {
     let status = cluster.status(arguments.patience.timeout).await?;
     let credentials = status.map.unwrap_or_default().credentials;

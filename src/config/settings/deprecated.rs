@@ -1,10 +1,10 @@
 //! Deprecated setting names, and durations given as plain numbers. Both keep working, but the help and the
 //! documentation show only the current names.
 
-/// A name under which a duration may be a plain number.
+/// A setting name that accepts a duration as a plain number.
 struct Numeric {
     name: &'static str,
-    /// What the setting is called today.
+    /// The current path of the setting.
     path: &'static str,
     /// The unit of the number, in milliseconds.
     unit_ms: f64,
@@ -14,7 +14,7 @@ const fn millis(name: &'static str, path: &'static str) -> Numeric {
     Numeric { name, path, unit_ms: 1.0 }
 }
 
-/// Numbers of seconds, as in the HTTP API of Prometheus.
+/// A setting that accepts a number of seconds under its current name, like the Prometheus HTTP API.
 const fn seconds(path: &'static str) -> Numeric {
     Numeric { name: path, path, unit_ms: 1_000.0 }
 }
@@ -41,12 +41,13 @@ const NUMERIC: [Numeric; 19] = [
     seconds("proxy.slow_query"),
 ];
 
-/// The names that a setting had before.
+/// Returns the deprecated names of the setting at `path`.
 pub(crate) fn older_names(path: &str) -> impl Iterator<Item = &str> {
     NUMERIC.iter().filter(move |one| one.path == path && one.name != path).map(|one| one.name)
 }
 
-/// What is given under a name, with its unit where it is a plain number of one.
+/// Converts `text` to a duration with a unit if it is a plain number and `name` accepts plain numbers.
+/// Otherwise returns it unchanged.
 pub(crate) fn with_unit(name: &str, text: &str) -> String {
     let unit_ms = NUMERIC.iter().find(|one| one.name == name).map(|one| one.unit_ms);
     let number = unit_ms.and_then(|unit_ms| Some(serde_yaml_ng::from_str::<f64>(text).ok()? * unit_ms));

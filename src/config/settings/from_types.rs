@@ -1,8 +1,8 @@
-//! The list of all settings, made from the types that hold them.
+//! The list of all settings, derived from the JSON schema of the settings types.
 //!
-//! Flags, variables, the keys of the file, help and the page of the documentation all come from this one list. A derived
-//! struct of flags would have to state each setting a second time, as an option without a default, and could not give it
-//! a variable and a key.
+//! Flags, environment variables, YAML keys, `--help` and the configuration reference are all generated from
+//! this list. A struct with clap's derive would have to repeat each setting as an `Option` without a default,
+//! and could not also provide its variable and key.
 
 use std::sync::LazyLock;
 
@@ -14,39 +14,39 @@ use serde_yaml_ng::{Mapping, Value as Yaml};
 use super::Settings;
 use super::deprecated::older_names;
 
-/// One setting that can be given by flag, variable or file.
+/// Describes a setting, which can be set by a flag, an environment variable or the settings file.
 #[derive(Clone, Debug)]
 pub(crate) struct Setting {
-    /// Its key in the file: `retention`, or `ingester.request_timeout`.
+    /// Its key in the settings file, such as `retention` or `ingester.request_timeout`.
     pub(crate) path: String,
     pub(crate) default: Value,
-    /// The default in words, where it depends on the machine.
+    /// A description of the default, if the default depends on the machine.
     pub(super) default_in_words: Option<String>,
-    /// What it does: the documentation of its field.
+    /// The doc comment of its field.
     pub(crate) meaning: String,
-    /// What help calls its value: `DURATION`, `HOST:PORT`.
+    /// The value placeholder in `--help`, such as `DURATION` or `HOST:PORT`.
     pub(crate) value: String,
-    /// The values that there are, where they can be listed.
+    /// The allowed values, if the setting is an enumeration.
     pub(crate) choices: Vec<String>,
 }
 
-/// The flag of a setting's path, without the dashes in front.
+/// Returns the flag for a setting path, without the leading dashes.
 pub(crate) fn flag(path: &str) -> String {
     path.replace(['.', '_'], "-")
 }
 
-/// The variable of a setting's path.
+/// Returns the environment variable for a setting path.
 pub(super) fn variable(path: &str) -> String {
     format!("TRICORD_{}", path.replace('.', "_").to_uppercase())
 }
 
 impl Setting {
-    /// The role whose section it is in; `None` for shared settings.
+    /// Returns the section that contains the setting, or `None` for shared settings.
     pub(crate) fn section(&self) -> Option<&str> {
         self.path.split_once('.').map(|(section, _)| section)
     }
 
-    /// All names that it can be given by, the present one last.
+    /// Returns all names of the setting, with the current name last.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         older_names(&self.path).chain([self.path.as_str()])
     }
@@ -55,21 +55,21 @@ impl Setting {
         self.default.is_boolean()
     }
 
-    /// Its default as people read it; `None` where there is no value by default.
+    /// Returns the default in human-readable form, or `None` if it is empty.
     pub(super) fn default_text(&self) -> Option<String> {
         let text = match &self.default {
             _ if self.default_in_words.is_some() => return self.default_in_words.clone(),
             Value::String(text) => text.clone(),
             Value::Array(values) => values.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","),
             Value::Object(_) | Value::Null => String::new(),
-            // Without the `.0` of a rate.
+            // Formatting through `f64` omits the trailing `.0` of a rate.
             Value::Number(number) => number.as_f64().unwrap_or_default().to_string(),
             Value::Bool(value) => value.to_string(),
         };
         Some(text).filter(|text| !text.is_empty())
     }
 
-    /// The values that there are, unless its meaning names them.
+    /// Returns the allowed values, unless the description already mentions all of them.
     pub(super) fn untold_choices(&self) -> &[String] {
         let is_told = self.choices.iter().all(|choice| self.meaning.contains(choice.as_str()));
         if is_told { &[] } else { &self.choices }
@@ -84,15 +84,16 @@ impl Setting {
         format!("{}{default} [env: {}]{choices}", self.meaning, variable(&self.path))
     }
 
-    /// The text of a flag or variable as a value of the file.
+    /// Parses the text of a flag or environment variable into the value that it would have in the settings
+    /// file.
     pub(super) fn parse(&self, text: &str) -> Result<Value> {
         match &self.default {
-            // A number of bytes may be written in any way that YAML knows.
+            // A byte count may use any YAML integer notation.
             Value::String(_) if self.value == "BYTES" => {
                 Ok(serde_yaml_ng::from_str::<u64>(text).map_or_else(|_| text.into(), Value::from))
             }
             Value::String(_) => Ok(text.into()),
-            // Texts alone can be written without YAML's signs.
+            // A list of strings is comma-separated and needs no YAML syntax.
             Value::Array(_) if !self.value.starts_with('[') => {
                 let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
                 Ok(parts.map(Value::from).collect())
@@ -107,13 +108,13 @@ impl Setting {
     }
 }
 
-/// Every setting, in the order of the file.
+/// Returns all settings in declaration order.
 pub(crate) fn all() -> &'static [Setting] {
     static ALL: LazyLock<Vec<Setting>> = LazyLock::new(|| {
         let inline = SchemaSettings::default().with(|settings| settings.inline_subschemas = true);
         let schema = inline.into_generator().into_root_schema_for::<Settings>().to_value();
         let mut settings = Vec::new();
-        // The schema does not keep the order of fields.
+        // Iterate over the serialized defaults, because the schema does not preserve field order.
         if let Ok(Yaml::Mapping(defaults)) = serde_yaml_ng::to_value(Settings::default()) {
             collect(defaults, &schema, "", &mut settings);
         }

@@ -1,4 +1,5 @@
-//! Where settings come from: defaults, then the YAML file, then `TRICORD_…`, then flags.
+//! Loads the settings. In increasing order of precedence, the sources are the defaults, the YAML file,
+//! `TRICORD_…` environment variables and flags.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,7 +35,7 @@ pub fn load(sources: &Sources<'_>) -> Result<Settings> {
     }
     let mut given = Map::new();
     for setting in all() {
-        // The present name wins over older ones.
+        // The current name comes last, so it overrides deprecated names.
         for name in setting.names() {
             let variable = variable(name);
             if let Some(text) = (sources.environment)(&variable) {
@@ -58,7 +59,7 @@ pub fn load(sources: &Sources<'_>) -> Result<Settings> {
     Ok(settings)
 }
 
-/// Says which setting is wrong, and why.
+/// Converts a deserialization error to a message that names the invalid setting.
 fn explain(error: figment::Error) -> anyhow::Error {
     let reason = match &error.kind {
         Kind::UnknownVariant(given, known) => format!("{given:?} is none of {}", known.join(", ")),
@@ -75,8 +76,8 @@ fn explain(error: figment::Error) -> anyhow::Error {
     }
 }
 
-/// Variables that start like ours and that no setting has: most likely misspelt, so that they are without effect.
-/// Kubernetes adds some of its own for each service named tricord-…, which nobody wrote.
+/// Returns the `TRICORD_…` variables that match no setting and are probably misspelled. Ignores the variables
+/// that Kubernetes injects for services named `tricord-…`.
 pub(crate) fn unknown_variables(given: impl Iterator<Item = String>) -> Vec<String> {
     const OTHERS: [&str; 5] =
         ["TRICORD_CONFIG", "TRICORD_URL", "TRICORD_TENANT", "TRICORD_CACHE", "TRICORD_VENV"];
@@ -117,7 +118,8 @@ fn remove(fields: &mut Map<String, Value>, path: &str) -> Option<Value> {
     }
 }
 
-/// Parses the settings file. Rejects unknown names, because a misspelled setting would silently have no effect.
+/// Parses the settings file. Rejects unknown names, because a misspelled setting would silently have no
+/// effect.
 fn parse_file(path: &Path, text: &str) -> Result<Value> {
     let shown = path.display();
     let value: Value =
@@ -139,7 +141,7 @@ fn parse_file(path: &Path, text: &str) -> Result<Value> {
     Ok(Value::Object(fields))
 }
 
-/// Puts what stands under any of a setting's names under the present one, with its unit.
+/// Moves a value from any of a setting's names to the current name, and adds the unit to a plain number.
 fn take_names(fields: &mut Map<String, Value>, setting: &Setting) -> Result<()> {
     let given: Vec<(&str, Value)> =
         setting.names().filter_map(|name| Some((name, remove(fields, name)?))).collect();
@@ -159,7 +161,8 @@ fn take_names(fields: &mut Map<String, Value>, setting: &Setting) -> Result<()> 
     Ok(())
 }
 
-/// Leaves out what nothing stands under, as in a file whose lines are commented out: sections, lists and maps.
+/// Removes sections, lists and maps whose value is null, which happens if all of their lines are commented
+/// out.
 fn leave_out_empty(fields: &mut Map<String, Value>, prefix: &str) {
     fields.retain(|name, value| {
         let path = format!("{prefix}{name}");
@@ -178,7 +181,7 @@ fn leave_out_empty(fields: &mut Map<String, Value>, prefix: &str) {
     });
 }
 
-/// The first name that no setting has.
+/// Returns the path of the first key that matches no setting.
 fn find_unknown(fields: &Map<String, Value>, prefix: &str) -> Option<String> {
     fields.iter().find_map(|(name, value)| {
         let path = format!("{prefix}{name}");

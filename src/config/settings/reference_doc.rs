@@ -45,7 +45,7 @@ The limits `unnamed` hold for the tenants `default` and `tricord`, `named` for a
 
 ";
 
-/// What each section is about, with the introduction of its table.
+/// The key, title and introduction of each section.
 const SECTIONS: [(&str, &str, &str); 6] = [
     ("", "All roles", ""),
     ("ingester", "Ingesters", LIMITS),

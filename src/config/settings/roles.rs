@@ -1,4 +1,4 @@
-//! Each role's configuration, made from the settings of the process, and whether all of them make sense.
+//! Derives each role's configuration from the process settings, and validates the settings.
 
 use anyhow::{Context, Result, bail};
 use tricord_ingester::{SyslogAddress, TenantLimits};
@@ -6,11 +6,12 @@ use tricord_model::{ByteSize, HumanDuration, RetentionSettings};
 
 use super::Settings;
 
-/// The least memory with which a process does anything useful.
+/// The lowest memory limit at which a process can work.
 const MIN_MEMORY: ByteSize = ByteSize::mib(32);
 
 impl Settings {
-    /// The metadata member's configuration; `advertise` is where others reach it.
+    /// Returns the metadata member's configuration. `advertise` is the address at which other processes reach
+    /// it.
     pub(crate) fn metadata_config(&self, single: bool, advertise: &str) -> tricord_metadata::Config {
         let replicas = self.replicas.unwrap_or(if single { 1 } else { 3 });
         tricord_metadata::Config {
@@ -27,20 +28,21 @@ impl Settings {
         }
     }
 
-    /// The data node's configuration.
+    /// Returns the data node's configuration.
     pub(crate) fn querier_config(&self) -> tricord_querier::Config {
         tricord_querier::Config {
             data_dir: self.data_dir.clone(),
             retention: self.retention,
             retention_classes: self.retention_settings(),
             zone: self.zone.clone(),
-            // Half of what the process may take; requests and queries share the rest.
+            // The data node gets half of the memory limit. Requests and queries share the rest.
             memory_limit_bytes: ByteSize::new(self.memory_limit.bytes() / 2),
             ..self.querier.clone()
         }
     }
 
-    /// How long what is kept beside `retention`: data nodes and proxies must agree on that.
+    /// Returns the retention classes and log retention rules. Data nodes and proxies must use the same
+    /// values.
     fn retention_settings(&self) -> RetentionSettings {
         let limits = &self.ingester.limits;
         let class =
@@ -54,7 +56,7 @@ impl Settings {
         }
     }
 
-    /// The query proxy's configuration.
+    /// Returns the query proxy's configuration.
     pub(crate) fn proxy_config(&self) -> tricord_proxy::Config {
         tricord_proxy::Config {
             retention: self.retention,
@@ -63,7 +65,8 @@ impl Settings {
         }
     }
 
-    /// Refuses what no role could start with, whichever role this process has: one file may serve all of them.
+    /// Validates the settings of all roles, regardless of this process's role, because all processes may
+    /// share one file.
     pub(crate) fn check(&self) -> Result<()> {
         if self.memory_limit.bytes() < MIN_MEMORY.as_u64() {
             let limit = self.memory_limit;
@@ -97,7 +100,7 @@ impl Settings {
     }
 }
 
-/// `HOST:PORT`; port 0 asks for any free one.
+/// Checks that an address has the form `HOST:PORT`. Port 0 is valid and selects any free port.
 fn check_address(address: &str) -> Result<()> {
     match address.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(()),

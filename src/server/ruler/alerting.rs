@@ -1,4 +1,5 @@
-//! Applies the Alertmanager URLs from the settings and the alerting configuration file, which is reloaded on change.
+//! Applies the Alertmanager URLs from the settings and the alerting configuration file, which is reloaded on
+//! change.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +11,7 @@ use crate::config::file::read_text;
 use crate::config::{Content, RulesFile, Settings};
 use crate::server::process::Process;
 
-/// The text of the file, and the folder that its paths start from.
+/// The text of the alerting configuration, and the directory that its relative paths are resolved against.
 #[derive(Clone, PartialEq)]
 struct AlertingFile {
     text: String,
@@ -38,7 +39,7 @@ pub(super) struct AlertingSources {
 }
 
 impl AlertingSources {
-    /// Reads the file, if settings name one.
+    /// Validates the Alertmanager URLs and reads the alerting configuration file, if one is set.
     pub(super) fn open(settings: &Settings) -> Result<Self> {
         let urls = settings.alertmanager.clone();
         with_urls(Config::default(), &urls)?;
@@ -57,7 +58,7 @@ impl AlertingSources {
             ruler.introduce(&external_url, config.external_labels());
             match with_urls(config, &urls) {
                 Ok(config) => sender.apply(config),
-                // They were right at the start.
+                // Not expected, because the URLs were validated at startup.
                 Err(error) => {
                     tracing::error!(error = format!("{error:#}"), "alerts go where they went before")
                 }

@@ -1,4 +1,5 @@
-//! Connects the ruler to other roles: its queries run in this process's query engine, and an ingester writes its results.
+//! Connects the ruler to other roles: its queries run in this process's query engine, and an ingester writes
+//! its results.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Finds and reads the rule files that `--rule-files` names, and reloads them on change.
+//! Finds and reads the rule files in `--rule-files`, and reloads them on change.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,14 +12,15 @@ use crate::config::file::read_rule_file;
 use crate::config::{Content, RulesFile, glob};
 use crate::server::process::Process;
 
-/// What stands between patterns, which have no commas themselves: lists of settings are written so.
+/// Joins the patterns into the single path that a watched file has. Patterns contain no commas, because list
+/// settings are comma-separated.
 const SEPARATOR: char = ',';
 
-/// The texts of all files, by tenant and path.
+/// The contents of all rule files, by tenant and path.
 #[derive(Clone, PartialEq)]
 pub(super) struct RuleFileTexts(BTreeMap<(Tenant, PathBuf), String>);
 
-/// Files whose rules are in force.
+/// The set of watched rule files.
 pub(super) type RuleFiles = RulesFile<RuleFileTexts>;
 
 impl Content for RuleFileTexts {
@@ -47,18 +48,18 @@ impl Content for RuleFileTexts {
     }
 }
 
-/// The tenant in front of a pattern, if one is there.
+/// Splits off the `TENANT@` prefix of a pattern. Without a prefix, the tenant is the default tenant.
 fn split_tenant(pattern: &str) -> (Tenant, &str) {
     let named = pattern.split_once('@').and_then(|(tenant, rest)| Some((Tenant::new(tenant).ok()?, rest)));
     named.unwrap_or_else(|| (Tenant::default(), pattern))
 }
 
-/// Reads the files that patterns name, if there are any patterns.
+/// Reads the files that match `patterns`. Returns `None` if there are no patterns.
 pub(super) fn open(patterns: &[String]) -> Result<Option<RuleFiles>> {
     RulesFile::open(Path::new(&patterns.join(&SEPARATOR.to_string())))
 }
 
-/// Follows them until shutdown.
+/// Applies the rule files now and after each change, until shutdown.
 pub(super) fn follow(files: RuleFiles, process: &mut Process, groups: Arc<ClusterGroupStore>) {
     files.follow(process, "tricord_rule_files_last_reload_successful", move |rules| groups.set_files(rules));
 }

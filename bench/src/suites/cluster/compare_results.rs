@@ -1,4 +1,4 @@
-//! Whether two servers answer a query alike.
+//! Checks whether two servers return the same result for a query.
 
 use anyhow::Result;
 use serde_json::Value;
@@ -6,10 +6,10 @@ use tricord_testkit::Client;
 
 use crate::queries::Query;
 
-/// By this share values may differ: sums depend on the order in which partials are added.
+/// Maximum relative difference between two values that is treated as a floating-point rounding error.
 const ROUNDING: f64 = 1e-9;
 
-/// How alike two answers are, from best to worst.
+/// The outcome of comparing two results, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Likeness {
     Equal,
@@ -27,10 +27,11 @@ impl Likeness {
     }
 }
 
-/// Asks both, and compares all labels, times and values; the order of series does not count.
+/// Runs a query on both servers, and compares all labels, timestamps and values. The order of series is
+/// ignored.
 ///
 /// # Errors
-/// When one does not answer.
+/// Fails if the query fails on either server.
 pub(super) async fn compare(one: &Client, other: &Client, query: &Query) -> Result<Likeness> {
     let parameters: Vec<_> = query.parameters.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let answer = async |client: &Client| {
@@ -63,7 +64,7 @@ fn likeness(one: &Value, other: &Value) -> Likeness {
     worst.unwrap_or(Likeness::Different)
 }
 
-/// A time and a finite value.
+/// Parses a `[timestamp, "value"]` pair. Returns `None` for other JSON and for non-finite values.
 fn point(value: &Value) -> Option<(f64, f64)> {
     let number = value[1].as_str()?.parse::<f64>().ok().filter(|number| number.is_finite());
     value[0].as_f64().zip(number)

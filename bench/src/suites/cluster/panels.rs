@@ -1,24 +1,26 @@
-//! Forty queries of three dashboards over the fleet, with the ranges and steps that Grafana would send. `traffic` asks them.
+//! Forty queries from three dashboards of the simulated fleet, with the ranges and steps that Grafana would
+//! send. The `traffic` module runs them.
 
 use crate::queries::Query;
 
 use Shown::{Graph, Now, Stat};
 
-/// How a panel shows its query, which decides the step.
+/// A panel's visualization, which determines the query step.
 #[derive(Clone, Copy)]
 enum Shown {
-    /// A graph half a screen wide: about 1,000 points, and no step below the scrape interval.
+    /// A graph of half the screen width, with about 1,000 points. The step is at least the scrape interval.
     Graph,
-    /// A number with a sparkline, of about 100 points.
+    /// A single value with a sparkline of about 100 points.
     Stat,
-    /// A gauge or a table: an instant query.
+    /// A gauge or table, which uses an instant query.
     Now,
 }
 
-/// A title, how it is shown, and a query. `$host` stands for a matcher, `$rate` for Grafana's `$__rate_interval`.
+/// A panel's title, kind and query. In the query, `$host` is replaced with one host's matchers, `$rate` with
+/// Grafana's `$__rate_interval`, and `$range` with the dashboard's range.
 type Panel = (&'static str, Shown, &'static str);
 
-/// The range of a dashboard and the steps that Grafana rounds to, in seconds.
+/// A dashboard's time range and the steps that Grafana chooses for it, in seconds.
 struct Range {
     length: i64,
     graph_step: i64,
@@ -103,7 +105,8 @@ const FLEET: [Panel; 12] = [
     ("fleet: busiest disks", Graph, "topk(10, rate(node_disk_io_time_seconds_total[$rate]))"),
 ];
 
-/// `$http` stands for the name of the histogram. The fleet has no status codes, so slow requests stand for errors.
+/// `$http` is replaced with the histogram's name. The fleet has no status codes, so slow requests take the
+/// role of errors.
 const SERVICE: [Panel; 12] = [
     ("service: requests in all", Now, "sum by (handler) (increase($http_count[$range]))"),
     ("service: requests", Stat, "sum(rate($http_count[$rate]))"),
@@ -143,7 +146,7 @@ const SERVICE: [Panel; 12] = [
     ("service: processor by host", Graph, "rate(process_cpu_seconds_total[$rate])"),
 ];
 
-/// All of them, as they are sent at a time in seconds.
+/// Returns the queries of all panels, as Grafana would send them at `end` (Unix seconds).
 pub(super) fn queries(end: i64) -> Vec<Query> {
     let dashboards: [(&[Panel], &Range); 3] = [(&HOST, &SIX_HOURS), (&FLEET, &SIX_HOURS), (&SERVICE, &HOUR)];
     dashboards

@@ -1,4 +1,5 @@
-//! The bytes that a query moves between the proxy and the data nodes, beside the samples that it reads.
+//! Measures the bytes that a query transfers between the proxy and the data nodes, relative to the samples
+//! that it reads.
 
 use std::process::Command;
 
@@ -10,38 +11,39 @@ use crate::queries::{self, Query};
 use crate::report::median;
 use crate::server::{Kind, metric};
 
-/// A time and a value.
+/// Uncompressed size of a sample: a timestamp and a value.
 const RAW_SAMPLE_BYTES: f64 = 16.0;
-/// The median of so many leaves out a fragment that was sent twice, or a call that is not the query's.
+/// The median of this many runs excludes an outlier, such as a fragment that was sent twice or an unrelated
+/// RPC.
 const ASKS: usize = 3;
 
-/// What a query has moved.
+/// The samples read and bytes transferred by one query.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Traffic {
     pub(super) query: &'static str,
     pub(super) samples: f64,
-    /// The data nodes' partials, as the proxy counts them.
+    /// Size of the data nodes' partials, according to the proxy's metric.
     pub(super) partial_bytes: f64,
-    /// TCP payload in both directions, as the kernel counts it; not known without `ss`.
+    /// TCP payload in both directions, according to the kernel. `None` if `ss` is not installed.
     pub(super) socket_bytes: Option<f64>,
 }
 
 impl Traffic {
-    /// The partials, in per cent of the raw samples.
+    /// Returns the size of the partials as a percentage of the raw samples.
     pub(super) fn partial_percent(&self) -> f64 {
         100.0 * self.partial_bytes / (self.samples * RAW_SAMPLE_BYTES)
     }
 
-    /// All bytes, in per cent of the raw samples.
+    /// Returns the TCP payload as a percentage of the raw samples.
     pub(crate) fn socket_percent(&self) -> Option<f64> {
         Some(100.0 * self.socket_bytes? / (self.samples * RAW_SAMPLE_BYTES))
     }
 }
 
-/// Asks a query of a cluster that nobody else asks.
+/// Measures the traffic of a query. The cluster must not serve other queries at the same time.
 ///
 /// # Errors
-/// When the proxy does not answer, or lacks its counters.
+/// Fails if the query fails or the proxy does not expose the required counters.
 pub(super) async fn measure(cluster: &LocalCluster, proxy: &Client, query: &Query) -> Result<Traffic> {
     let counters = async || {
         let counter =
@@ -67,7 +69,7 @@ pub(super) async fn measure(cluster: &LocalCluster, proxy: &Client, query: &Quer
     })
 }
 
-/// Bytes sent and received so far on the proxy's connections to data nodes.
+/// Returns the total bytes sent and received on the proxy's connections to data nodes.
 fn socket_bytes(cluster: &LocalCluster) -> Option<f64> {
     let owner = format!("pid={},", cluster.member("proxy-1").ok()?.pid);
     let nodes = cluster.members().filter(|member| member.role == "querier");

@@ -1,7 +1,7 @@
-//! Elasticsearch's bulk requests: a line that says what to do, then a line with a document.
+//! Decodes Elasticsearch bulk requests, in which each action line is followed by a document line.
 //!
-//! A document's members become metadata, nested ones under the names of all they lie in; one is the record's text, one its
-//! time, some are the stream's labels.
+//! A document is flattened into fields, with nested keys joined by underscores. One field becomes the log
+//! line, one the timestamp and some become stream labels. The rest become metadata.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
@@ -15,23 +15,23 @@ use super::time::{rfc3339, since_1970};
 use super::{Fields, Pairs, Recorder, Stream, Text, is_field_or_duplicate, recycled, sort_fields};
 use crate::error::Error;
 
-/// What an answer takes for each action.
+/// Response size of each action.
 const ITEM_BYTES: usize = 64;
 /// Additional response size of a failed action, excluding a reason that varies.
 const FAILED_ITEM_BYTES: usize = 128;
 
-/// Which members of a document mean what, by their names as metadata.
+/// Assigns roles to the fields of a document, by their flattened names.
 #[derive(Clone, Debug)]
 pub struct Names {
-    /// The text; the first one that a document has.
+    /// Candidates for the log line. The first that the document has is used.
     message: Vec<String>,
-    /// The time.
+    /// Candidates for the timestamp.
     time: Vec<String>,
-    /// Labels of the stream.
+    /// Fields that become stream labels.
     stream: Vec<String>,
-    /// Whether the sender chose `stream`. Only the default labels are subject to `ignored`.
+    /// Whether the client set `stream`. Only the default labels are subject to `ignored`.
     has_explicit_stream: bool,
-    /// What is not kept; a `*` at the end stands for anything.
+    /// Fields to drop. A trailing `*` matches any suffix.
     ignored: Vec<String>,
 }
 
@@ -41,7 +41,8 @@ impl Default for Names {
         Self {
             message: names(&["message", "log", "msg"]),
             time: names(&["@timestamp"]),
-            // Who writes, not which instance of it: each pod would be a stream of its own.
+            // These identify the application, not its instance. Otherwise each pod would be a separate
+            // stream.
             stream: names(&[
                 "service.name",
                 "service",
@@ -64,15 +65,15 @@ impl Default for Names {
     }
 }
 
-/// The name that a member has as metadata.
+/// Converts a document key to its metadata name.
 fn as_metadata(name: &str) -> String {
     let mut fields = Fields::default();
     let name = fields.made_name(name);
     fields.get(name).to_owned()
 }
 
-/// Returns the metadata names that an entry of `ignore_fields` can refer to. They differ if a key has leading or repeated
-/// punctuation: `a._b` is `a_b` as a single key, but `a__b` as a nested key.
+/// Returns the metadata names that an entry of `ignore_fields` can refer to. They differ if a key has leading
+/// or repeated punctuation: `a._b` is `a_b` as a single key, but `a__b` as a nested key.
 fn ignored_names(entry: &str) -> [String; 3] {
     let (path, wildcard) = entry.strip_suffix('*').map_or((entry, ""), |path| (path, "*"));
     let (mut single, mut nested) = (String::new(), String::new());
@@ -84,7 +85,8 @@ fn ignored_names(entry: &str) -> [String; 3] {
 }
 
 impl Names {
-    /// Takes over what a sender says, `names` being separated by commas; answers whether it is known.
+    /// Applies a query parameter whose value is a comma-separated list of field names. Returns false if the
+    /// parameter is unknown.
     pub fn set(&mut self, what: &str, names: &str) -> bool {
         let all = || names.split(',').map(str::trim).filter(|name| !name.is_empty());
         let list = match what {
@@ -114,8 +116,8 @@ impl Names {
         })
     }
 
-    /// Returns valid JSON without its ignored fields, or `None` if it has none. `outer` is the name of the field that
-    /// holds `json`, unless `json` is a whole document.
+    /// Returns valid JSON without its ignored fields, or `None` if it has none. `outer` is the name of the
+    /// field that holds `json`, unless `json` is a whole document.
     fn without_ignored(&self, json: &str, outer: Option<&str>) -> Option<String> {
         if self.ignored.is_empty() || !json.contains('{') {
             return None;
@@ -125,13 +127,16 @@ impl Names {
     }
 }
 
-/// What became of each action: the time of its record in milliseconds, or why it is refused.
+/// The result of each bulk action: the record's timestamp in milliseconds, or the rejection reason.
 #[derive(Debug, Default)]
 pub struct Items(Vec<(&'static str, Result<i64, Cow<'static, str>>)>);
 
 impl Items {
-    /// The whole answer, where shards have refused records that are not of `accepted` times. Senders search its text, so it
-    /// has no spaces, and `errors` stands right before `items`.
+    /// Renders the response body. If `accepted` is set, records with timestamps outside it are reported as
+    /// rejected by the shards.
+    ///
+    /// Some clients search the body as text, so it has no whitespace between tokens, and `errors` directly
+    /// precedes `items`.
     #[must_use]
     pub fn answer(&self, accepted: Option<&RangeInclusive<i64>>) -> String {
         let (mut items, mut has_errors) = (String::new(), false);
@@ -157,7 +162,7 @@ impl Items {
     }
 }
 
-/// Why shards have refused a record of this time.
+/// Returns the rejection reason for a timestamp outside `accepted`.
 fn refused(time_ms: i64, accepted: &RangeInclusive<i64>) -> Option<String> {
     if accepted.contains(&time_ms) {
         return None;
@@ -169,11 +174,11 @@ fn refused(time_ms: i64, accepted: &RangeInclusive<i64>) -> Option<String> {
     })
 }
 
-/// Decodes a request; `items` says what became of each of its actions.
+/// Decodes a bulk request and records the result of each action in `items`.
 ///
 /// # Errors
-/// [`Error::Invalid`] where an action cannot be read, since nobody knows then what follows; [`Error::TooLarge`] when the
-/// allowance is spent.
+/// [`Error::Invalid`] if an action line is malformed or its document is missing, because the remaining lines
+/// then cannot be interpreted. [`Error::TooLarge`] if the budget is exhausted.
 pub fn decode(body: &str, names: &Names, out: &mut Recorder<'_>, items: &mut Items) -> Result<(), Error> {
     let mut lines = body.split('\n').map(str::trim).filter(|line| !line.is_empty());
     let (mut fields, mut pairs) = (Fields::default(), Vec::new());
@@ -224,7 +229,7 @@ pub fn decode(body: &str, names: &Names, out: &mut Recorder<'_>, items: &mut Ite
     Ok(())
 }
 
-/// The name of an action.
+/// Parses an action line and returns the action's name.
 fn action(line: &str) -> Result<&'static str, Error> {
     let mut json = Json::new(line);
     let mut is_first = true;
@@ -240,7 +245,7 @@ fn action(line: &str) -> Result<&'static str, Error> {
     })
 }
 
-/// Adds a document's members to `fields`.
+/// Flattens a document into `fields`.
 fn flatten<'a>(document: &'a str, names: &Names, fields: &mut Fields<'a>) -> Result<(), String> {
     let mut json = Json::new(document);
     let wrong = |error: JsonError| format!("the document is not valid JSON: {error}");
@@ -291,7 +296,9 @@ fn members<'a>(
     Ok(())
 }
 
-/// Hands a document over; answers its time unless it passes a limit, or says why it is refused.
+/// Converts a flattened document to a record and passes it to the collector. The inner result is the record's
+/// timestamp, `None` if the sink rejected the record because of a limit, or the reason why the document is
+/// invalid.
 fn record(
     document: &str,
     names: &Names,

@@ -1,4 +1,5 @@
-//! Edits fields inside JSON text that is stored without flattening, so that `ignore_fields` and masks also apply to it.
+//! Edits fields inside JSON text that is stored without flattening, so that `ignore_fields` and masks also
+//! apply to it.
 
 use super::super::json::{Json, JsonError, Value, quote};
 use super::fields::append_key;
@@ -8,8 +9,8 @@ pub(super) const MAX_FLATTENED_DEPTH: u32 = 8;
 /// Recursion limit. The bulk decoder rejects documents before they reach this depth.
 const MAX_DEPTH: u32 = 160;
 
-/// Callback that receives a field's flattened name and its value. Returns `None` to keep the field, a new value to replace
-/// it, or an empty string to remove it.
+/// Callback that receives a field's flattened name and its value. Returns `None` to keep the field, a new
+/// value to replace it, or an empty string to remove it.
 type FieldEdit<'e> = dyn FnMut(&str, &str) -> Option<String> + 'e;
 
 /// Result of [`edit_fields`].
@@ -22,8 +23,9 @@ pub(crate) struct EditedJson<'a> {
     pub(crate) unparsed: &'a str,
 }
 
-/// Calls `edit` for every field in `source` and applies the results. An array is a field, and so is each member of the
-/// objects in it. `outer` is the name of the field that holds `source`, unless `source` is a whole document.
+/// Calls `edit` for every field in `source` and applies the results. An array is a field, and so is each
+/// member of the objects in it. `outer` is the name of the field that holds `source`, unless `source` is a
+/// whole document.
 pub(crate) fn edit_fields<'a>(
     source: &'a str,
     outer: Option<&str>,

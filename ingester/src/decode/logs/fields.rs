@@ -1,15 +1,15 @@
-//! The metadata of a record while it is put together: most texts stay where they lie in the body, the rest is written into one
-//! buffer that the next record uses again.
+//! Accumulates the metadata fields of a log record. Most strings are borrowed from the request body. The rest
+//! are written to one buffer, which is reused for the next record.
 
 use std::collections::HashSet;
 use std::fmt::Write;
 
 use super::Pairs;
 
-/// Memory limit for the fields of one record. Flattening repeats an outer key in every nested name, so the size of the
-/// input does not bound this memory.
+/// Memory limit for the fields of one record. Flattening repeats an outer key in every nested name, so the
+/// size of the input does not bound this memory.
 const MAX_BYTES: usize = 16 << 20;
-/// Memory that a field takes in addition to its name and value, including the copies made for sorting.
+/// Memory that a field uses in addition to its name and value, including the copies made for sorting.
 const FIELD_BYTES: usize = 128;
 /// Maximum number of fields in a record, or of labels in a stream.
 pub(super) const MAX_FIELDS: usize = MAX_BYTES / FIELD_BYTES;
@@ -19,28 +19,29 @@ pub(super) fn oversized_reason() -> String {
     format!("log fields exceed {} MiB after flattening; send fewer fields or shorter keys", MAX_BYTES >> 20)
 }
 
-/// A text of a record.
+/// A field name, field value or log line.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Text<'a> {
-    /// As it was sent.
+    /// A slice of the request body, or a constant.
     Sent(&'a str),
-    /// In the buffer of its [`Fields`], between these places.
+    /// Start and end offsets in the buffer of the owning [`RecordFields`].
     Made(usize, usize),
 }
 
-/// Fields of a record: names and values in the order in which they came.
+/// The fields of a log record, in input order.
 #[derive(Debug, Default)]
 pub(crate) struct Fields<'a> {
     made: String,
     pairs: Vec<(Text<'a>, Text<'a>)>,
-    /// Set when [`MAX_BYTES`] is exceeded. The fields are then incomplete and must not be stored.
+    /// Set when [`MAX_RECORD_FIELD_BYTES`] is exceeded. The fields are then incomplete and must not be
+    /// stored.
     is_oversized: bool,
     /// Keys passed to [`Fields::begin_key`], each with the index of its first pair.
     keys: Vec<(&'a str, usize)>,
 }
 
 impl<'a> Fields<'a> {
-    /// Forgets all, but for the memory.
+    /// Removes all fields but keeps the allocations.
     pub(crate) fn clear(&mut self) {
         self.made.clear();
         self.pairs.clear();
@@ -48,15 +49,16 @@ impl<'a> Fields<'a> {
         self.is_oversized = false;
     }
 
-    /// Notes that the following fields come from the attribute `key`, for [`Fields::drop_repeated_keys`].
+    /// Records that the following fields come from the attribute `key`, for
+    /// [`RecordFields::drop_repeated_keys`].
     pub(super) fn begin_key(&mut self, key: &'a str) {
         // An attribute without fields replaces nothing.
         self.keys.pop_if(|(_, first)| *first == self.pairs.len());
         self.keys.push((key, self.pairs.len()));
     }
 
-    /// Keeps only the last attribute of each key. OTLP requires unique keys, so a repeated key is a replacement, as in
-    /// Loki, and not a collision.
+    /// Keeps only the last attribute of each key. OTLP requires unique keys, so a repeated key is a
+    /// replacement, as in Loki, and not a collision.
     pub(super) fn drop_repeated_keys(&mut self) {
         // Comparing a few keys pairwise is faster than hashing them.
         const MAX_PAIRWISE_KEYS: usize = 32;
@@ -90,7 +92,7 @@ impl<'a> Fields<'a> {
         self.made.len()
     }
 
-    /// Empty fields for another record's texts, with the memory of these.
+    /// Clears the fields and returns their allocations for reuse with a different lifetime.
     pub(crate) fn recycled<'b>(mut self) -> Fields<'b> {
         self.clear();
         let nothing = (Text::Sent(""), Text::Sent(""));
@@ -98,7 +100,7 @@ impl<'a> Fields<'a> {
         Fields { made: self.made, pairs, is_oversized: false, keys: Vec::new() }
     }
 
-    /// The text itself.
+    /// Resolves `text` to a string slice.
     pub(crate) fn get(&self, text: Text<'a>) -> &str {
         match text {
             Text::Sent(text) => text,
@@ -106,14 +108,14 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A text that is not in the body.
+    /// Calls `write` to append a string to the buffer, and returns a handle to that string.
     pub(crate) fn make(&mut self, write: impl FnOnce(&mut String)) -> Text<'a> {
         let start = self.made.len();
         write(&mut self.made);
         Text::Made(start, self.made.len())
     }
 
-    /// A text that is a number or another short thing.
+    /// Formats a short value, such as a number, into the buffer.
     pub(crate) fn show(&mut self, value: impl std::fmt::Display) -> Text<'a> {
         // Writing to a String does not fail.
         self.make(|out| {
@@ -121,17 +123,19 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// A key as a name that LogQL can ask for: each run of other characters becomes one underscore.
+    /// Converts a key to a valid LogQL label name. Valid names are unchanged; in other keys, each run of
+    /// non-alphanumeric characters becomes one underscore.
     pub(crate) fn name(&mut self, key: &'a str) -> Text<'a> {
         if super::is_name(key) { Text::Sent(key) } else { self.make(|out| push_name(key, out)) }
     }
 
-    /// [`Fields::name`] of a key that is not in the body.
+    /// Like [`RecordFields::sanitize_name`], for a key that cannot be borrowed from the body. It is always
+    /// sanitized and copied to the buffer.
     pub(crate) fn made_name(&mut self, key: &str) -> Text<'a> {
         self.make(|out| push_name(key, out))
     }
 
-    /// The name of something inside another field.
+    /// Returns the flattened name of `key` inside the field `outer`.
     pub(crate) fn inner_name(&mut self, outer: Text<'a>, key: &str) -> Text<'a> {
         let bytes = self.get(outer).len() + key.len();
         if !self.try_reserve(bytes) {
@@ -152,19 +156,19 @@ impl<'a> Fields<'a> {
         Text::Made(start, self.made.len())
     }
 
-    /// Adds a field; without a value it is none.
+    /// Adds a field, unless its name or value is empty or the memory limit is reached.
     pub(crate) fn push(&mut self, name: Text<'a>, value: Text<'a>) {
         if !self.get(value).is_empty() && !self.get(name).is_empty() && self.try_reserve(FIELD_BYTES) {
             self.pairs.push((name, value));
         }
     }
 
-    /// [`Fields::push`] of texts that are there.
+    /// Like [`RecordFields::push`], for borrowed strings.
     pub(crate) fn push_sent(&mut self, name: &'a str, value: &'a str) {
         self.push(Text::Sent(name), Text::Sent(value));
     }
 
-    /// Appends all fields.
+    /// Appends all fields to `pairs`.
     pub(crate) fn push_to<'r>(&'r self, pairs: &mut Pairs<'r>) {
         pairs.extend(self.pairs.iter().map(|(name, value)| (self.get(*name), self.get(*value))));
     }
@@ -178,8 +182,8 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Appends `key` to the flattened name in `out`, with the same result as [`Fields::name`] for a top-level key and
-/// [`Fields::inner_name`] for a nested key.
+/// Appends `key` to the flattened name in `out`, with the same result as [`Fields::name`] for a top-level key
+/// and [`Fields::inner_name`] for a nested key.
 pub(super) fn append_key(key: &str, is_nested: bool, out: &mut String) {
     if is_nested {
         out.push('_');
@@ -202,8 +206,8 @@ fn push_part(key: &str, out: &mut String) {
     if key.is_ascii() { push_sanitized(key, out) } else { push_sanitized(&escape_non_latin(key), out) }
 }
 
-/// Replaces non-ASCII characters with their code points in each dot-separated segment that has no ASCII letter.
-/// Sanitizing would otherwise reduce all such segments to the same underscore.
+/// Replaces non-ASCII characters with their code points in each dot-separated segment that has no ASCII
+/// letter. Sanitizing would otherwise reduce all such segments to the same underscore.
 fn escape_non_latin(key: &str) -> String {
     let mut escaped = String::new();
     for segment in key.split_inclusive('.') {

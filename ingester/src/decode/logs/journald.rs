@@ -1,10 +1,12 @@
-//! The journal's export format: entries of fields, as `KEY=value` or, where a value is no plain text, as `KEY`, a length and the
-//! bytes.
+//! Decodes the journal export format. An entry is a list of fields. A text field is `KEY=value`; a binary
+//! field is `KEY`, a newline, the length and the bytes.
 //!
-//! An upload may hold a whole journal. A [`Reader`] takes it as it comes and keeps whole entries until they are taken away.
+//! An upload may contain an entire journal, so a [`JournalReader`] parses it incrementally and buffers
+//! complete entries until the caller takes them.
 //!
-//! The reader groups entries into batches with content-defined boundaries. A shard detects a retry only if it receives the
-//! same batch again, so the boundaries must not depend on how the bytes arrive or on where in the journal an upload starts.
+//! The reader groups entries into batches with content-defined boundaries. A shard detects a retry only if it
+//! receives the same batch again, so the boundaries must not depend on how the bytes arrive or on where in
+//! the journal an upload starts.
 
 use std::collections::VecDeque;
 
@@ -13,18 +15,18 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{Fields, Recorder, Stream, Text, syslog};
 use crate::error::Error;
 
-/// What of a field's value is kept: a crashed process may leave its memory in one.
+/// Longer field values are truncated. A field may contain the core dump of a crashed process.
 const MAX_VALUE_BYTES: usize = 256 << 10;
-/// What of all fields of an entry is kept.
+/// Maximum size of an entry. Fields that would exceed it are dropped.
 const MAX_ENTRY_BYTES: usize = 1 << 20;
 const MAX_NAME_BYTES: usize = 256;
 /// Average size of a batch.
 const TARGET_BATCH_BYTES: u64 = 512 << 10;
-/// A batch ends at the latest with the entry that makes it reach this size.
+/// A batch always ends with the entry that makes it reach this size.
 pub(crate) const MAX_BATCH_BYTES: usize = 2 << 20;
 /// The field that identifies an entry within its journal.
 const CURSOR: &str = "__CURSOR";
-/// Fields that are no metadata: labels, what is kept in other ways, and where the entry lies in its journal.
+/// Fields that do not become metadata: stream labels, timestamps and the entry's position in its journal.
 const LEFT_OUT: [&str; 7] = [
     "_HOSTNAME",
     "_SYSTEMD_UNIT",
@@ -35,13 +37,14 @@ const LEFT_OUT: [&str; 7] = [
     "__SEQNUM_ID",
 ];
 
-/// Splits an upload into entries. Each is kept as its fields, name and value behind their lengths, and an empty name.
+/// Splits an upload into entries. Each entry is buffered as a sequence of length-prefixed names and values,
+/// terminated by an empty name.
 #[derive(Debug, Default)]
 pub struct Reader {
     state: State,
     name: Vec<u8>,
     value: Vec<u8>,
-    /// The entry that is not complete yet.
+    /// The entry that is being read.
     entry: Vec<u8>,
     /// True if `entry` has a cursor field.
     has_cursor: bool,
@@ -53,26 +56,26 @@ pub struct Reader {
     batches: VecDeque<Vec<u8>>,
 }
 
-/// What the next byte belongs to.
+/// The part of a field that the next input byte belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
     #[default]
     Name,
-    /// A value that ends with its line.
+    /// A value that ends at the next newline.
     Text,
-    /// The length of a value, of which so many bytes are read.
+    /// The little-endian length of a binary value: the number of bytes read so far, and their value.
     Length(u8, u64),
-    /// A value of which so many bytes follow.
+    /// A binary value, with the number of bytes remaining.
     Bytes(u64),
-    /// The end of the line behind such a value.
+    /// The newline after a binary value.
     Newline,
 }
 
 impl Reader {
-    /// Takes the next bytes.
+    /// Parses the next bytes of the upload.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for what no journal exports.
+    /// [`Error::Invalid`] if they are not in the journal export format.
     pub fn feed(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
         while let Some(first) = bytes.first() {
             let taken = match self.state {
@@ -109,7 +112,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads on in a field's name, or the end of an entry; answers how many bytes that takes.
+    /// Reads part of a field name, or the empty line that ends an entry. Returns the number of bytes
+    /// consumed.
     fn name(&mut self, bytes: &[u8]) -> Result<usize, Error> {
         let end = memchr::memchr2(b'\n', b'=', bytes);
         let name = &bytes[..end.unwrap_or(bytes.len())];
@@ -170,10 +174,10 @@ impl Reader {
         self.batches.drain(..).flatten().collect()
     }
 
-    /// Ends the upload: the last entry needs no empty line behind it.
+    /// Ends the upload. The last entry does not need a trailing empty line.
     ///
     /// # Errors
-    /// [`Error::Invalid`] when it ends within a field.
+    /// [`Error::Invalid`] if the upload ends inside a field.
     pub fn finish(&mut self) -> Result<(), Error> {
         if self.state != State::Name || !self.name.is_empty() {
             return Err(wrong("it ends within a field"));
@@ -195,7 +199,7 @@ fn wrong(what: &str) -> Error {
     Error::Invalid(format!("body is no export of a journal: {what}"))
 }
 
-/// Splits a part behind its length off.
+/// Splits a length-prefixed byte string off the front of `rest`.
 fn part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (len, behind) = rest.split_first_chunk::<4>()?;
     let (part, behind) = behind.split_at_checked(u32::from_le_bytes(*len) as usize)?;
@@ -203,10 +207,10 @@ fn part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(part)
 }
 
-/// Decodes what a [`Reader`] kept.
+/// Decodes the entries that a [`JournalReader`] buffered.
 ///
 /// # Errors
-/// [`Error::TooLarge`] when the allowance is spent.
+/// [`Error::TooLarge`] if the budget is exhausted.
 pub fn decode(entries: &[u8], out: &mut Recorder<'_>) -> Result<(), Error> {
     let mut rest = entries;
     let mut fields = Fields::default();
@@ -215,7 +219,7 @@ pub fn decode(entries: &[u8], out: &mut Recorder<'_>) -> Result<(), Error> {
         let mut entry = Entry::default();
         while let Some(name) = part(&mut rest).filter(|name| !name.is_empty()) {
             let Some(value) = part(&mut rest) else { break };
-            // Names are capital letters, digits and underscores.
+            // Valid names consist of uppercase letters, digits and underscores.
             if let Ok(name) = std::str::from_utf8(name) {
                 entry.field(name, value, &mut fields);
             }
@@ -225,7 +229,7 @@ pub fn decode(entries: &[u8], out: &mut Recorder<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-/// What of an entry is no metadata.
+/// The fields that determine an entry's stream, timestamp, level and line.
 #[derive(Default)]
 struct Entry<'a> {
     host: &'a str,

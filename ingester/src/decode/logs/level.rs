@@ -1,16 +1,17 @@
-//! Which level a record has: from a label or a field that says it, else from a key or a word in its text.
+//! Detects the level of a log record: from a level label or field if there is one, and otherwise from a key
+//! or keyword in the line.
 //!
-//! It is found once, here, so that counts by level need no text later. What a sender says under a name for it stays as it
-//! is, unless it is a short form of a level that all know.
+//! The level is detected once, at ingestion, so that queries can count by level without reading log lines. An
+//! explicit level is stored unchanged, unless it is a spelling or abbreviation of a standard level.
 
 use tricord_model::logs::LEVEL_NAMES;
 
-/// How deep in a JSON text a key may lie.
+/// Maximum object nesting depth at which a level key in a JSON line is recognized.
 const MAX_DEPTH: u32 = 3;
-/// Where nothing says it.
+/// The level of a record for which none is detected.
 const UNKNOWN: &str = "unknown";
 
-/// The level under its common name, if it is one.
+/// Returns the canonical name of a standard level, ignoring case.
 fn known(text: &str) -> Option<&'static str> {
     const NAMES: [(&str, &str); 14] = [
         ("info", "info"),
@@ -31,7 +32,7 @@ fn known(text: &str) -> Option<&'static str> {
     NAMES.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, level)| *level)
 }
 
-/// [`known`] for the value of a level field, which some loggers color even in JSON output.
+/// [`canonical_level`] for the value of a level field, which some loggers color even in JSON output.
 fn known_in_field(value: &str) -> Option<&'static str> {
     const JSON_ESCAPE: &str = "\\u001b";
     if value.starts_with('\x1b') || value.starts_with(JSON_ESCAPE) {
@@ -57,7 +58,7 @@ fn strip_ansi_codes(text: &str) -> String {
     plain
 }
 
-/// Which of the names for a level this is.
+/// Returns the precedence of `name` as a level key (lower wins), or `None` if it is not a level key.
 #[inline]
 fn rank(name: &str) -> Option<usize> {
     if !matches!(name.as_bytes().first(), Some(b'l' | b'L' | b's' | b'S')) || name.len() > 13 {
@@ -66,19 +67,19 @@ fn rank(name: &str) -> Option<usize> {
     LEVEL_NAMES.iter().position(|key| key.eq_ignore_ascii_case(name))
 }
 
-/// What labels or metadata say of the level.
+/// Returns the level that labels or metadata specify explicitly.
 pub(crate) fn said<'a>(pairs: &[(&'a str, &'a str)]) -> Option<&'a str> {
     let named = pairs.iter().filter_map(|(name, value)| Some((rank(name)?, *value)));
     let (_, value) = named.min_by_key(|(rank, _)| *rank)?;
     Some(known_in_field(value).unwrap_or(value))
 }
 
-/// The level of a record, whose stream says nothing of it.
+/// Detects the level of a record whose stream labels do not specify one.
 pub(super) fn of<'a>(metadata: &[(&'a str, &'a str)], line: &str) -> &'a str {
     said(metadata).or_else(|| numbered(metadata)).or_else(|| in_line(line)).unwrap_or(UNKNOWN)
 }
 
-/// The level by OpenTelemetry's number for it.
+/// Maps the OpenTelemetry `severity_number` field to a level.
 fn numbered(metadata: &[(&str, &str)]) -> Option<&'static str> {
     let at = metadata.binary_search_by(|(name, _)| (*name).cmp("severity_number")).ok()?;
     Some(match metadata[at].1.parse::<u8>().ok()? {
@@ -92,7 +93,6 @@ fn numbered(metadata: &[(&str, &str)]) -> Option<&'static str> {
     })
 }
 
-/// The level that a record's text tells.
 fn in_line(line: &str) -> Option<&'static str> {
     let is_json = line.trim_start().starts_with('{');
     if is_json && let Some(level) = in_json(line) {
@@ -101,7 +101,7 @@ fn in_line(line: &str) -> Option<&'static str> {
     in_text(line, !is_json)
 }
 
-/// The level by a key in a JSON text, the outermost one if there are several. The text may be cut or broken.
+/// Returns the value of the outermost level key in a JSON line. The JSON may be truncated or malformed.
 fn in_json(line: &str) -> Option<&'static str> {
     let bytes = line.as_bytes();
     let (mut at, mut objects, mut lists) = (0, 0u32, 0u32);
@@ -115,7 +115,7 @@ fn in_json(line: &str) -> Option<&'static str> {
             b']' => lists = lists.saturating_sub(1),
             b'"' => {
                 let start = at;
-                // What is cut off says nothing more, but what came before it counts.
+                // The line is truncated here, but a level found earlier still applies.
                 let Some(end) = behind_quote(bytes, at) else { break };
                 at = end;
                 let is_key = line.get(start..end - 1).is_some_and(|name| rank(name).is_some());
@@ -136,7 +136,7 @@ fn in_json(line: &str) -> Option<&'static str> {
     deeper.map(|(_, level)| level)
 }
 
-/// The place behind the next quote that ends a text.
+/// Returns the offset after the next unescaped quote, searching from `from`.
 fn behind_quote(bytes: &[u8], from: usize) -> Option<usize> {
     let mut at = from;
     loop {
@@ -148,16 +148,17 @@ fn behind_quote(bytes: &[u8], from: usize) -> Option<usize> {
     }
 }
 
-/// The text that is the value of a key, which ends at this place.
+/// Returns the string value of the JSON key that ends at `offset`.
 fn text_behind_colon(line: &str, at: usize) -> Option<&str> {
     let value = line.get(at..)?.trim_start().strip_prefix(':')?.trim_start().strip_prefix('"')?;
     value.split('"').next()
 }
 
-/// The level by a key of logfmt where `with_keys` is set, else by the first word that is one.
+/// Returns the level of the first logfmt level key if `match_logfmt` is set. Falls back to the first level
+/// keyword.
 fn in_text(line: &str, with_keys: bool) -> Option<&'static str> {
     let bytes = line.as_bytes();
-    // In front of this place lies the value of another key, in quotes.
+    // Bytes before `quoted_until` are inside the quoted value of another key.
     let (mut word, mut free_from) = (None, 0);
     let mut before = b' ';
     for (at, byte) in bytes.iter().enumerate() {
@@ -184,7 +185,7 @@ fn in_text(line: &str, with_keys: bool) -> Option<&'static str> {
     word
 }
 
-/// The level in `key=level` at this place.
+/// Returns the level if a `key=level` pair starts at `offset`.
 fn behind_key(line: &str, at: usize) -> Option<&'static str> {
     let rest = line.get(at..)?;
     let end = rest.bytes().take(14).position(|byte| byte == b'=')?;
@@ -202,7 +203,8 @@ fn opens_word(before: u8) -> bool {
         || matches!(before, b'[' | b'(' | b'{' | b'<' | b'"' | b'\'' | b'|' | b',' | b';' | b'=' | b'>')
 }
 
-/// The level whose word begins at this place and ends there too: no part of a longer one, no file's name, no key of JSON.
+/// Returns the level if a level keyword starts at `offset`. Ignores keywords that are part of a longer word,
+/// a file name or a JSON key.
 fn word_at(line: &str, at: usize) -> Option<&'static str> {
     const WORDS: [&str; 9] =
         ["info", "error", "warn", "warning", "debug", "err", "trace", "fatal", "critical"];

@@ -1,5 +1,5 @@
-//! OTLP logs, by Loki's mapping: the attributes of a resource that say where it runs are the stream's labels, everything else
-//! is metadata of its records.
+//! Decodes OTLP logs with Loki's mapping. Resource attributes that identify the workload become stream
+//! labels, and all other attributes become record metadata.
 
 mod value;
 
@@ -9,7 +9,7 @@ use super::fields::oversized_reason;
 use super::{Fields, PAIRS_SHARE, Pairs, Recorder, Stream, Text, pair_bytes, sort_fields};
 use crate::error::Error;
 
-/// Attributes of a resource that become labels, under their names as labels.
+/// Resource attributes that become stream labels, by their sanitized names. Sorted for binary search.
 const LABELS: [&str; 18] = [
     "cloud_availability_zone",
     "cloud_region",
@@ -34,12 +34,12 @@ const LABELS: [&str; 18] = [
 /// Decodes an `ExportLogsServiceRequest`.
 ///
 /// # Errors
-/// [`Error::Invalid`] for what is not such a request, [`Error::TooLarge`] when the allowance is spent.
+/// [`Error::Invalid`] if the request is malformed, [`Error::TooLarge`] if the budget is exhausted.
 pub fn decode(body: &[u8], out: &mut Recorder<'_>) -> Result<(), Error> {
     each(body, 1, |resource_logs| self::resource_logs(resource_logs, out))
 }
 
-/// Hands over the fields of that number, which are messages.
+/// Calls `visit` for each embedded message with this field number.
 fn each<'a>(
     message: &'a [u8],
     wanted: u32,
@@ -65,7 +65,7 @@ fn charge_attributes(fields: &Fields<'_>, out: &mut Recorder<'_>) -> Result<(), 
 
 fn resource_logs(bytes: &[u8], out: &mut Recorder<'_>) -> Result<(), Error> {
     let mut fields = Fields::default();
-    // Fields may come in any order.
+    // Protobuf fields may appear in any order, so read the resource in a separate pass.
     each(bytes, 1, |resource| {
         each(resource, 1, |attribute| value::attribute(attribute, &mut fields).map_err(wrong))
     })?;
@@ -126,7 +126,7 @@ fn scope_logs(
     })
 }
 
-/// What of a `LogRecord` is no metadata.
+/// The fields of a `LogRecord` that do not become metadata.
 struct Record<'a> {
     time_ns: u64,
     observed_ns: u64,
@@ -134,7 +134,7 @@ struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Reads a record; its metadata goes to `own`.
+    /// Decodes a `LogRecord` and adds its metadata to `record_fields`.
     fn read(bytes: &'a [u8], own: &mut Fields<'a>) -> Result<Self, WireError> {
         let mut record = Self { time_ns: 0, observed_ns: 0, line: Text::Sent("") };
         let mut message = protobuf::Fields(bytes);
@@ -148,7 +148,8 @@ impl<'a> Record<'a> {
             }
         }
         own.drop_repeated_keys();
-        // What the record says itself counts before attributes of the same name.
+        // The record's built-in fields are added last, so that they take precedence over attributes of the
+        // same name.
         let mut message = protobuf::Fields(bytes);
         while let Some((number, field)) = message.try_next()? {
             match number {
@@ -176,7 +177,7 @@ fn push_number(name: &'static str, value: u64, own: &mut Fields<'_>) {
     }
 }
 
-/// Adds an id in hex, unless it is none: empty or all zeros.
+/// Adds a trace or span ID in hex, unless it is empty or all zeros.
 fn push_id(name: &'static str, id: &[u8], own: &mut Fields<'_>) {
     if id.iter().any(|byte| *byte != 0) {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";

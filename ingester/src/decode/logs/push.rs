@@ -1,4 +1,4 @@
-//! Loki's push: streams with their entries, in protobuf and in JSON.
+//! Decodes Loki push requests, in protobuf and JSON.
 
 mod labels;
 
@@ -15,7 +15,7 @@ fn wrong(error: WireError) -> Error {
     Error::Invalid(format!("body is not a valid push request: {error}"))
 }
 
-/// Text that may not be UTF-8: shippers send what programs wrote.
+/// Converts bytes to a string, replacing invalid UTF-8. Shippers forward whatever bytes a program wrote.
 fn lossy<'a>(bytes: &'a [u8], fields: &mut Fields<'a>) -> Text<'a> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Text::Sent(text),
@@ -23,10 +23,10 @@ fn lossy<'a>(bytes: &'a [u8], fields: &mut Fields<'a>) -> Text<'a> {
     }
 }
 
-/// Decodes a `PushRequest`; answers how many streams it has.
+/// Decodes a protobuf `PushRequest` and returns the number of streams in it.
 ///
 /// # Errors
-/// [`Error::Invalid`] for what is not such a request, [`Error::TooLarge`] when the allowance is spent.
+/// [`Error::Invalid`] if the request is malformed, [`Error::TooLarge`] if the budget is exhausted.
 pub fn decode_protobuf(body: &[u8], out: &mut Recorder<'_>) -> Result<usize, Error> {
     let (mut message, mut streams) = (protobuf::Fields(body), 0);
     while let Some((number, field)) = message.try_next().map_err(wrong)? {
@@ -80,7 +80,7 @@ fn stream_of_protobuf(bytes: &[u8], out: &mut Recorder<'_>) -> Result<(), Error>
     Ok(())
 }
 
-/// The time, if it is one, and the line of an entry; its metadata goes to `fields`.
+/// Returns an entry's timestamp (`None` on overflow) and line, and adds its metadata to `fields`.
 fn entry_of_protobuf<'a>(
     entry: &'a [u8],
     fields: &mut Fields<'a>,
@@ -124,10 +124,10 @@ fn entry_of_protobuf<'a>(
     Ok((time, line))
 }
 
-/// Decodes a request in JSON; answers how many streams it has.
+/// Decodes a JSON push request and returns the number of streams in it.
 ///
 /// # Errors
-/// As [`decode_protobuf`].
+/// Same as [`decode_protobuf`].
 pub fn decode_json(body: &str, out: &mut Recorder<'_>) -> Result<usize, Error> {
     let (mut json, mut is_first, mut streams) = (Json::new(body), true, 0);
     if json.value()? != Value::Object {
@@ -154,12 +154,13 @@ pub fn decode_json(body: &str, out: &mut Recorder<'_>) -> Result<usize, Error> {
     Ok(streams)
 }
 
-/// Where the parts of a stream lie: its entries can only be read once its labels are known.
+/// Readers positioned at the fields of a JSON stream. The fields may come in any order, but the entries can
+/// be decoded only after the labels.
 #[derive(Default)]
 struct Parts<'a> {
-    /// With their form: an object, or the text of old clients.
+    /// The flag is true for the legacy `labels` field, which may be a string instead of an object.
     labels: Option<(Json<'a>, bool)>,
-    /// With their form: a list of values, or the objects of old clients.
+    /// The flag is true for the legacy `entries` field, whose elements are objects instead of arrays.
     entries: Option<(Json<'a>, bool)>,
 }
 
@@ -213,7 +214,7 @@ fn stream_of_json<'a>(json: &mut Json<'a>, out: &mut Recorder<'_>) -> Result<(),
     Ok(())
 }
 
-/// Refuses all entries of a stream.
+/// Counts all entries of a stream as rejected.
 fn refuse_all(mut entries: Json<'_>, reason: String, out: &mut Recorder<'_>) -> Result<(), Error> {
     let (mut count, mut is_first) = (0, true);
     if entries.value()? == Value::List {
@@ -228,7 +229,7 @@ fn refuse_all(mut entries: Json<'_>, reason: String, out: &mut Recorder<'_>) -> 
 
 type Owned<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
 
-/// Labels as an object, or as a text of old clients.
+/// Decodes labels from an object or, if `is_legacy` is set, also from a string such as `{a="b"}`.
 fn labels_of_json(mut json: Json<'_>, may_be_text: bool) -> Result<Owned<'_>, String> {
     let broken = |error: JsonError| error.to_string();
     let (mut labels, mut is_first) = (Vec::new(), true);
@@ -259,7 +260,7 @@ fn labels_of_json(mut json: Json<'_>, may_be_text: bool) -> Result<Owned<'_>, St
     Ok(labels)
 }
 
-/// What an entry holds, or why it is refused.
+/// An entry's timestamp and line, or the rejection reason.
 type Entry<'a> = Result<(i64, Text<'a>), String>;
 
 fn sent<'a>(text: Quoted<'a>, fields: &mut Fields<'a>) -> Text<'a> {
@@ -316,7 +317,7 @@ fn metadata_of_json<'a>(
     Ok(Ok(()))
 }
 
-/// Reads `{"ts": "<RFC 3339>", "line": "<line>"}`, as the first clients wrote it.
+/// Reads `{"ts": "<RFC 3339>", "line": "<line>"}`, the format of early Loki clients.
 fn old_entry<'a>(json: &mut Json<'a>, fields: &mut Fields<'a>) -> Result<Entry<'a>, JsonError> {
     let (mut time, mut line, mut is_first) = (None, None, true);
     if json.value()? != Value::Object {

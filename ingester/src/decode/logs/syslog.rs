@@ -1,5 +1,5 @@
-//! Syslog messages: RFC 5424, and RFC 3164 as programs really write it. Every message is kept: what cannot be read is part of
-//! the text.
+//! Decodes syslog messages: RFC 5424, and the RFC 3164 variants found in practice. No message is rejected as
+//! malformed; anything that cannot be parsed becomes part of the log line.
 
 use std::net::Ipv6Addr;
 use std::ops::RangeInclusive;
@@ -14,7 +14,7 @@ const FACILITIES: [&str; 24] = [
     "ntp", "audit", "alert", "clock", "local0", "local1", "local2", "local3", "local4", "local5", "local6",
     "local7",
 ];
-/// What a message without a priority has: facility user, severity notice.
+/// Priority of a message that has none: facility `user`, severity `notice`.
 const DEFAULT_PRIORITY: u8 = 13;
 const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
@@ -24,7 +24,7 @@ const MAX_TAG_BYTES: usize = 64;
 /// Limit for a tag that is followed by a process ID. Docker can put a full image reference there.
 const MAX_TAG_WITH_PROCESS_BYTES: usize = 255;
 
-/// The level of a severity by number.
+/// Maps a syslog severity number to a log level.
 pub(super) fn level(severity: u8) -> &'static str {
     match severity {
         0 => "fatal",
@@ -35,22 +35,22 @@ pub(super) fn level(severity: u8) -> &'static str {
     }
 }
 
-/// What a message does not say itself.
+/// Information about a message that comes from the listener instead of the message itself.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin<'a> {
-    /// The sender's address, for messages without a host.
+    /// The client's address, used if the message has no hostname.
     pub address: &'a str,
-    /// Seconds east of UTC of times without a zone.
+    /// UTC offset in seconds for timestamps without a time zone.
     pub offset_seconds: i64,
-    /// Whether the end of the message is missing.
+    /// Whether the message was truncated.
     pub is_truncated: bool,
 }
 
-/// The parts of a message.
+/// The parsed fields of a message. Missing strings are empty.
 #[derive(Debug, Default, PartialEq)]
 struct Parts<'a> {
     time_ns: Option<i64>,
-    /// The timestamp as the sender wrote it.
+    /// The timestamp as the client wrote it.
     timestamp: &'a str,
     host: &'a str,
     app: &'a str,
@@ -60,7 +60,7 @@ struct Parts<'a> {
     text: &'a str,
 }
 
-/// Reads messages one after another.
+/// Decodes syslog messages, reusing one field buffer.
 #[derive(Default)]
 pub struct Decoder {
     made: Fields<'static>,
@@ -69,17 +69,17 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// Returns a decoder for the second write of a batch. It skips messages with a timestamp in `accepted_ms`, which are
-    /// already stored, and gives all others the arrival time.
+    /// Returns a decoder for the second write of a batch. It skips messages with a timestamp in
+    /// `accepted_ms`, which are already stored, and gives all others the arrival time.
     pub(crate) fn for_rejected(accepted_ms: RangeInclusive<i64>) -> Self {
         Self { accepted_ms: Some(accepted_ms), ..Self::default() }
     }
 
-    /// Decodes a message. Syslog cannot report an error to the sender, so a timestamp too far in the future is replaced
-    /// with the arrival time and kept in the `original_timestamp` field.
+    /// Decodes a message. Syslog cannot report an error to the client, so a timestamp too far in the future
+    /// is replaced with the arrival time and kept in the `original_timestamp` field.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] when the allowance is spent.
+    /// [`Error::TooLarge`] if the budget is exhausted.
     pub fn decode(&mut self, message: &str, origin: Origin<'_>, out: &mut Recorder<'_>) -> Result<(), Error> {
         let message = message.trim_end_matches(['\n', '\r', '\0']);
         let (priority, rest) = priority(message);
@@ -116,7 +116,7 @@ impl Decoder {
     }
 }
 
-/// Takes `<13>` off the front.
+/// Splits off a leading priority such as `<13>`, or returns the default priority.
 fn priority(message: &str) -> (u8, &str) {
     let read = || {
         let (number, rest) = message.strip_prefix('<')?.split_once('>')?;
@@ -126,7 +126,7 @@ fn priority(message: &str) -> (u8, &str) {
     read().unwrap_or((DEFAULT_PRIORITY, message))
 }
 
-/// Splits off what stands before the next space.
+/// Splits `text` at the first space.
 fn word(text: &str) -> (&str, &str) {
     text.split_once(' ').unwrap_or((text, ""))
 }
@@ -136,7 +136,7 @@ fn date_and_time(word: &str) -> Option<i64> {
     rfc3339(word).filter(|_| word.contains(':'))
 }
 
-/// `1 TIME HOST APP PROCESS ID DATA TEXT`, where `-` stands for nothing.
+/// Parses `1 TIME HOST APP PROCID MSGID DATA TEXT`, in which `-` marks an empty field.
 fn rfc5424(message: &str) -> Option<Parts<'_>> {
     let rest = message.strip_prefix("1 ")?;
     let (time, rest) = word(rest);
@@ -155,12 +155,12 @@ fn rfc5424(message: &str) -> Option<Parts<'_>> {
         process: said(process),
         id: said(id),
         data,
-        // rsyslog keeps the space behind the tag of the message that it took.
+        // When rsyslog relays a message, it keeps the space that followed the tag.
         text: text.strip_prefix(['\u{feff}', ' ']).unwrap_or(text),
     })
 }
 
-/// Splits structured data (`-` or `[id name="value"][…]`) off the text.
+/// Splits `text` into its structured data (`-` or `[id name="value"][…]`) and the message text.
 fn split_data(text: &str) -> (&str, &str) {
     if let Some(rest) = text.strip_prefix('-') {
         return ("", rest.strip_prefix(' ').unwrap_or(rest));
@@ -177,11 +177,11 @@ fn split_data(text: &str) -> (&str, &str) {
             _ => return (&text[..at], text[at..].strip_prefix(' ').unwrap_or(&text[at..])),
         }
     }
-    // What does not end is text.
+    // Unterminated structured data is treated as message text.
     if is_inside { ("", text) } else { (text, "") }
 }
 
-/// Adds structured data: each parameter under its element's name and its own.
+/// Adds each structured data parameter as a field named `<element>_<parameter>`.
 fn structured_data<'a>(data: &'a str, fields: &mut Fields<'a>) {
     let mut rest = data;
     while let Some(element) = rest.strip_prefix('[') {
@@ -225,7 +225,7 @@ fn unescape(raw: &str, out: &mut String) {
     }
 }
 
-/// `TIME HOST APP[PROCESS]: TEXT`, where any part but the text may be missing.
+/// Parses `TIME HOST APP[PROCID]: TEXT`, in which any part except the text may be missing.
 fn rfc3164(message: &str, offset_seconds: i64, now_ns: i64) -> Parts<'_> {
     let message = message.trim_start();
     let (time_ns, rest) = match old_time(message, offset_seconds, now_ns) {
@@ -240,7 +240,7 @@ fn rfc3164(message: &str, offset_seconds: i64, now_ns: i64) -> Parts<'_> {
     };
     let timestamp = message[..message.len() - rest.len()].trim_end();
     let mut parts = Parts { time_ns, timestamp, text: rest, ..Parts::default() };
-    // Without a time it is not known whether a host comes first.
+    // Without a timestamp, a hostname cannot be distinguished from the first word of the text.
     if time_ns.is_some()
         && let Some((host, rest)) = rest.split_once(' ')
         && is_hostname(host)
@@ -253,7 +253,8 @@ fn rfc3164(message: &str, offset_seconds: i64, now_ns: i64) -> Parts<'_> {
     parts
 }
 
-/// Returns whether a word can be a hostname or a tag, as opposed to the start of JSON, XML, CEF or `key=value` text.
+/// Returns whether a word can be a hostname or a tag, as opposed to the start of JSON, XML, CEF or
+/// `key=value` text.
 fn is_identifier(word: &str) -> bool {
     !word.is_empty() && !word.bytes().any(|byte| matches!(byte, b'{' | b'[' | b'"' | b'<' | b'|' | b'='))
 }
@@ -264,9 +265,9 @@ fn is_hostname(word: &str) -> bool {
 
 /// Splits `APP[PROCESS]: TEXT` or `APP: TEXT` into its parts.
 ///
-/// A process ID identifies a tag reliably, so any name may precede it, such as Docker's `IMAGE:VERSION`. Without a process
-/// ID, the only colon must end the word, and the name must contain a letter. That excludes URLs, times of day and the
-/// sequence numbers of Cisco devices.
+/// A process ID identifies a tag reliably, so any name may precede it, such as Docker's `IMAGE:VERSION`.
+/// Without a process ID, the only colon must end the word, and the name must contain a letter. That excludes
+/// URLs, times of day and the sequence numbers of Cisco devices.
 fn tag(text: &str) -> Option<(&str, &str, &str)> {
     let (name, rest) = text.split_at(text.find([' ', '[']).unwrap_or(text.len()));
     let (app, process, rest) = match rest.strip_prefix('[') {
@@ -285,7 +286,8 @@ fn tag(text: &str) -> Option<(&str, &str, &str)> {
     is_identifier(app).then(|| (app, process, rest.strip_prefix(' ').unwrap_or(rest)))
 }
 
-/// `Dec  3 12:04:05`, in the year that brings it closest to now.
+/// Parses a timestamp such as `Dec  3 12:04:05`, choosing the year that puts it closest to `now_ns`. Also
+/// returns the remaining text.
 fn old_time(text: &str, offset_seconds: i64, now_ns: i64) -> Option<(i64, &str)> {
     let (month, rest) = (text.get(..3)?, text.get(3..)?.strip_prefix(' ')?);
     let month = MONTHS.iter().position(|known| *known == month)? as i64 + 1;

@@ -1,4 +1,4 @@
-//! Decoders of log records by themselves: what each protocol says becomes the same records, and nothing breaks them.
+//! Tests of the log decoders: each protocol yields the expected records, and malformed input causes no panic.
 
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
@@ -17,7 +17,7 @@ mod hosts;
 
 pub(crate) const NOW: i64 = 1_767_225_600_000_000_000;
 
-/// A record in short: labels, time, line, metadata.
+/// A decoded record: labels, timestamp, line and metadata.
 pub(crate) type Short = (String, i64, String, String);
 
 #[derive(Default)]
@@ -35,7 +35,7 @@ impl Records for Taken {
     }
 }
 
-/// What a decoder makes of a body, with what it refuses.
+/// Runs a decoder and returns the accepted records and the rejections.
 pub(crate) fn decoded<R>(
     work: impl FnOnce(&mut Recorder<'_>) -> Result<R, Error>,
 ) -> Result<(Vec<Short>, Rejected), Error> {
@@ -138,7 +138,8 @@ fn times_beyond_all_clocks_are_refused_alone() {
     assert!(rejected.reasons[0].contains("2262"));
 }
 
-/// The body of a request is cut at every place: an error, or fewer records, never a panic and never more.
+/// Decodes every prefix of `body`. Each must fail or yield at most `total_records` records, without
+/// panicking.
 fn cut_everywhere(body: &[u8], whole: usize, decode: impl Fn(&[u8], &mut Recorder<'_>) -> Result<(), Error>) {
     let count = |body: &[u8]| decoded(|out| decode(body, out)).map(|(records, _)| records.len());
     assert_eq!(count(body).unwrap(), whole);
@@ -229,7 +230,7 @@ fn entry(time_ns: i64, line: &str, metadata: &[(&str, &str)]) -> pb::Entry {
     pb::Entry { timestamp: Some(time), line: line.into(), metadata: metadata.iter().map(pair).collect() }
 }
 
-/// What [`PUSH`] says, in protobuf.
+/// Returns the protobuf equivalent of [`PUSH_JSON`].
 pub(crate) fn pushed() -> Vec<u8> {
     let stream = |labels: &str, entries| pb::Stream { labels: labels.into(), entries, hash: 1 };
     let first = vec![entry(5, "one\n\"two\"", &[]), entry(6, "three", &[("id", "7"), ("x.y", "é")])];

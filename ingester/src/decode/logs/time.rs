@@ -1,9 +1,9 @@
-//! Times as senders write them.
+//! Parses the timestamp formats that log clients send.
 
-/// Parses an RFC 3339 timestamp into nanoseconds since 1970.
+/// Parses an RFC 3339 timestamp into nanoseconds since the Unix epoch.
 ///
-/// As in Elasticsearch's default date format, the seconds, the minutes or the whole time of day may be omitted, and the
-/// default zone is UTC. A space may replace the `T` or precede the zone.
+/// As in Elasticsearch's default date format, the seconds, the minutes or the whole time of day may be
+/// omitted, and the default zone is UTC. A space may replace the `T` or precede the zone.
 pub(super) fn rfc3339(text: &str) -> Option<i64> {
     let bytes = text.trim().as_bytes();
     let number = |from: usize, digits: usize| -> Option<i64> {
@@ -46,7 +46,7 @@ fn split_fraction(bytes: &[u8]) -> (i64, &[u8]) {
     (padded.fold(0, |value, byte| value * 10 + i64::from(byte - b'0')), rest)
 }
 
-/// Seconds east of UTC, for `Z`, `+01:00`, `+0100` and `+01`.
+/// Parses `Z`, `+01:00`, `+0100` or `+01` into seconds east of UTC. An empty zone is UTC.
 fn offset(zone: &[u8]) -> Option<i64> {
     let (sign, digits) = match zone.split_first() {
         None | Some((b'Z' | b'z', [])) => return Some(0),
@@ -66,12 +66,12 @@ fn offset(zone: &[u8]) -> Option<i64> {
     Some(sign * (number(hours)? * 3600 + number(minutes)? * 60))
 }
 
-/// Seconds east of UTC, where a zone is said.
+/// Like [`parse_zone`], but rejects an empty string.
 pub(super) fn offset_seconds(zone: &str) -> Option<i64> {
     offset(zone.as_bytes()).filter(|_| !zone.is_empty())
 }
 
-/// Days since 1970 of a date, if there is one.
+/// Returns the number of days from 1970-01-01 to a date, or `None` if the date is invalid.
 pub(super) fn days(year: i64, month: i64, day: i64) -> Option<i64> {
     let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
     let longest = match month {
@@ -83,13 +83,13 @@ pub(super) fn days(year: i64, month: i64, day: i64) -> Option<i64> {
     if !(1..=longest).contains(&day) {
         return None;
     }
-    // Years begin with March here, so that the day that not all have is the last one.
+    // Start the year in March, so that the leap day is its last day.
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let leaps = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
     Some(year * 365 + leaps + (153 * month + 2) / 5 + day - 1 - 719_468)
 }
 
-/// The year in which a day lies that is so many days after the first of 1970.
+/// Returns the year of the day that is `epoch_days` days after 1970-01-01.
 pub(super) fn year_of(days_since_1970: i64) -> i64 {
     let guess = 1969 + days_since_1970.div_euclid(366);
     (guess..guess + 200)
@@ -98,13 +98,15 @@ pub(super) fn year_of(days_since_1970: i64) -> i64 {
         .unwrap_or(guess)
 }
 
-/// Nanoseconds for a number since 1970 in seconds, milliseconds, microseconds or nanoseconds: its size tells which.
+/// Parses a Unix timestamp into nanoseconds. The unit (seconds, milliseconds, microseconds or nanoseconds) is
+/// inferred from the magnitude.
 pub(super) fn since_1970(number: &str) -> Option<i64> {
     // Formatting a float removes its exponent.
     decimal_since_1970(number).or_else(|| decimal_since_1970(&number.parse::<f64>().ok()?.to_string()))
 }
 
-/// [`since_1970`] for a number without an exponent. Uses integers, because a float cannot hold nanoseconds.
+/// [`parse_epoch_timestamp`] for a number without an exponent. Uses integers, because a float cannot
+/// represent nanoseconds exactly.
 fn decimal_since_1970(number: &str) -> Option<i64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let whole = whole.parse::<i64>().ok()?;

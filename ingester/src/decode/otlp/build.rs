@@ -1,4 +1,5 @@
-//! Pieces of a metrics request, built by prost once they are found sound and paid for.
+//! Decodes parts of an OTLP metrics request with prost, after validating them and charging their size to the
+//! budget.
 
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
@@ -26,7 +27,8 @@ macro_rules! pieces {
         $(#[$doc])*
         ///
         /// # Errors
-        /// [`Error::Invalid`] naming the message that is broken, [`Error::TooLarge`] when the allowance is spent.
+        /// [`Error::Invalid`], naming the malformed message, or [`Error::TooLarge`] if the budget is
+        /// exhausted.
         pub(crate) fn $name(bytes: &[u8], allowance: &mut Allowance) -> Result<$message, Error> {
             piece(&schema::$schema, $level, bytes, allowance)
         }
@@ -34,26 +36,26 @@ macro_rules! pieces {
 }
 
 pieces! {
-    /// A whole request.
+    /// Decodes an entire request.
     request: ExportMetricsServiceRequest, METRICS_REQUEST at 0;
-    /// What one resource sent.
+    /// Decodes the metrics of one resource.
     resource_metrics: ResourceMetrics, RESOURCE_METRICS at 1;
-    /// The resource itself.
+    /// Decodes a resource.
     resource: Resource, RESOURCE at 2;
-    /// What one scope of it sent.
+    /// Decodes the metrics of one scope.
     scope_metrics: ScopeMetrics, SCOPE_METRICS at 2;
-    /// The scope itself.
+    /// Decodes an instrumentation scope.
     scope: InstrumentationScope, SCOPE at 3;
-    /// A metric with all its points.
+    /// Decodes a metric with all its data points.
     metric: Metric, METRIC at 3;
-    /// A point of a gauge or a sum.
+    /// Decodes a gauge or sum data point.
     number_point: NumberDataPoint, NUMBER_POINT at 5;
 }
 
-/// Checks a metric's own attribute, which nobody reads.
+/// Validates an entry of `Metric.metadata`, which is otherwise ignored.
 ///
 /// # Errors
-/// As [`metric`].
+/// Same as [`metric`].
 pub(crate) fn check_pair(bytes: &[u8], allowance: &mut Allowance) -> Result<(), Error> {
     check_piece(&schema::KEY_VALUE, 4, bytes, allowance)
 }

@@ -1,7 +1,8 @@
-//! Judges a protobuf request in place: wire types, UTF-8, nesting, and what it would cost once decoded.
+//! Validates a protobuf OTLP request in place: wire types, UTF-8, nesting depth and decoded size.
 //!
-//! A generated decoder turns two bytes into a struct of hundreds; here the bill is made out before anything is built.
-//! Spans are stored as they came, so this check is also what keeps garbage out of the store.
+//! A generated decoder can turn two bytes into a struct of hundreds of bytes, so the size is charged before
+//! anything is built. Spans are stored in their original encoding, so this validation also keeps malformed
+//! spans out of storage.
 
 use tricord_model::protobuf::{Fields, Wire, WireError, short_pair};
 
@@ -10,28 +11,29 @@ use super::Signal;
 use super::schema::{Field, KEY_VALUE, Kind, Message, SPAN};
 use crate::error::Error;
 
-/// The first bytes of the values of attributes.
+/// Tag bytes of the `AnyValue` fields.
 const TEXT: u8 = 1 << 3 | 2;
 const BOOL: u8 = 2 << 3;
 const INT: u8 = 3 << 3;
 const DOUBLE: u8 = 4 << 3 | 1;
 
-/// How deep messages may lie in one another; an attribute value takes three levels for each list or map.
+/// Maximum message nesting depth. Each list or map in an attribute value uses up to three levels.
 pub(super) const MAX_DEPTH: u32 = 96;
 
-/// Checks a request and charges its decoded size. Spans are never built, only cut out: of those, each costs its record.
+/// Validates a request and charges its decoded size. Spans are only sliced out of the body and never built,
+/// so each is charged only for its record.
 ///
 /// # Errors
-/// [`Error::Invalid`] naming the message that is broken, [`Error::TooLarge`] when the allowance is spent.
+/// [`Error::Invalid`], naming the malformed message, or [`Error::TooLarge`] if the budget is exhausted.
 pub fn check(signal: Signal, bytes: &[u8], allowance: &mut Allowance) -> Result<(), Error> {
     let built = signal == Signal::Metrics;
     message(signal.request(), bytes, MAX_DEPTH, built, allowance)
 }
 
-/// Checks a message that lies so many levels deep in its request, and charges what it takes once built.
+/// Validates a message that is nested `level` levels deep in its request, and charges its decoded size.
 ///
 /// # Errors
-/// As [`check`].
+/// Same as [`validate_request`].
 pub(super) fn check_piece(
     schema: &'static Message,
     level: u32,
@@ -60,7 +62,7 @@ fn message(
     }
     let mut walk = Fields(bytes);
     while let Some((number, value)) = walk.try_next().map_err(wrong)? {
-        // Unknown fields are legal: senders may be newer than this build.
+        // Unknown fields are valid, because clients may use a newer OTLP version.
         let Some(field) = schema.field(number) else { continue };
         match field.kind {
             Kind::Message(inner) => {
@@ -78,8 +80,8 @@ fn message(
     Ok(())
 }
 
-/// Whether an attribute is what most are: a short key in ASCII, then a short text in ASCII or a number. Those need no walk, and
-/// cost nothing where they are not built.
+/// Fast path for the most common attributes: a short ASCII key with a short ASCII string, a number or a
+/// boolean. They need no further validation, and cost nothing unless they are built.
 fn is_plain_attribute(bytes: &[u8]) -> bool {
     let Some((key, value)) = short_pair(bytes) else { return false };
     key.is_ascii() && is_plain_value(value)
@@ -88,7 +90,8 @@ fn is_plain_attribute(bytes: &[u8]) -> bool {
 fn is_plain_value(value: &[u8]) -> bool {
     match value {
         [TEXT, len, text @ ..] => text.len() == usize::from(*len) && text.is_ascii(),
-        // A number ends with its first byte below 128; one that takes ten bytes may be too large.
+        // A varint ends at its first byte below 128. A ten-byte varint may overflow, so it takes the slow
+        // path.
         [BOOL | INT, number @ .., last] => {
             *last < 0x80 && number.len() < 9 && number.iter().all(|byte| *byte >= 0x80)
         }
@@ -97,7 +100,7 @@ fn is_plain_value(value: &[u8]) -> bool {
     }
 }
 
-/// Checks a field that is no message; the answer is its decoded size on the heap.
+/// Validates a non-message field and returns its decoded heap size.
 fn scalar(field: &Field, value: Wire<'_>) -> Result<usize, WireError> {
     let number = field.number;
     let packed = |width: usize| match value {

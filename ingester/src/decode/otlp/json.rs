@@ -1,8 +1,9 @@
-//! OTLP's JSON form, turned into protobuf while it is parsed, so that one path reads both.
+//! Converts OTLP JSON to protobuf while parsing it, so that both encodings share one decoder.
 //!
-//! As the specification has it: ids are hex in any case, 64-bit integers strings or numbers, enums integers, unknown
-//! fields ignored; as protobuf's JSON has it: `null` is the default, `NaN` and `Infinity` are strings. Nothing but
-//! the output is allocated, and protobuf is never longer than the JSON it came from.
+//! As the OTLP specification requires, IDs are case-insensitive hex, 64-bit integers are strings or numbers,
+//! enums are integers, and unknown fields are ignored. As in the protobuf JSON mapping, `null` means the
+//! default value, and `NaN` and `Infinity` are strings. No JSON tree is built, and the protobuf is never
+//! longer than its JSON source.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -18,15 +19,15 @@ use super::schema::{Field, Kind, LOG_RECORD, METRIC, Message, SPAN};
 use crate::decode::labels::short;
 use crate::error::Error;
 
-/// Turns a JSON request into its protobuf form.
+/// Converts a JSON request to protobuf.
 ///
 /// # Errors
-/// [`Error::Invalid`] with the line and column of what is wrong.
+/// [`Error::Invalid`] with the line and column of the error.
 pub fn to_protobuf(signal: Signal, json: &[u8]) -> Result<Vec<u8>, Error> {
     let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
     let mut out = Vec::with_capacity(json.len() / 2);
     let invalid = |error| Error::Invalid(format!("body is not valid OTLP JSON: {error}"));
-    // serde_json stops at 128 levels by itself.
+    // serde_json limits nesting to 128 levels.
     let mut deserializer = serde_json::Deserializer::from_slice(json);
     let seen = Seen::default();
     Object { schema: signal.request(), out: &mut out, seen: &seen }
@@ -45,17 +46,18 @@ pub fn to_protobuf(signal: Signal, json: &[u8]) -> Result<Vec<u8>, Error> {
     }
 }
 
-/// What was seen of a request. Unknown fields are ignored beside what is stored, as newer senders have them; alone they
-/// are what somebody wanted to keep, and success would hide that it is lost.
+/// Detects requests that have unknown fields but no data. Unknown fields are normally ignored, because newer
+/// clients may send them. If nothing else is present, they probably contain the client's data, and a success
+/// response would hide its loss.
 #[derive(Default)]
 struct Seen {
-    /// Whether there was a metric, a span or a log record.
+    /// Whether the request has a metric, a span or a log record.
     items: Cell<bool>,
-    /// The first field that no message of this version has.
+    /// The first field that is not in the schema.
     unknown: RefCell<Option<String>>,
 }
 
-/// Reads one object into a message's fields.
+/// Converts a JSON object to the fields of a protobuf message.
 struct Object<'a> {
     schema: &'static Message,
     out: &'a mut Vec<u8>,
@@ -95,12 +97,12 @@ impl<'de> Visitor<'de> for Object<'_> {
     }
 }
 
-/// Reads one field's value, or each of its values.
+/// Converts the JSON value of one field, or each element of a repeated field.
 struct Value<'a> {
     field: &'static Field,
     out: &'a mut Vec<u8>,
     seen: &'a Seen,
-    /// Whether this is an element of the field's list.
+    /// Whether this value is an element of a repeated field.
     inside: bool,
 }
 
@@ -125,7 +127,8 @@ impl Value<'_> {
         E::custom(format!("field {:?} does not take {what}", self.field.json))
     }
 
-    /// An integer, wherever the field stores integers; `value` is two's complement.
+    /// Writes an integer in the field's encoding, or fails if the field is not an integer. `value` is in
+    /// two's complement.
     fn integer<E: serde::de::Error>(&mut self, value: u64) -> Result<(), E> {
         match self.field.kind {
             Kind::Varint | Kind::Enum(_) => self.varint(value),
@@ -186,7 +189,7 @@ impl<'de> Visitor<'de> for Value<'_> {
                 self.fixed64(value.to_bits());
                 Ok(())
             }
-            // Some encoders write whole numbers with an exponent or a fraction of zero.
+            // Some encoders write integers with an exponent or a zero fraction.
             Kind::Varint | Kind::Zigzag | Kind::Fixed64 | Kind::Fixed32
                 if value.fract() == 0.0 && value.abs() < 9e15 =>
             {
@@ -245,7 +248,7 @@ impl<'de> Visitor<'de> for Value<'_> {
 }
 
 impl Value<'_> {
-    /// An integer written as text.
+    /// Writes an integer that was sent as a string.
     fn whole<E: serde::de::Error>(&mut self, text: &str) -> Result<(), E> {
         let value = text.parse::<u64>().or_else(|_| text.parse::<i64>().map(|value| value as u64));
         self.integer(value.map_err(|_| self.unexpected::<E>("text that is not a whole number"))?)

@@ -1,5 +1,6 @@
-//! Text that is not UTF-8: programs in C and C++ send what robots wrote into a header as they got it. One such attribute is
-//! no reason to refuse the thousands of spans or points that a collector sends with it.
+//! Replaces invalid UTF-8 in OTLP requests. C and C++ programs often copy raw bytes, such as HTTP headers
+//! from bots, into attributes. One such attribute must not fail the thousands of spans or data points that a
+//! collector batches with it.
 
 use std::borrow::Cow;
 
@@ -10,15 +11,16 @@ use super::Signal;
 use super::check::MAX_DEPTH;
 use super::schema::{Kind, Message};
 
-/// A protobuf request with `U+FFFD` for what of its text is not UTF-8. Nothing where all text is, or where the request is
-/// broken in another way.
+/// Returns a protobuf request with `U+FFFD` in place of invalid UTF-8. Returns `None` if all strings are
+/// valid or the request is otherwise malformed.
 #[must_use]
 pub fn with_valid_text(signal: Signal, bytes: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(bytes.len() + 64);
     message(signal.request(), bytes, MAX_DEPTH, &mut out)?.then_some(out)
 }
 
-/// Returns a JSON request with `U+FFFD` in place of invalid UTF-8 and lone surrogates, or `None` if it has neither.
+/// Returns a JSON request with `U+FFFD` in place of invalid UTF-8 and lone surrogates, or `None` if it has
+/// neither.
 pub(crate) fn json_with_valid_text(bytes: &[u8]) -> Option<Vec<u8>> {
     match replace_lone_surrogates(String::from_utf8_lossy(bytes)) {
         Cow::Borrowed(_) => None,
@@ -26,7 +28,7 @@ pub(crate) fn json_with_valid_text(bytes: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// Writes a message; answers whether it is another one now.
+/// Writes the repaired message to `out` and returns whether it changed, or `None` if it is malformed.
 fn message(schema: &'static Message, bytes: &[u8], depth: u32, out: &mut Vec<u8>) -> Option<bool> {
     let depth = depth.checked_sub(1)?;
     let (mut walk, mut is_changed) = (Fields(bytes), false);

@@ -1,33 +1,33 @@
-//! The OTLP messages as tables: what the check and the JSON form need to know of every field.
+//! Field tables for the OTLP messages, which drive validation and JSON conversion.
 
 use super::super::Allowance;
 
-/// A message type.
+/// Describes a protobuf message type.
 pub(super) struct Message {
-    /// Its name, for people.
+    /// Name for error messages.
     pub(super) name: &'static str,
-    /// Its fields.
+    /// The known fields.
     pub(super) fields: &'static [Field],
-    /// What one costs in memory once decoded, in bytes.
+    /// Estimated memory use of one decoded message, in bytes.
     pub(super) cost: usize,
 }
 
-/// A field of a message.
+/// Describes a field of a message.
 pub(super) struct Field {
     pub(super) number: u32,
-    /// Its lowerCamelCase name in JSON.
+    /// The lowerCamelCase name used in JSON.
     pub(super) json: &'static str,
     pub(super) kind: Kind,
     pub(super) repeated: bool,
 }
 
-/// What a field holds.
+/// The type of a field.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
     Str,
     /// Base64 in JSON.
     Bytes,
-    /// Bytes that OTLP writes as hex in JSON: trace and span ids.
+    /// A trace or span ID: bytes that OTLP JSON encodes as hex.
     Id,
     Bool,
     /// Any of int32, uint32, int64, uint64.
@@ -38,7 +38,7 @@ pub(super) enum Kind {
     Fixed64,
     Fixed32,
     Double,
-    /// A number; some senders write names.
+    /// A number. Some clients send the value's name instead.
     Enum(&'static [(&'static str, u64)]),
     Message(&'static Message),
 }
@@ -48,8 +48,8 @@ impl Message {
         self.fields.iter().find(|field| field.number == number)
     }
 
-    /// The field of that name in JSON. As protobuf's JSON has it, that may be the one of the schema too: `resource_spans`
-    /// for `resourceSpans`.
+    /// Looks up a field by its JSON name. As in the protobuf JSON mapping, the original field name is also
+    /// accepted, such as `resource_spans` for `resourceSpans`.
     pub(super) fn named(&self, name: &str) -> Option<&'static Field> {
         let found = self.fields.iter().find(|field| field.json == name);
         found.or_else(|| match name.contains('_') {
@@ -63,7 +63,7 @@ impl Message {
     }
 }
 
-/// Whether `snake_case` is another way to write `lowerCamelCase`.
+/// Returns whether `snake` is the `snake_case` spelling of `camel`.
 fn is_snake_of(snake: &str, camel: &str) -> bool {
     let mut expected = camel.chars().flat_map(|letter| {
         let underscore = letter.is_ascii_uppercase().then_some('_');
@@ -230,7 +230,7 @@ message!(
     [many(1, "dataPoints", msg(&EXPONENTIAL_POINT)), one(2, "aggregationTemporality", TEMPORALITY),]
 );
 message!(SUMMARY, 24, [many(1, "dataPoints", msg(&SUMMARY_POINT))]);
-// Costs of points include the series and the sample that they become.
+// The cost of a data point includes the series and the sample that it becomes.
 message!(
     NUMBER_POINT,
     300,

@@ -1,4 +1,5 @@
-//! JSON against protobuf, by the generated types as witnesses; traces, checks, bombs.
+//! Tests of OTLP JSON conversion (compared with the generated types), trace decoding, validation and memory
+//! limits.
 
 use bytes::Bytes;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
@@ -39,7 +40,7 @@ fn json_means_what_the_protobuf_means() {
         ExportTraceServiceRequest::decode(&*to_protobuf(Signal::Traces, TRACE.as_bytes()).unwrap()).unwrap();
     let resource = &request.resource_spans[0];
     assert_eq!(resource.schema_url, "resource-url");
-    // What the generated types say to the same JSON, where they can read it at all.
+    // Compare with the generated types, after removing the syntax that they cannot parse.
     let plain =
         TRACE.replace("\"attributes\":null}", "\"name\":\"GET /\"}").replacen("\"name\":\"GET /\",", "", 1);
     let plain = plain.replace("\"STATUS_CODE_ERROR\"", "2");
@@ -122,7 +123,7 @@ fn empty_requests_are_fine() {
     refused(to_protobuf(Signal::Traces, b"{} {}"), "not valid OTLP JSON");
 }
 
-/// A value inside so many lists.
+/// Returns a request with an attribute value nested in `levels` arrays.
 fn nested(levels: usize) -> Vec<u8> {
     let mut value = Vec::new();
     for _ in 0..levels {
@@ -144,7 +145,7 @@ fn deep_nesting_is_refused() {
     assert!(check(Signal::Traces, &nested(40), &mut allowance()).is_ok());
     refused(check(Signal::Traces, &nested(50), &mut allowance()), "nested deeper");
     refused(build::request(&nested(10_000), &mut allowance()), "nested deeper");
-    // What passes the check passes the generated decoder too.
+    // The generated decoder accepts any depth that passes validation.
     assert!(build::request(&nested(40), &mut allowance()).is_ok());
     let json = format!("{}{}", r#"{"resourceSpans":[{"resource":{"x":"#, "[".repeat(1_000_000));
     refused(to_protobuf(Signal::Traces, json.as_bytes()), "not valid OTLP JSON");
@@ -168,7 +169,7 @@ fn broken_fields_are_refused() {
 
 #[test]
 fn small_messages_cannot_cost_much_memory() {
-    // A million empty points of two bytes would be hundreds of MiB of structs.
+    // A million empty two-byte data points would decode to hundreds of MiB of structs.
     let points = [0x0a, 0x00].repeat(1 << 20);
     let (mut metric, mut scope, mut resource, mut request) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     put::bytes(5, &points, &mut metric);
@@ -198,12 +199,12 @@ fn a_full_body_of_spans_fits() {
         ExportTraceServiceRequest::decode(&*to_protobuf(Signal::Traces, TRACE.as_bytes()).unwrap()).unwrap();
     request.resource_spans[0].scope_spans[0].spans = vec![span; 10_000];
     let body = Bytes::from(request.encode_to_vec());
-    // The default allowance is four times the largest body.
+    // The default budget is four times the maximum body size.
     let decoded = decode_traces(&body, &mut Allowance::new(4 * body.len())).unwrap();
     assert_eq!(decoded.batch.spans.len(), 10_000);
 }
 
-/// The examples of opentelemetry-proto, where they lie beside the checkout.
+/// Decodes the examples from opentelemetry-proto, if they are present next to the checkout.
 #[test]
 #[cfg_attr(not(otlp_examples), ignore = "needs the OTLP examples in ../shared/otlp-examples")]
 fn the_published_examples_are_read() {

@@ -1,4 +1,4 @@
-//! Spans, cut out of the request as they came.
+//! Decodes OTLP traces by slicing each encoded span out of the request.
 
 use bytes::Bytes;
 use tricord_model::protobuf::{Fields, WireError};
@@ -8,16 +8,17 @@ use super::super::{Allowance, Decoded};
 use super::Signal;
 use crate::error::Error;
 
-/// Routing copies a resource and scope into every message that holds one of their spans. The first this many spans of a
-/// scope are assumed to go to different shards, and one in this many later spans to start a new message.
+/// Routing copies a resource and scope into every message that holds one of their spans. The estimate assumes
+/// a copy for each span of a scope up to this count (different shards), and then one copy per interval of
+/// this length (a new message).
 const CONTEXT_COPY_INTERVAL: usize = 256;
 
-/// Decodes a traces request. Spans without valid ids are counted in `rejected`; the others are kept.
+/// Decodes a traces request. Spans without valid IDs are counted in `rejected`; the others are kept.
 ///
-/// The records point into `body`: nothing is copied.
+/// The records reference `body` instead of copying it.
 ///
 /// # Errors
-/// [`Error::Invalid`] for what is not such a request, [`Error::TooLarge`] when the allowance is spent.
+/// [`Error::Invalid`] if the request is malformed, [`Error::TooLarge`] if the budget is exhausted.
 pub fn decode(body: &Bytes, allowance: &mut Allowance) -> Result<Decoded, Error> {
     super::check(Signal::Traces, body, allowance)?;
     let mut decoded = Decoded::default();
@@ -31,11 +32,12 @@ pub fn decode(body: &Bytes, allowance: &mut Allowance) -> Result<Decoded, Error>
     Ok(decoded)
 }
 
-/// How many spans a request has. They lie three levels deep: it has them in resources, and these in scopes.
+/// Counts the spans that are nested `levels` deep in a message. In a request, that is three levels: resource,
+/// scope and span.
 fn count(bytes: &[u8], levels: u32) -> Result<usize, WireError> {
     let (mut message, mut spans) = (Fields(bytes), 0);
     while let Some((number, field)) = message.try_next()? {
-        // Resources stand in the first field of a request, the others in the second.
+        // `resource_spans` is field 1; `scope_spans` and `spans` are field 2.
         if number == if levels == 3 { 1 } else { 2 } {
             spans += if levels == 1 { 1 } else { count(field.try_bytes(number)?, levels - 1)? };
         }
@@ -43,7 +45,7 @@ fn count(bytes: &[u8], levels: u32) -> Result<usize, WireError> {
     Ok(spans)
 }
 
-/// Who the spans of a `ScopeSpans` come from.
+/// The resource and scope that the spans of a `ScopeSpans` share.
 #[derive(Clone, Default)]
 struct Context {
     resource: Bytes,
@@ -72,7 +74,8 @@ fn resource_spans(
     decoded: &mut Decoded,
 ) -> Result<(), Error> {
     let mut context = Context::default();
-    // Fields may come in any order, and the schema URL usually comes last.
+    // Protobuf fields may appear in any order, and the schema URL is usually last, so read it in a separate
+    // pass.
     let mut message = Fields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
@@ -122,7 +125,7 @@ fn scope_spans(
     Ok(())
 }
 
-/// A span's record, or why it is refused.
+/// Decodes a span. The inner error is a rejection reason.
 fn span(body: &Bytes, bytes: &[u8], context: &Context) -> Result<Result<SpanRecord, String>, WireError> {
     let (mut trace_id, mut span_id, mut name): (&[u8], &[u8], &str) = (&[], &[], "");
     let (mut start_ns, mut end_ns) = (0, 0);
@@ -168,7 +171,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns a request whose resource has `bytes` in field `number`, with `scopes` scopes of `spans` spans each.
+    /// Returns a request whose resource has `bytes` in field `number`, with `scopes` scopes of `spans` spans
+    /// each.
     fn request(number: u32, bytes: &[u8], scopes: usize, spans: usize) -> Bytes {
         let (mut span, mut scope, mut resource, mut request) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new());

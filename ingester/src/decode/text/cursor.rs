@@ -1,11 +1,11 @@
-//! The parts of a line: names, labels, quoted texts, numbers.
+//! Tokenizes a line of the text format into names, labels, quoted strings and numbers.
 
 use tricord_model::METRIC_NAME;
 
 use super::super::labels::short;
 use super::saved::is_curled;
 
-/// Names that stand without quotes.
+/// The kind of an unquoted name, which determines the characters that it may contain.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Name {
     Metric,
@@ -13,7 +13,7 @@ pub(super) enum Name {
 }
 
 impl Name {
-    /// Refuses a name that the grammar has in quotes alone: in a query it would mean something else.
+    /// Rejects a name that is valid only in quotes, because a query would parse it as something else.
     pub(super) fn check(self, name: &str) -> Result<&str, String> {
         let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_' || c == ':' && self == Self::Metric;
         if name.starts_with(is_letter) && name.chars().all(|c| is_letter(c) || c.is_ascii_digit()) {
@@ -37,7 +37,7 @@ impl Name {
     }
 }
 
-/// What is left of a line.
+/// The unparsed remainder of a line.
 pub(super) struct Cursor<'a> {
     rest: &'a str,
 }
@@ -51,7 +51,7 @@ impl<'a> Cursor<'a> {
         self.rest
     }
 
-    /// Text up to white space or a brace.
+    /// Reads up to the next whitespace or `{`. `description` names the token in the error message.
     pub(super) fn word(&mut self, what: &str) -> Result<&'a str, String> {
         let end = self.rest.find(|c: char| c.is_whitespace() || c == '{').unwrap_or(self.rest.len());
         let (word, rest) = self.rest.split_at(end);
@@ -59,12 +59,12 @@ impl<'a> Cursor<'a> {
         if word.is_empty() { Err(format!("{what} is missing")) } else { Ok(word) }
     }
 
-    /// A family's name in a comment, plain or quoted.
+    /// Reads the quoted or unquoted metric family name in a comment.
     pub(super) fn family(&mut self) -> Result<String, String> {
         if self.rest.starts_with('"') { self.quoted() } else { self.word("a family").map(str::to_owned) }
     }
 
-    /// `{name="value", …}`; a lone quoted text is the metric's name.
+    /// Reads `{name="value", …}`. A quoted string without a value is the metric name.
     pub(super) fn labels(&mut self, out: &mut Vec<(String, String)>) -> Result<(), String> {
         self.expect('{')?;
         loop {
@@ -146,7 +146,7 @@ pub(super) fn unescape(text: &str) -> String {
             '\\' => match chars.next() {
                 Some('n') => out.push('\n'),
                 Some(c @ ('"' | '\\')) => out.push(c),
-                // An unknown escape stays as it is.
+                // An unknown escape sequence is kept unchanged.
                 Some(c) => out.extend(['\\', c]),
                 None => out.push('\\'),
             },
@@ -157,7 +157,7 @@ pub(super) fn unescape(text: &str) -> String {
 }
 
 pub(super) fn number(text: &str) -> Result<f64, String> {
-    // Digits beyond the largest number are read as infinity, which has a word of its own.
+    // A number that overflows parses as infinity. Accept infinity only if it is spelled out.
     let is_meant = |value: &f64| value.is_finite() || !text.contains(|c: char| c.is_ascii_digit());
     let value = text.parse().ok().filter(is_meant);
     value.ok_or_else(|| format!("value {:?} is not a number that can be stored", short(text)))

@@ -1,4 +1,5 @@
-//! What editors and shells put before and around a text when they save it.
+//! Handles what editors and shells add to text files: byte order marks, UTF-16, Unicode whitespace and curly
+//! quotes.
 
 use std::borrow::Cow;
 
@@ -7,10 +8,11 @@ use crate::error::Error;
 
 const NOT_UTF8: &str = "the text is not UTF-8, and no byte-order mark says what it is: save it as UTF-8";
 
-/// A text as UTF-8 without its byte-order mark; UTF-16 is read where a mark says so.
+/// Returns the input as UTF-8 without a byte order mark. Converts UTF-16 if it has a byte order mark.
 ///
 /// # Errors
-/// [`Error::Invalid`] for other encodings with bytes that are zero, [`Error::TooLarge`] when the allowance is spent.
+/// [`Error::Invalid`] for truncated UTF-16, or if zero bytes at the start indicate another encoding.
+/// [`Error::TooLarge`] if the budget is exhausted.
 pub(super) fn as_utf8<'a>(bytes: &'a [u8], allowance: &mut Allowance) -> Result<Cow<'a, [u8]>, Error> {
     match bytes {
         [0xef, 0xbb, 0xbf, rest @ ..] => Ok(Cow::Borrowed(rest)),
@@ -27,7 +29,7 @@ fn utf16<'a>(
     unit: fn([u8; 2]) -> u16,
     allowance: &mut Allowance,
 ) -> Result<Cow<'a, [u8]>, Error> {
-    // Two bytes become three at most.
+    // Two bytes of UTF-16 become at most three bytes of UTF-8.
     allowance.charge(bytes.len() / 2 * 3)?;
     let (units, rest) = bytes.as_chunks::<2>();
     if !rest.is_empty() {
@@ -40,12 +42,13 @@ fn utf16<'a>(
     Ok(Cow::Owned(text.into_bytes()))
 }
 
-/// A line without white space of any kind around it, nor the mark of a file that was put behind another.
+/// Trims Unicode whitespace and byte order marks. A line can start with a byte order mark if files were
+/// concatenated.
 pub(super) fn trim(line: &str) -> &str {
     line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }
 
-/// Whether a character is what editors make of a quote.
+/// Returns whether `c` is a typographic quote that editors substitute for a straight quote.
 pub(super) fn is_curled(c: char) -> bool {
     matches!(c, '\u{2018}'..='\u{201f}' | '\u{ab}' | '\u{bb}' | '\u{2033}' | '\u{ff02}')
 }

@@ -1,7 +1,8 @@
-//! Span fragments: parts of a Zipkin span, such as late tags, that are reported separately and have no timestamp.
+//! Span fragments: parts of a Zipkin span, such as late tags, that are reported separately and have no
+//! timestamp.
 //!
-//! A fragment is merged into its span if both are in the same request. Otherwise it is stored as another span with the same
-//! ID, because stored spans are immutable.
+//! A fragment is merged into its span if both are in the same request. Otherwise it is stored as another span
+//! with the same ID, because stored spans are immutable.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -20,8 +21,8 @@ pub(super) fn merge(
     let mut positions = HashMap::new();
     let mut trace_ends: HashMap<TraceId, u64> = HashMap::new();
     for (position, span) in spans.iter().enumerate() {
-        // A client and a server can share a span ID, so the service is part of the key. A fragment without a service has an
-        // empty resource and matches any service.
+        // A client and a server can share a span ID, so the service is part of the key. A fragment without a
+        // service has an empty resource and matches any service.
         for resource in [span.resource.clone(), Bytes::new()] {
             positions.entry((span.trace_id, span.span_id, resource)).or_insert(position);
         }
@@ -69,7 +70,7 @@ pub(super) fn merge(
     Ok(())
 }
 
-/// Adds a fragment's tags, annotations and status to its span, and fills in the fields that the span lacks.
+/// Adds a fragment's tags, annotations and status to its span, and fills in the span's missing fields.
 fn append_fragment(span: &mut Span, fragment: Span) {
     if span.name.is_empty() {
         span.name = fragment.name;

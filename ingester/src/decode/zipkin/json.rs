@@ -1,4 +1,5 @@
-//! Zipkin's JSON: a list of spans, each read by itself, so that a bad one leaves the others alone.
+//! Decodes Zipkin JSON. Each span in the array is parsed separately, so an invalid span does not affect the
+//! others.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +15,11 @@ use super::super::{Allowance, Decoded};
 use super::{Endpoint, Sent, Spans};
 use crate::error::Error;
 
-/// Decodes a list of spans. Those that are none are counted in `rejected`; the others are kept.
-/// `arrival_ns` is the fallback for spans without a timestamp.
+/// Decodes an array of spans. Invalid spans are counted in `rejected`; the others are kept. `arrival_ns` is
+/// the fallback for spans without a timestamp.
 ///
 /// # Errors
-/// [`Error::Invalid`] for what is no JSON or no list, [`Error::TooLarge`] when the allowance is spent.
+/// [`Error::Invalid`] if the body is not a JSON array, [`Error::TooLarge`] if the budget is exhausted.
 pub fn decode(text: &str, arrival_ns: u64, allowance: &mut Allowance) -> Result<Decoded, Error> {
     let (mut spans, mut list, mut is_first) = (Spans::new(allowance), Reader::new(text), true);
     if list.value()? != Value::List {
@@ -79,7 +80,7 @@ impl Address {
     }
 }
 
-/// An id of up to so many bytes as hex digits. Some senders leave out leading zeros.
+/// Parses a hex ID of up to `N` bytes. Some clients omit leading zeros.
 fn id<const N: usize>(what: &str, text: Option<String>) -> Result<[u8; N], String> {
     let text = text.unwrap_or_default();
     let mut id = [0; N];
@@ -91,7 +92,8 @@ fn id<const N: usize>(what: &str, text: Option<String>) -> Result<[u8; N], Strin
     }
 }
 
-/// A number of microseconds, which some senders write as text or with a fraction; 0 where there is none.
+/// Parses a number of microseconds, which some clients send as a string or with a fraction. Returns 0 if the
+/// value is absent.
 fn micros(what: &str, value: &Json) -> Result<u64, String> {
     let number = match value {
         Json::Null => Some(0),
@@ -135,7 +137,7 @@ impl Span {
         let name = self.name.unwrap_or_default();
         let of_span = |why: String| format!("span {:?}: {why}", short(&name));
         let kind = match self.kind.as_deref() {
-            // A span of one side alone.
+            // A span without a kind is local to one process.
             None | Some("") => SpanKind::Internal,
             Some("CLIENT") => SpanKind::Client,
             Some("SERVER") => SpanKind::Server,

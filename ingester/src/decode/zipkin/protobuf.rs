@@ -1,4 +1,4 @@
-//! Zipkin's protobuf: `zipkin.proto3.ListOfSpans`, whose field 1 are the spans. The numbers here are those of its fields.
+//! Decodes Zipkin protobuf (`zipkin.proto3.ListOfSpans`). The field numbers are those of `zipkin.proto`.
 
 use std::net::IpAddr;
 
@@ -10,11 +10,11 @@ use super::super::{Allowance, Decoded};
 use super::{Endpoint, Sent, Spans};
 use crate::error::Error;
 
-/// Decodes a list of spans. Those that are none are counted in `rejected`; the others are kept.
-/// `arrival_ns` is the fallback for spans without a timestamp.
+/// Decodes a list of spans. Invalid spans are counted in `rejected`; the others are kept. `arrival_ns` is the
+/// fallback for spans without a timestamp.
 ///
 /// # Errors
-/// [`Error::Invalid`] for what is no such list, [`Error::TooLarge`] when the allowance is spent.
+/// [`Error::Invalid`] if the list is malformed, [`Error::TooLarge`] if the budget is exhausted.
 pub fn decode(bytes: &[u8], arrival_ns: u64, allowance: &mut Allowance) -> Result<Decoded, Error> {
     let (mut spans, mut list) = (Spans::new(allowance), Fields(bytes));
     while let Some((number, field)) = list.try_next()? {
@@ -30,12 +30,12 @@ pub fn decode(bytes: &[u8], arrival_ns: u64, allowance: &mut Allowance) -> Resul
     spans.finish(arrival_ns)
 }
 
-/// Text as it was meant: one wrong byte is no reason to lose a span.
+/// Reads a string field, replacing invalid UTF-8 so that one bad byte does not reject the span.
 fn text(field: Wire<'_>, number: u32) -> Result<String, WireError> {
     Ok(String::from_utf8_lossy(field.try_bytes(number)?).into_owned())
 }
 
-/// An id of this length, or a shorter one with zeros in front; zeros, which are none, for anything else.
+/// Left-pads an ID with zeros to `N` bytes. A longer ID becomes all zeros, which means absent.
 fn id<const N: usize>(bytes: &[u8]) -> [u8; N] {
     let mut id = [0; N];
     if let Some(end) = N.checked_sub(bytes.len()).and_then(|start| id.get_mut(start..)) {

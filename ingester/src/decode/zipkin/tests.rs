@@ -1,3 +1,5 @@
+//! Tests of Zipkin span conversion, validation and fragment merging.
+
 use opentelemetry_proto::tonic::trace::v1::span::Link;
 use serde_json::{Value, json};
 use tricord_model::protobuf::put;
@@ -94,7 +96,7 @@ fn protobuf_and_json_are_the_same_spans() {
     put::fixed64(6, 7, &mut span);
     put::varint(7, 3, &mut span);
     put::varint(13, 1, &mut span);
-    // The second one has no ids, and the third is cut off.
+    // The second span has no IDs, and the third is truncated.
     let body = message(&[(1, &span), (1, b""), (1, &[0x0a, 5])]);
     let decoded = decode_protobuf(&body, ARRIVAL_NS, &mut Allowance::new(ALLOWED)).unwrap();
     assert_eq!((decoded.rejected.spans, decoded.rejected.reasons.len()), (2, 2));
@@ -143,7 +145,8 @@ fn bad_spans_leave_the_others_alone() {
         let decoded = from_json(&json!([span]));
         assert!(decoded.rejected.reasons[0].contains(says), "{:?}", decoded.rejected);
     }
-    // Its first annotation tells when a span began that does not say it itself, and a parent of its own id is none.
+    // A span without a timestamp starts at its earliest annotation. A span that is its own parent is a root
+    // span.
     let late = json!([{
         "traceId": "1", "id": "2", "parentId": "2",
         "annotations": [{ "timestamp": 9, "value": "b" }, { "timestamp": 7, "value": "a" }], "tags": { "error": "false" },

@@ -1,39 +1,40 @@
 //! Syslog framing in a TCP stream (RFC 6587): a message has a length prefix, or ends with a line feed or NUL.
 
-/// What of a message is kept.
+/// Longer messages are truncated.
 const MAX_MESSAGE_BYTES: usize = 256 << 10;
-/// Digits of the longest number in front.
+/// Maximum number of digits in a length prefix.
 const MAX_DIGITS: usize = 8;
 
 /// The bytes of one message, without framing.
 #[derive(Debug)]
 pub(super) struct Frame {
     pub(super) bytes: Vec<u8>,
-    /// Whether the message exceeded [`MAX_MESSAGE_BYTES`] or the connection closed before its announced length.
+    /// Whether the message exceeded [`MAX_MESSAGE_BYTES`] or the connection closed before its announced
+    /// length.
     pub(super) is_truncated: bool,
 }
 
-/// Takes a stream apart.
+/// Splits a TCP byte stream into syslog messages.
 #[derive(Debug, Default)]
 pub(super) struct Frames {
     bytes: Vec<u8>,
-    /// Where the next message begins.
+    /// Offset in `bytes` of the next message.
     at: usize,
-    /// Bytes of a message that is longer than what is kept of it, which are still to come.
+    /// Remaining bytes of a truncated length-prefixed message, which must be discarded.
     skipped: usize,
-    /// Whether the rest of the line belongs to such a message.
+    /// Whether the bytes up to the next trailer belong to a truncated message and must be discarded.
     skips_line: bool,
 }
 
 impl Frames {
-    /// Takes the next bytes of the stream.
+    /// Appends the next bytes of the stream.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
         self.bytes.drain(..self.at);
         self.at = 0;
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// The next message, if it is complete.
+    /// Returns the next complete message, if any.
     pub(super) fn next(&mut self) -> Option<Frame> {
         loop {
             self.skip();
@@ -64,7 +65,7 @@ impl Frames {
         }
     }
 
-    /// Passes over what is not kept.
+    /// Discards the buffered remainder of a truncated message.
     fn skip(&mut self) {
         let here = self.skipped.min(self.bytes.len() - self.at);
         self.skipped -= here;
@@ -76,7 +77,8 @@ impl Frames {
         }
     }
 
-    /// Returns the incomplete message at the end of the stream: a line without a trailer, or the start of a counted message.
+    /// Returns the incomplete message at the end of the stream: a line without a trailer, or the start of a
+    /// length-prefixed message.
     pub(super) fn rest(&mut self) -> Option<Frame> {
         self.skip();
         let rest = self.bytes.split_off(self.at);
@@ -93,12 +95,12 @@ fn find_trailer(bytes: &[u8]) -> Option<usize> {
     memchr::memchr2(b'\n', b'\0', bytes)
 }
 
-/// Whether a message begins with its length.
+/// The result of parsing a message's length prefix ("octet counting" in RFC 6587).
 enum Counted {
-    /// So many bytes, behind so many for the number.
+    /// The length of the prefix including its space, and the length of the message.
     Behind(usize, usize),
     No,
-    /// More has to come first.
+    /// More input is needed to decide.
     Unknown,
 }
 
@@ -107,7 +109,8 @@ fn counted(bytes: &[u8]) -> Counted {
     match bytes.get(digits) {
         _ if digits == 0 || digits > MAX_DIGITS || bytes[0] == b'0' => Counted::No,
         None => Counted::Unknown,
-        // A text may begin with a number too; a counted message has its priority behind it.
+        // A message without a prefix can also start with a number. A real prefix is followed by the priority,
+        // which starts with `<`.
         Some(b' ') => match bytes.get(digits + 1) {
             None => Counted::Unknown,
             Some(b'<') => {

@@ -1,4 +1,4 @@
-//! Syslog through real sockets.
+//! Tests of the syslog receiver over real sockets.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ fn each_address_has_a_tenant() {
     }
 }
 
-/// util-linux' own client, where there is one.
+/// Checks nothing if `logger` is not installed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_others_wrote_is_understood() {
     let (setup, address, shutdown, task) = start(Config::default()).await;
@@ -113,11 +113,11 @@ async fn a_flood_has_a_bound() {
     let (text, from) = (vec![b'x'; 1 << 20], IpAddr::from([127, 0, 0, 1]));
     let taken = (0..100).filter(|_| queue.try_push(&text, from)).count();
     assert_eq!(taken, 31);
-    // A sender over TCP waits until there is room.
+    // A TCP client waits for free capacity.
     let mut pushing = std::pin::pin!(queue.push(Frame { bytes: text, is_truncated: false }, from));
     assert!(futures::poll!(&mut pushing).is_pending());
     drop(waiting.recv().await);
     pushing.await;
-    // One message alone always passes, however large.
+    // A message of any size fits into an empty queue.
     assert!(Queue::size(&vec![0; QUEUE_BYTES as usize + 1]) <= QUEUE_BYTES);
 }

@@ -1,4 +1,5 @@
-//! Log records through the receivers, and the recorded answers of another server where they lie beside the checkout.
+//! Tests of the log receivers. Some compare against responses recorded from a reference server, if those are
+//! stored next to the checkout.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +49,7 @@ async fn a_push_is_told_what_no_repetition_mends() {
     assert_eq!(answer.status, StatusCode::BAD_REQUEST);
     assert!(answer.text().starts_with("1 log records were written, 1 refused: "), "{}", answer.text());
     assert_eq!(lines(&setup), ["fine"]);
-    // Some shippers repeat for ever what gets 413 or 415.
+    // The status is 400 because some shippers retry 413 and 415 indefinitely.
     let long = format!(r#"{{"streams":[{{"stream":{{}},"values":[["1","{}"]]}}]}}"#, "x".repeat(70_000));
     let bad = StatusCode::BAD_REQUEST;
     assert_eq!(post(&setup, PUSH, &[JSON], long).await.status, bad);
@@ -204,7 +205,7 @@ async fn documents_come_in_bulk() {
         (lines(&setup), setup.records()[0].stream.get("host")),
         (vec!["an error".to_owned()], Some("h"))
     );
-    // What passes a limit is named too.
+    // Documents that exceed a limit are also reported as errors.
     let labels: String = (0..300).map(|at| format!("l{at},")).collect();
     let members: Vec<String> = (0..300).map(|at| format!("\"l{at}\":1")).collect();
     let body = format!("{{\"create\":{{}}}}\n{{{}}}\n", members.join(","));
@@ -219,7 +220,7 @@ async fn documents_come_in_bulk() {
 
 #[tokio::test]
 async fn a_journal_of_any_length_is_written_while_it_comes() {
-    // Each part is larger than a body may be.
+    // Every batch is larger than `max_body_bytes`.
     let setup = setup(Config { max_body_bytes: ByteSize::kib(1), ..Config::default() });
     let entry =
         |at: usize| format!("__REALTIME_TIMESTAMP={at}\n_HOSTNAME=h\nMESSAGE={}\n\n", "x".repeat(1000));
@@ -262,7 +263,7 @@ async fn a_journal_may_be_packed_buffer_by_buffer() {
     );
 }
 
-/// A file of the recorded answers.
+/// Loads a JSON or JSON Lines file from the directory of recorded responses.
 fn recorded(name: &str) -> Vec<serde_json::Value> {
     let folder = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../shared/logql";
     let text = std::fs::read_to_string(format!("{folder}/{name}")).unwrap();
@@ -272,7 +273,7 @@ fn recorded(name: &str) -> Vec<serde_json::Value> {
     }
 }
 
-/// Streams with their values as a push, times as texts.
+/// Builds a push body from streams, converting their timestamps to strings.
 fn push_body(streams: &[serde_json::Value]) -> String {
     let mut streams = streams.to_vec();
     for value in streams.iter_mut().flat_map(|stream| stream["values"].as_array_mut().unwrap()) {
@@ -285,7 +286,7 @@ fn push_body(streams: &[serde_json::Value]) -> String {
 #[cfg_attr(not(recorded_answers), ignore = "needs the recorded responses in ../shared/logql")]
 async fn pushes_get_the_recorded_statuses() {
     let cases = recorded("cases.jsonl");
-    // Limits are wider here, and no record is too old for an ingester.
+    // Tricord's limits are higher, and the ingester does not check the age of records.
     let wider = ["a-push-011", "a-push-013", "a-push-029"];
     let mut checked = 0;
     for case in cases.iter().filter(|case| case["kind"] == "push") {
@@ -303,14 +304,15 @@ async fn pushes_get_the_recorded_statuses() {
     assert!(checked > 15);
 }
 
-/// The metadata of a recorded value, without what a query renames.
+/// Returns the structured metadata of a recorded entry, without the `_extracted` suffix that queries add.
 fn metadata(value: &serde_json::Value) -> Option<BTreeMap<String, String>> {
     let pairs = value.get(2)?.get("structuredMetadata")?.as_object()?;
     let name = |name: &str| name.strip_suffix("_extracted").unwrap_or(name).to_owned();
     Some(pairs.iter().map(|(key, value)| (name(key), value.as_str().unwrap().to_owned())).collect())
 }
 
-/// Holds records against what queries for whole streams answered; tells how many were compared.
+/// Compares `records` with the recorded results of queries that are plain stream selectors. Returns the
+/// number of entries compared.
 fn compare(cases: &[serde_json::Value], records: &[Record], is_wanted: impl Fn(&str) -> bool) -> usize {
     let mut compared = 0;
     for case in
@@ -325,7 +327,7 @@ fn compare(cases: &[serde_json::Value], records: &[Record], is_wanted: impl Fn(&
             for value in stream["values"].as_array().into_iter().flatten() {
                 let (time, line) = (value[0].as_i64().unwrap(), value[1].as_str().unwrap());
                 let is_it = |record: &&Record| {
-                    // Without categories, metadata stands among the labels.
+                    // Unless labels are categorized, responses include metadata in the stream labels.
                     let says = |name: &str| {
                         record
                             .stream
@@ -348,7 +350,7 @@ fn compare(cases: &[serde_json::Value], records: &[Record], is_wanted: impl Fn(&
                         .iter()
                         .map(|(name, value)| (name.to_owned(), value.to_owned()))
                         .collect();
-                    // The other server does not keep it.
+                    // The reference server does not store this field.
                     here.remove("event_name");
                     assert_eq!(here, expected, "{line}");
                 }

@@ -1,4 +1,4 @@
-//! What is refused by rates, limits and data nodes: how senders are told, and in whose units.
+//! Tests of how the receivers report and count data that rate limits, label limits or data nodes reject.
 
 use super::*;
 use crate::testing::another;
@@ -12,7 +12,7 @@ async fn a_rate_limit_says_when_to_come_back() {
     let headers = [("content-type", "application/json"), ("x-scope-orgid", "shop")];
     assert_eq!(post(&setup, "/v1/metrics", &headers, OTLP_GAUGE).await.status, StatusCode::OK);
     let answer = post(&setup, "/v1/metrics", &headers, OTLP_GAUGE).await;
-    // Prometheus drops what gets 429.
+    // The status is 503 because Prometheus drops the data on 429.
     assert_eq!((answer.status, answer.header("retry-after")), (StatusCode::SERVICE_UNAVAILABLE, "1"));
     assert!(answer.text().contains("tricord tenant limits shop --rate"), "{}", answer.text());
 }
@@ -33,7 +33,7 @@ async fn a_rate_is_that_of_all_ingesters() {
         taken
     };
     assert_eq!([taken(&first).await, taken(&second).await], [3, 0]);
-    // Where no node counts, each ingester bounds what comes to it.
+    // If the data nodes do not support shared rate limits, each ingester enforces the limit locally.
     for node in &first.nodes {
         node.is_old.store(true, std::sync::atomic::Ordering::Relaxed);
     }
@@ -41,7 +41,8 @@ async fn a_rate_is_that_of_all_ingesters() {
     tokio::time::timeout(std::time::Duration::from_secs(20), all).await.unwrap();
 }
 
-/// A histogram's point is five series, and none is the description of a target: those are not what a sender counts.
+/// The histogram point becomes five series, and `target_info` corresponds to no point, but clients count data
+/// points.
 #[tokio::test]
 async fn refused_points_are_counted_as_points() {
     let point = |at: u64| format!(r#""timeUnixNano":"{}""#, at * 1_000_000_000);
@@ -67,13 +68,13 @@ async fn refused_points_are_counted_as_points() {
     };
     assert_eq!(rejected(Config::default(), 0).await, None);
     assert_eq!(rejected(Config::default(), 200_000).await.unwrap(), "2");
-    // The limit leaves the gauge its two labels, and takes the buckets' third.
+    // The gauge has two labels and is accepted. The bucket series have three and are rejected.
     let mut config = Config::default();
     config.limits.unnamed.max_labels = 2;
     assert_eq!(rejected(config, 0).await.unwrap(), "1");
 }
 
-/// What a robot wrote into a header is in an attribute of one span among thousands.
+/// For example, a bot sends a malformed header, which ends up in an attribute of one span among thousands.
 #[tokio::test]
 async fn text_that_is_not_utf8_fails_nothing() {
     let spans = OTLP_TRACE.replace("\"traceId\":\"\"", "\"traceId\":\"5b8efff798038103d269b633813fc60c\"");

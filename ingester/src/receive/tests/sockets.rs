@@ -1,4 +1,4 @@
-//! The listeners over real sockets, with the clients that others wrote.
+//! Tests of the listeners over real sockets, with generated gRPC clients and raw HTTP.
 
 use std::time::Duration;
 
@@ -100,7 +100,7 @@ async fn a_generated_client_is_understood() {
         assert_eq!(answer.partial_success, None);
     }
     assert_eq!(server.setup.batch().samples(), 30);
-    // The first span has ids of zeros only.
+    // The first span has all-zero IDs.
     let answer = TraceServiceClient::new(server.channel.clone()).export(spans(4)).await.unwrap().into_inner();
     assert_eq!(answer.partial_success.unwrap().rejected_spans, 1);
     let status = metrics.clone().export(gauge(100_000)).await.unwrap_err();
@@ -115,7 +115,7 @@ async fn a_generated_client_is_understood() {
     server.stop().await;
 }
 
-/// Sends bytes and reads until the server closes, or until the answer's head is there.
+/// Sends raw bytes and reads until the response headers are complete or the server closes the connection.
 async fn raw(server: &Server, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(server.http).await.unwrap();
     stream.write_all(bytes).await.unwrap();
@@ -144,7 +144,7 @@ async fn broken_requests_leave_the_server_up() {
     assert!(huge.starts_with("HTTP/1.1 413"), "{huge}");
     let garbage = raw(&server, b"\x16\x03\x01 this is not HTTP\r\n\r\n").await;
     assert!(garbage.is_empty() || garbage.starts_with("HTTP/1.1 400"), "{garbage}");
-    // A client that goes away in the middle.
+    // A client that disconnects in the middle of its body.
     let mut gone = TcpStream::connect(server.http).await.unwrap();
     gone.write_all(format!("{head}content-length: 100\r\n\r\n{{").as_bytes()).await.unwrap();
     drop(gone);

@@ -1,4 +1,4 @@
-//! Spans of Zipkin through the receiver.
+//! Tests of the Zipkin receiver.
 
 use super::*;
 

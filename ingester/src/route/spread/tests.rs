@@ -1,3 +1,5 @@
+//! Tests of stream spreading through the router, with a simulated clock.
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -10,18 +12,19 @@ use crate::route::{Rounds, Router};
 
 const SHARDS: u32 = 64;
 const STREAM: [(&str, &str); 1] = [("service_name", "heavy")];
-/// What a stream may bring a shard per second.
+/// Maximum rate of one stream on one shard.
 const ALLOWED: u64 = 1000;
 const LINE: &str =
     "0123456789012345678901234567890123456789012345678901234567890123456789012345678901234567890123456789";
-/// When the tests begin.
+/// Unix time at which the simulated clock starts.
 const BEGIN_MS: i64 = 1_766_000_000_000;
 
 fn spread() -> Arc<Spread> {
     Spread::new(ALLOWED, Counter::default()).unwrap()
 }
 
-/// Routes a request that comes so long after the beginning, with a line of each of these times.
+/// Routes a request that arrives at `now_ms` and has one line for each of `times_ms`. All times are relative
+/// to [`START_MS`].
 fn route(spread: &Arc<Spread>, now_ms: i64, times_ms: &[i64]) -> Rounds {
     let now = Duration::from_millis(now_ms as u64);
     let request = spread.request(SHARDS, now, (BEGIN_MS + now_ms) * 1_000_000);
@@ -34,7 +37,8 @@ fn route(spread: &Arc<Spread>, now_ms: i64, times_ms: &[i64]) -> Rounds {
     router.finish().rounds
 }
 
-/// Sends so many lines a second for so long; answers how many lines each shard got in the last hundred seconds.
+/// Sends lines at a constant rate for `seconds`. Returns the number of lines that each shard received in the
+/// last 100 seconds.
 fn send(spread: &Arc<Spread>, from_ms: i64, seconds: i64, lines: i64) -> BTreeMap<ShardId, u64> {
     let mut shards = BTreeMap::new();
     for second in 0..seconds {
@@ -57,7 +61,7 @@ fn a_stream_has_as_many_shards_as_it_needs() {
     assert!(shards.values().all(|lines| (600..1200).contains(lines)), "{shards:?}");
     assert!(own.keys().all(|shard| shards.contains_key(shard)));
     assert!(spread.away.get() > 5000);
-    // It does not come and go with each pause.
+    // The shard count decreases slowly, so that short pauses do not change it.
     assert_eq!(send(&spread, 220_000, 590, 9).len(), 8);
     assert_eq!(send(&spread, 810_000, 400, 9).len(), 4);
     assert_eq!(send(&spread, 1_210_000, 1300, 9), own);
@@ -66,7 +70,7 @@ fn a_stream_has_as_many_shards_as_it_needs() {
 #[test]
 fn lines_of_one_moment_stay_together_and_a_change_is_for_later_ones() {
     let spread = spread();
-    // Heavy as it is, it stays where lines of these times already are.
+    // Despite the high rate, timestamps that were already seen stay on their shard.
     let times: Vec<i64> = (0..500_000).step_by(100).collect();
     let own = route(&spread, 2000, &times[..10]);
     let shard = own[0][0].shard;
@@ -77,7 +81,7 @@ fn lines_of_one_moment_stay_together_and_a_change_is_for_later_ones() {
     let later: Vec<i64> = times.iter().map(|time| time + 500_000).collect();
     assert!(route(&spread, 21_000, &later)[0].len() > 8);
     assert_eq!(route(&spread, 21_000, &[700_001; 100])[0].len(), 1);
-    // A wrong clock does not put off anything.
+    // Timestamps far in the future do not postpone a change.
     let spread = self::spread();
     for second in 1..5 {
         route(&spread, second * 1000, &[i64::from(i32::MAX) * 100; 100]);

@@ -1,4 +1,4 @@
-//! Requests as OTLP JSON on one side, series as text on the other.
+//! Translation tests. Inputs are OTLP JSON, and the expected series are formatted as text.
 
 use tricord_model::Labels;
 
@@ -10,7 +10,7 @@ use crate::translate::tests::both;
 
 const MINUTE_NS: u64 = 60_000_000_000;
 
-/// A request of one scope with these metrics, from a resource with these attributes.
+/// Encodes a request with one resource and one scope.
 fn request(attributes: &str, metrics: &str) -> Vec<u8> {
     let json = format!(
         r#"{{"resourceMetrics":[{{"resource":{{"attributes":[{attributes}]}},"scopeMetrics":[{{
@@ -28,7 +28,7 @@ fn with(translation: &Translation, attributes: &str, metrics: &str) -> Decoded {
     both(&request(attributes, metrics), translation, &mut Allowance::new(1 << 20)).unwrap()
 }
 
-/// A series in one line: labels, then `time[@start]=value`, then whether it is delta.
+/// Formats a series as its labels, `time[@start]=value` for each sample, and `delta` if applicable.
 fn line(series: &SeriesBatch) -> String {
     let samples = series.samples.iter().map(|sample| {
         let start = if sample.start_ms == 0 { String::new() } else { format!("@{}", sample.start_ms) };
@@ -51,7 +51,7 @@ fn check(attributes: &str, metrics: &str, expected: &[&str]) {
     assert_eq!(decoded.batch.series.iter().map(line).collect::<Vec<_>>(), expected);
 }
 
-/// The fields of a point one minute after the epoch, counting since its half.
+/// The JSON fields of a data point with a timestamp of 60 s and a start time of 30 s.
 const POINT: &str = r#""startTimeUnixNano":"30000000000","timeUnixNano":"60000000000""#;
 
 #[test]
@@ -116,7 +116,8 @@ fn histograms_of_both_kinds_and_summaries() {
             "lat{quantile=1} 60000@30000=5",
         ],
     );
-    // No sum (it may hold negative values), no buckets: the count alone remains.
+    // The sum is optional, because observations can be negative. Without a sum and buckets, only the count
+    // remains.
     let bare = format!(
         r#"{{"name":"lat","histogram":{{"aggregationTemporality":2,"dataPoints":[{{{POINT},"count":6}}]}}}}"#
     );
@@ -183,7 +184,7 @@ fn an_attribute_without_a_usable_name_refuses_its_point_and_no_other() {
     let decoded = with(&Translation::default(), "", &metric);
     assert_eq!(decoded.batch.series.iter().map(line).collect::<Vec<_>>(), ["up{zone=x} 60000=1"]);
     assert!(decoded.rejected.samples == 1 && decoded.rejected.reasons[0].contains("ようこそ"));
-    // On a resource it is but missing on the description.
+    // An invalid resource attribute is only omitted from `target_info`.
     let resource =
         [attribute("service.name", "shop"), attribute("ようこそ", "x"), attribute("a", "b")].join(",");
     let metric = format!(r#"{{"name":"up","gauge":{{"dataPoints":[{}]}}}}"#, point("zone"));
@@ -206,7 +207,7 @@ fn what_the_scope_says_wins_over_the_point() {
     let read = |bytes: &[u8]| both(bytes, &knobs, &mut Allowance::new(1 << 20)).unwrap();
     let scope = "otel_scope_k=v,otel_scope_name=lib,otel_scope_schema_url=url,otel_scope_version=2";
     assert_eq!(line(&read(&bytes).batch.series[0]), format!("up{{job=shop,{scope},zone=own}} 60000=1"));
-    // A scope without a name lends nothing.
+    // A scope without a name adds no labels.
     let mut built = build::request(&bytes, &mut Allowance::new(1 << 20)).unwrap();
     if let Some(scope) = &mut built.resource_metrics[0].scope_metrics[0].scope {
         scope.name.clear();
@@ -221,7 +222,7 @@ fn resources_name_their_target() {
     let metric = format!(r#"{{"name":"up","gauge":{{"dataPoints":[{{{POINT},"asInt":1}}]}}}}"#);
     let empty = [attribute("service.namespace", ""), attribute("service.name", "shop")].join(",");
     check(&empty, &metric, &["up{job=/shop} 60000=1"]);
-    // The description may have its job from an attribute.
+    // `target_info` can get its `job` label from a `job` attribute.
     let told = [attribute("job", "own"), attribute("a", "b")].join(",");
     check(&told, &metric, &["up{} 60000=1", "target_info{a=b,job=own} 60000=1"]);
     let knobs = Translation {
@@ -290,7 +291,7 @@ fn exemplars_of_all_kinds_keep_their_point() {
         )
     };
     let read = |exemplar: &str| with(&Translation::default(), "", &point(exemplar));
-    // Its time is that of the point where it has none, and long attributes are left out.
+    // An exemplar without a timestamp uses that of its data point. Attributes that are too long are dropped.
     let long = format!(
         r#"{{"asInt":3,"spanId":"0102030405060708","filteredAttributes":[{}]}}"#,
         attribute("a", &"ü".repeat(130))

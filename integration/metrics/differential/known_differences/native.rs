@@ -1,4 +1,4 @@
-//! Native histograms, which 2.42 knew as an experiment.
+//! Known differences in native histograms, which were experimental in Prometheus 2.42.
 
 use tricord_promql::ast::{ExprKind, UnaryOp};
 use tricord_promql::functions::Function;
@@ -34,11 +34,13 @@ pub(super) const NATIVE: &[Known] = &[
         since: "3.3.0",
         note: "3.0.0 to 3.3.0 (#14941, #15169, #15245, #15479, #15711, #15964): functions, operators and aggregations of \
                floats ignore native histograms, which 2.42 takes for floats of 0",
-        // Around them a missing point may be anything, and `scalar()` makes a NaN of it.
+        // An enclosing expression can turn a missing point into any difference, and `scalar()` turns it into
+        // NaN.
         explains: |asked| {
             let is_last = asked.ends_with(is_for_floats) && asked.count(is_for_floats) == 1;
             let is_scalar = |kind: &ExprKind| is_call(kind, &[Function::Scalar], |_| true);
-            // What 2.42 makes of histograms may also have the labels of a float, or meet the same series as one.
+            // The float that 2.42 derives from a histogram can collide with a float series, in its labels or
+            // in vector matching.
             let is_doubled = asked.they_refuse(&[
                 "vector cannot contain metrics with the same labelset",
                 "multiple matches for labels",

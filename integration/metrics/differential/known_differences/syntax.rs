@@ -1,4 +1,4 @@
-//! What is read, and how it is refused.
+//! Known differences in the accepted syntax and in parse errors.
 
 use tricord_promql::ast::ExprKind;
 
@@ -37,7 +37,7 @@ pub(super) const SYNTAX: &[Known] = &[
                     "unexpected duration",
                     "unexpected number",
                     "missing unit character in duration",
-                    // As a duration could not begin an argument.
+                    // In 2.42, an argument cannot start with a duration.
                     "trailing commas",
                 ])
         },
@@ -92,7 +92,7 @@ pub(super) const SYNTAX: &[Known] = &[
         since: "3.0.0",
         note: "UTF-8 support: metric and label names may be quoted",
         explains: |asked| {
-            // Without quotes a colon is refused no longer either.
+            // An unquoted name with a colon is now accepted too.
             asked.they_refuse(&["unexpected string", "unexpected metric identifier"])
                 && asked.they_refuse(&["in label matching", "in grouping opts"])
         },

@@ -1,4 +1,4 @@
-//! Values and matches of floats.
+//! Known differences in float values and vector matching.
 
 use tricord_promql::ast::{AggregateOp, BinaryOp, Expr, ExprKind};
 use tricord_promql::functions::Function;
@@ -12,7 +12,7 @@ pub(super) const VALUES: &[Known] = &[
         name: "atan2 drops the metric name",
         since: "2.47.0",
         note: "commit 531567d46e: drop metric name for \"atan2\" binary operator",
-        // The names are gone from the answer, or something around the operator looks at them.
+        // Either the results differ only in metric names, or an enclosing expression depends on the name.
         explains: |asked| {
             asked.has_operator(BinaryOp::Atan2)
                 && (asked.is_same_but_for_names() || asked.query.contains("__name__"))
@@ -169,7 +169,7 @@ pub(super) const VALUES: &[Known] = &[
                 ExprKind::Aggregate(a) => matches!(a.op, AggregateOp::Stddev | AggregateOp::Stdvar),
                 _ => false,
             };
-            // Around them a NaN may be anything.
+            // An enclosing expression can turn a NaN into any difference.
             let is_nan =
                 |m: &Mismatch<'_>| m.floats().is_some_and(|(ours, theirs)| ours.is_nan() || theirs.is_nan());
             asked.any(is_deviation) && (!asked.ends_with(is_deviation) || asked.differs_only(is_nan))
@@ -198,7 +198,8 @@ pub(super) const VALUES: &[Known] = &[
         name: "extrapolation of rates",
         since: "2.51.0",
         note: "#13725: constrain extrapolation in rate() to half of sample interval",
-        // A counter is not extrapolated below zero, and where that was what bounded it, it now goes less far.
+        // A counter is not extrapolated below zero. If that limit applies, newer versions extrapolate less
+        // far.
         explains: |asked| {
             let rates = |kind: &ExprKind| is_call(kind, &[Function::Rate, Function::Increase], |_| true);
             let smaller =

@@ -1,4 +1,4 @@
-//! Members that come and go or whose disks are lost, and groups that others have taken the place of.
+//! Tests of membership changes, lost disks and group recovery.
 
 use tricord_routing::{ShardMap, VERSIONS_EACH};
 
@@ -10,7 +10,7 @@ fn replace(member: u64, address: &str) -> pb::ChangeMemberRequest {
 }
 
 impl Scene {
-    /// Ends a member, and starts it again at its address on an empty directory.
+    /// Restarts a member at the same address with an empty directory.
     async fn lose_disk(&mut self, member: &str) {
         self.stop(member);
         self.dirs.insert(member.to_owned(), tempfile::tempdir().unwrap());
@@ -40,7 +40,8 @@ async fn an_empty_member_finds_the_cluster_that_counts_on_it() {
     let mut scene = Scene::bootstrapped().await;
     scene.lose_disk("m1:1").await;
     let empty = scene.hub.members.lock()["m1:1"].clone();
-    // Alone it hears of the cluster, and with the others' names it asks them.
+    // If it is the only listed member, it detects the cluster from incoming calls. Otherwise it queries the
+    // other members.
     for members in [&MEMBERS[..1], &MEMBERS[..]] {
         let error = empty.init(request(members)).await.unwrap_err();
         assert!(error.kind == ErrorKind::Conflict && error.message.contains("exists already"), "{error}");
@@ -65,7 +66,7 @@ async fn a_group_gives_way_to_the_one_that_was_formed_anew() {
     let mut states = member.states.subscribe();
     let own = timeout_wait(&mut states, |state| state.is_bootstrapped()).await.cluster_id.clone();
     let watch = |cluster_id: &str| pb::WatchRequest { version: VERSIONS_EACH, cluster_id: cluster_id.into() };
-    // What another cluster has been through says nothing.
+    // A newer version from a different cluster has no effect.
     assert!(member.watch(watch("other")).await.is_ok());
     let error = member.watch(watch(&own)).await.err().unwrap();
     assert!(error.message.contains("formed anew without this member"), "{error}");
@@ -74,7 +75,7 @@ async fn a_group_gives_way_to_the_one_that_was_formed_anew() {
     scene.start("m1:1").await;
     let member = scene.hub.members.lock()["m1:1"].clone();
     assert!(member.readiness().unwrap_err().contains("formed anew"), "it is for good");
-    // A data node that was restarted has no map, and knows it from its disk.
+    // A restarted data node has no shard map, but reports the version that it stored on disk.
     let member = scene.hub.members.lock()["m2:1"].clone();
     timeout_wait(&mut member.states.subscribe(), |state| state.is_bootstrapped()).await;
     let beat =
@@ -98,7 +99,7 @@ async fn a_group_formed_anew_begins_above_all_that_was_seen() {
         let map = tricord_metadata_client::convert::map_to_proto(map);
         pb::InitRequest { recover: Some(map), ..request(&MEMBERS) }
     };
-    // It stopped half-way, and the data nodes know of something else by now.
+    // Simulate an interrupted recovery, after which the data nodes report a different configuration.
     let member = scene.hub.members.lock()["m1:1"].clone();
     let bootstrap = Bootstrap {
         cluster_id: before.cluster_id.clone(),
@@ -122,14 +123,14 @@ async fn a_group_formed_anew_begins_above_all_that_was_seen() {
     for (new, old) in after.shards.iter().zip(&before.shards) {
         assert!(new.epoch.0 > old.epoch.0 + 1_000 && new.in_sync == old.in_sync, "{new:?} after {old:?}");
     }
-    // A node comes back by its identity, a new one gets an id that nobody ever had.
+    // A known node keeps its identity, and a new node gets an ID that the old group never used.
     let address = NodeAddress { role: "querier".into(), rpc: "a:1".into(), ..Default::default() };
     let dir = tempfile::tempdir().unwrap();
     nodes[0].identity.store(dir.path()).unwrap();
     let again = cluster.register(Some(dir.path()), &address, LIMIT).await.unwrap();
     assert_eq!(again, nodes[0].identity);
     assert!(Node::new(&cluster, "d").await.id().0 > 100);
-    // It lives on as any other.
+    // The recovered group supports membership changes.
     scene.lose_disk("m2:1").await;
     let members = cluster.change_member(replace(1002, "m2:1"), LIMIT).await.unwrap();
     assert_eq!(members.iter().map(|member| member.member).collect::<Vec<_>>(), [1001, 1003, 1004]);
@@ -145,7 +146,7 @@ async fn a_member_is_added_and_an_old_one_removed() {
     let members = cluster.change_member(add, LIMIT).await.unwrap();
     let added = members.iter().find(|member| member.rpc == "m4:1").unwrap();
     assert_eq!((added.member, added.voter), (4, true));
-    // A member whose disk is lost is another member, even at the same address.
+    // Remove a stopped member.
     scene.stop("m1:1");
     let remove = pb::ChangeMemberRequest { rpc: String::new(), member: 1, remove: true };
     let members = cluster.change_member(remove, LIMIT).await.unwrap();

@@ -1,4 +1,4 @@
-//! Groups of rules and leases for their evaluation, as other processes ask for them.
+//! Tests of the rule group and rule lease RPCs.
 
 use tricord_metadata_client::{RULE_BUCKETS, RuleKey, RuleLeases};
 use tricord_model::Tenant;
@@ -10,7 +10,7 @@ fn key(group: &str) -> RuleKey {
 }
 
 impl Scene {
-    /// As [`Scene::bootstrapped`], once everybody is known to be of this build.
+    /// Like [`Scene::bootstrapped`], but also waits for the format level that rule groups require.
     async fn with_rules() -> (Self, Cluster) {
         let scene = Self::bootstrapped().await;
         let cluster = scene.client();
@@ -19,7 +19,7 @@ impl Scene {
     }
 }
 
-/// Waits until a process may evaluate so many buckets.
+/// Waits until a ruler holds leases on `expected` buckets.
 async fn holds(leases: &RuleLeases, wanted: usize) {
     let deadline = Instant::now() + LIMIT;
     loop {
@@ -77,7 +77,7 @@ async fn rulers_share_the_buckets_and_renewing_writes_nothing() {
     let owner = if first.lease(&key("a")).is_some() { "p1:1" } else { "p2:1" };
     assert_eq!(groups.ruler(&key("a")), Some(owner));
 
-    // Both are renewed without an entry in the log.
+    // Both rulers renew their leases without adding Raft log entries.
     let until =
         || [&first, &second].map(|of| of.buckets().running(Instant::now()).map(|(_, of)| of.until).min());
     let applied = cluster.status(LIMIT).await.unwrap().raft_applied;
@@ -88,7 +88,7 @@ async fn rulers_share_the_buckets_and_renewing_writes_nothing() {
     }
     assert_eq!(cluster.status(LIMIT).await.unwrap().raft_applied, applied);
 
-    // Nobody loses a bucket because leaders change.
+    // No ruler loses a bucket during a leader change.
     let leader = scene.leader(&cluster).await;
     scene.stop(&leader);
     let before = until();
@@ -99,7 +99,7 @@ async fn rulers_share_the_buckets_and_renewing_writes_nothing() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 
-    // Who stops hands over at once, not when the leases would end.
+    // A ruler that shuts down releases its buckets before its leases expire.
     let end = until()[1].unwrap();
     second.stop().await;
     holds(&first, all).await;

@@ -24,8 +24,8 @@ use crate::resources::{LIGHT_PARTIAL_BYTES, LINE_BYTES, QueryResources, SERIES_B
 use crate::scatter::{CallReport, MissingShard, ReplicaSelection, Shards, missing_text};
 use crate::session::QuerySession;
 
-/// An admitted query over logs. Its methods fail if they exceed a limit or the deadline, or if a shard is missing and partial
-/// results are not allowed.
+/// An admitted query over logs. Its methods fail if they exceed a limit or the deadline, or if a shard is
+/// missing and partial results are not allowed.
 pub struct LogQueryExecutor<'a> {
     session: QuerySession<'a>,
     /// The shards that were missing in any fragment so far.
@@ -76,7 +76,7 @@ impl<'a> LogQueryExecutor<'a> {
         self.recorder.lock().take(started)
     }
 
-    /// Returns the first lines of a query, in its direction.
+    /// Returns the first lines of a query, up to its limit and in its direction.
     pub async fn lines(&self, query: LogLinesQuery) -> Result<LogLines, Error> {
         let (limit, forward) = (query.limit as usize, query.forward);
         let mut gathered = self.gather(ReplicaSelection::Even, FragmentBody::LogLines(query)).await?;
@@ -88,9 +88,9 @@ impl<'a> LogQueryExecutor<'a> {
         Ok(merged)
     }
 
-    /// Returns the first lines that are at least `interval_ns` apart; 0 keeps every line. There can be any number of lines
-    /// between two results, so lines are fetched in pages. Each page starts at the first timestamp that the next result can
-    /// have.
+    /// Returns the first lines that are at least `interval_ns` apart; 0 keeps every line. There can be any
+    /// number of lines between two results, so lines are fetched in pages. Each page starts at the first
+    /// timestamp that the next result can have.
     pub async fn spaced_lines(&self, mut query: LogLinesQuery, interval_ns: i64) -> Result<LogLines, Error> {
         if interval_ns == 0 {
             return self.lines(query).await;
@@ -106,7 +106,8 @@ impl<'a> LogQueryExecutor<'a> {
                 true => query.start_ns = last_ns.saturating_add(interval_ns),
                 false => query.end_ns = last_ns.saturating_sub(interval_ns).saturating_add(1),
             }
-            // If lines are dense, only the first line of a page is kept, so size the next page by the yield of this page.
+            // If lines are dense, only the first line of a page is kept, so size the next page by the yield
+            // of this page.
             query.limit = (taken * 2).min(limit - spaced.len().min(limit)).max(1) as u32;
         }
         let lines = spaced.first(limit);
@@ -114,13 +115,13 @@ impl<'a> LogQueryExecutor<'a> {
         Ok(lines)
     }
 
-    /// Evaluates a metric query. Call [`LogQueryExecutor::settle`] with the final value.
+    /// Evaluates a metric query. Call [`LogQueryExecutor::reserve_for_result`] with the final value.
     pub async fn evaluate(&self, expr: MetricExpr, steps: StepGrid) -> Result<Value, Error> {
         let parts = parts(&expr);
         self.evaluate_parts(expr, parts, steps).await
     }
 
-    /// Evaluates `expr` over `parts` instead of its own subplans.
+    /// Evaluates `expr` with `parts` in place of the subplans that would be derived from it.
     pub(super) async fn evaluate_parts(
         &self,
         expr: MetricExpr,
@@ -146,12 +147,13 @@ impl<'a> LogQueryExecutor<'a> {
         tokio::time::timeout(left, evaluating).await.map_err(|_| timed_out())?
     }
 
-    /// Releases the memory of the partials, and reserves only that of `value`.
+    /// Releases the memory reserved for the partials, and reserves only enough for `value`.
     pub fn settle(&self, value: &Value) -> Result<(), Error> {
         self.session.resize(value_bytes(value))
     }
 
-    /// Returns the sorted values of the label `name` in the matching streams, or their label names if `name` is `None`.
+    /// Returns the sorted values of the label `name` in the matching streams, or their label names if `name`
+    /// is `None`.
     pub async fn labels(
         &self,
         matchers: Vec<Vec<Matcher>>,
@@ -221,13 +223,13 @@ impl<'a> LogQueryExecutor<'a> {
     }
 }
 
-/// About how many bytes lines take in memory.
+/// Estimates the memory size of `lines`, in bytes.
 fn lines_bytes(lines: &LogLines) -> u64 {
     let text: usize = lines.lines.iter().map(|line| line.text.len()).sum();
     text as u64 + lines.lines.len() as u64 * LINE_BYTES + lines.labels.len() as u64 * SERIES_BYTES
 }
 
-/// About how many bytes the value of a metric query takes in memory.
+/// Estimates the memory size of a metric query's value, in bytes.
 fn value_bytes(value: &Value) -> u64 {
     match value {
         Value::Scalar(_) => 0,

@@ -16,11 +16,11 @@ pub use miner::Pattern;
 
 /// Number of lines to sample if the data nodes cannot count all lines by pattern.
 const LINES: u32 = 10_000;
-/// The labels that hold a line's level, the more reliable one first.
+/// The labels that contain a line's level, in order of preference.
 const LEVELS: [&str; 2] = ["detected_level", "level"];
 
-/// Returns up to `limit` patterns, the most frequent first. If the data nodes cannot count all lines by pattern, the patterns
-/// are those of the newest lines.
+/// Returns up to `limit` patterns, the most frequent first. If the data nodes cannot count all lines by
+/// pattern, the patterns are mined from the newest lines.
 pub async fn find_patterns(
     logs: &LogQueryExecutor<'_>,
     log: &LogExpr,
@@ -35,8 +35,8 @@ pub async fn find_patterns(
     Ok(tricord_runtime::blocking_when(miner.is_heavy(), move || miner.patterns(limit)).await)
 }
 
-/// Mines the per-pattern line counts of the data nodes. Returns `None` if the counts exceed a query limit, or if no line has a
-/// stored pattern.
+/// Mines the per-pattern line counts of the data nodes. Returns `None` if the counts exceed a query limit, or
+/// if no line has a stored pattern.
 async fn counted(
     logs: &LogQueryExecutor<'_>,
     log: &LogExpr,
@@ -71,7 +71,7 @@ async fn counted(
     Ok(Some(tricord_runtime::blocking_when(is_heavy, mining).await))
 }
 
-/// Mines the newest [`LINES`] lines.
+/// Mines the newest [`MAX_SAMPLED_LINES`] lines.
 async fn newest(
     logs: &LogQueryExecutor<'_>,
     log: &LogExpr,

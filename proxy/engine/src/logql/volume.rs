@@ -35,7 +35,7 @@ pub struct VolumeRequest {
 }
 
 impl VolumeRequest {
-    /// Returns the largest volumes of the whole range, each as one point at its end.
+    /// Returns the largest volumes over the entire range, each as one point at the end of the range.
     pub async fn total(self, logs: &LogQueryExecutor<'_>) -> Result<Value, Error> {
         let request = self.with_default_labels(logs).await?;
         let mut sums: BTreeMap<Pairs, u64> = BTreeMap::new();
@@ -54,7 +54,7 @@ impl VolumeRequest {
         Ok(Value::Series(greatest(sums.into_iter().map(series).collect(), request.limit)))
     }
 
-    /// Returns the largest volumes with one point per step, and the steps.
+    /// Returns the largest volumes with one point per step, together with the step grid.
     pub async fn by_step(
         self,
         logs: &LogQueryExecutor<'_>,

@@ -1,4 +1,4 @@
-//! Merging of names, label sets, exemplars, metadata, raw samples and cardinality.
+//! Merges lists of names, label sets, exemplars, metadata, raw samples and cardinality statistics.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use tricord_model::{Exemplar, Labels, MetricMetadata, Points};
 
 use crate::error::Error;
 
-/// A list and whether a limit has cut it.
+/// A list that may have been truncated by a limit.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LimitedList<T> {
-    /// What is left.
+    /// The items within the limit.
     pub items: T,
-    /// Whether something was left out.
+    /// Whether any items were omitted.
     pub truncated: bool,
 }
 
@@ -20,16 +20,17 @@ pub(super) fn mismatch(expected: &str) -> Error {
     Error::Internal(format!("a data node answered with something other than {expected}"))
 }
 
+/// Returns the first `limit` items, or all items if `limit` is 0.
 fn cut<T>(items: impl ExactSizeIterator<Item = T>, limit: u64, already: bool) -> LimitedList<Vec<T>> {
     let all = items.len();
     let keep = if limit == 0 { all } else { all.min(usize::try_from(limit).unwrap_or(usize::MAX)) };
     LimitedList { items: items.take(keep).collect(), truncated: already || keep < all }
 }
 
-/// Sorted texts, each once.
+/// Returns the sorted, deduplicated union of the names, truncated to `limit` (0 for unlimited).
 ///
 /// # Errors
-/// [`Error::Internal`] when a partial is of another kind; so for all functions here.
+/// [`Error::Internal`] if a partial has an unexpected kind.
 pub fn names(partials: Vec<Partial>, limit: u64) -> Result<LimitedList<Vec<String>>, Error> {
     let (mut all, mut truncated) = (Vec::new(), false);
     for partial in partials {
@@ -40,10 +41,10 @@ pub fn names(partials: Vec<Partial>, limit: u64) -> Result<LimitedList<Vec<Strin
     Ok(cut(united(all).into_iter(), limit, truncated))
 }
 
-/// Sorted label sets, each once.
+/// Returns the sorted, deduplicated union of the label sets, truncated to `limit` (0 for unlimited).
 ///
 /// # Errors
-/// As [`names`].
+/// Same as [`merge_names`].
 pub fn series(partials: Vec<Partial>, limit: u64) -> Result<LimitedList<Vec<Labels>>, Error> {
     let (mut all, mut truncated) = (Vec::new(), false);
     for partial in partials {
@@ -54,12 +55,12 @@ pub fn series(partials: Vec<Partial>, limit: u64) -> Result<LimitedList<Vec<Labe
     Ok(cut(united(all).into_iter(), limit, truncated))
 }
 
-/// Several lists as one, sorted, each item once.
+/// Combines `lists` into one sorted list without duplicates.
 fn united<T: Ord>(lists: Vec<Vec<T>>) -> Vec<T> {
     let mut lists = lists.into_iter();
     let mut all = lists.next().unwrap_or_default();
     lists.for_each(|more| all.extend(more));
-    // Each list is sorted mostly: runs are merged.
+    // The lists are usually sorted already, so the stable sort only has to merge runs.
     if !all.is_sorted_by(|a, b| a < b) {
         all.sort();
         all.dedup();
@@ -67,10 +68,10 @@ fn united<T: Ord>(lists: Vec<Vec<T>>) -> Vec<T> {
     all
 }
 
-/// Exemplars by series, by time within each.
+/// Returns the exemplars grouped by series, and sorted by time within each series.
 ///
 /// # Errors
-/// As [`names`].
+/// Same as [`merge_names`].
 pub fn exemplars(partials: Vec<Partial>) -> Result<Vec<(Labels, Vec<Exemplar>)>, Error> {
     let mut all: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
     for partial in partials {
@@ -87,11 +88,11 @@ pub fn exemplars(partials: Vec<Partial>) -> Result<Vec<(Labels, Vec<Exemplar>)>,
     Ok(all.into_iter().collect())
 }
 
-/// Metadata by family: distinct entries in a fixed order, at most `per_family` each and `limit` families; 0 for no
-/// bound.
+/// Returns the distinct metadata entries of each metric family, in a deterministic order. Returns at most
+/// `limit` families with at most `per_family` entries each; 0 means unlimited.
 ///
 /// # Errors
-/// As [`names`].
+/// Same as [`merge_names`].
 pub fn metadata(
     partials: Vec<Partial>,
     limit: u64,
@@ -110,11 +111,12 @@ pub fn metadata(
     Ok(families.into_iter().map(|(family, entries)| (family, kept(entries))).collect())
 }
 
-/// Raw samples, sorted by labels. A series lies on one shard; should two nodes hold one all the same, the samples of
-/// both are kept, and of two at one time the one of the first partial.
+/// Returns the raw samples of each series, sorted by labels. A series is normally stored on one shard. If two
+/// partials contain it anyway, their samples are combined, and the earlier partial wins for duplicate
+/// timestamps.
 ///
 /// # Errors
-/// As [`names`].
+/// Same as [`merge_names`].
 pub fn raw(partials: Vec<Partial>) -> Result<Vec<(Labels, Points)>, Error> {
     let mut all: BTreeMap<Labels, Points> = BTreeMap::new();
     for partial in partials {
@@ -139,10 +141,10 @@ fn join(left: &Points, right: &Points) -> Points {
     samples.into_iter().collect()
 }
 
-/// What all data nodes together would read.
+/// Sums the read estimates of all data nodes.
 ///
 /// # Errors
-/// As [`names`].
+/// Same as [`merge_names`].
 pub fn estimate(partials: Vec<Partial>) -> Result<Estimate, Error> {
     let mut sum = Estimate::default();
     for partial in partials {
@@ -152,10 +154,10 @@ pub fn estimate(partials: Vec<Partial>) -> Result<Estimate, Error> {
     Ok(sum)
 }
 
-/// Counts added up by name, each list cut to its greatest entries.
+/// Sums the counts by name and truncates each list to its `top` largest entries.
 ///
 /// # Errors
-/// As [`names`].
+/// Same as [`merge_names`].
 pub fn cardinality(partials: Vec<Partial>, top: usize) -> Result<Cardinality, Error> {
     let mut sum = Cardinality { min_ms: i64::MAX, max_ms: i64::MIN, ..Cardinality::default() };
     for partial in partials {
@@ -183,7 +185,7 @@ fn greatest(list: Vec<(String, u64)>, top: usize) -> Vec<(String, u64)> {
         *sums.entry(name).or_default() += count;
     }
     let mut list: Vec<_> = sums.into_iter().collect();
-    // Stable: equal counts stay in the order of their names.
+    // The sort is stable, so equal counts stay ordered by name.
     list.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     list.truncate(top);
     list

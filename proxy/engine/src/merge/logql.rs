@@ -1,5 +1,5 @@
-//! Merges log lines, metric query states and streams. A line is stored on one shard, so lines are sorted but never
-//! deduplicated.
+//! Merges log lines, metric query states and streams. A line is stored on one shard, so lines are sorted but
+//! never deduplicated.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use tricord_model::Labels;
 use super::lists::mismatch;
 use crate::error::Error;
 
-/// Returns the first `limit` lines of all shards, ordered by time, stream and arrival. The order is reversed unless `forward`
-/// is set.
+/// Returns the first `limit` lines of all shards, ordered by time, stream and arrival. The order is reversed
+/// unless `forward` is set.
 ///
 /// # Errors
-/// [`Error::Internal`] if a partial has the wrong kind.
+/// [`Error::Internal`] if a partial has an unexpected kind.
 pub fn lines(partials: Vec<Partial>, limit: usize, forward: bool) -> Result<LogLines, Error> {
     let mut all = LogLines::default();
     for partial in partials {
@@ -40,7 +40,8 @@ impl IntervalSampler {
         Self { interval_ns, kept: LogLines::default() }
     }
 
-    /// Keeps each line of `more` that is at least the interval from the last kept line. Returns the number of lines added.
+    /// Keeps each line of `page` that is at least the interval away from the last kept line. Returns the
+    /// number of lines added.
     pub fn take(&mut self, mut more: LogLines) -> usize {
         let mut last = self.last_ns();
         more.lines.retain(|line| {
@@ -85,7 +86,7 @@ impl IntervalSampler {
 /// Merges the states of a range aggregation from all shards.
 ///
 /// # Errors
-/// As [`lines`].
+/// Same as [`merge_lines`].
 pub fn series(partials: Vec<Partial>) -> Result<Folded, Error> {
     let mut all = Folded::default();
     for partial in partials {
@@ -98,7 +99,7 @@ pub fn series(partials: Vec<Partial>) -> Result<Folded, Error> {
 /// Returns the streams, sorted by labels, with their line and byte counts summed.
 ///
 /// # Errors
-/// As [`lines`].
+/// Same as [`merge_lines`].
 pub fn streams(partials: Vec<Partial>) -> Result<Vec<LogStreamSummary>, Error> {
     let mut all: BTreeMap<Labels, (u64, u64)> = BTreeMap::new();
     for partial in partials {
@@ -116,7 +117,7 @@ pub fn streams(partials: Vec<Partial>) -> Result<Vec<LogStreamSummary>, Error> {
 /// Sums the stream totals of all shards.
 ///
 /// # Errors
-/// As [`lines`].
+/// Same as [`merge_lines`].
 pub fn totals(partials: Vec<Partial>) -> Result<LogTotals, Error> {
     let mut all = LogTotals::default();
     for partial in partials {
@@ -126,7 +127,8 @@ pub fn totals(partials: Vec<Partial>) -> Result<LogTotals, Error> {
     Ok(all)
 }
 
-/// Converts one series per set of label names into one summed series per name. Skips names that fail `is_wanted`.
+/// Converts one series per set of label names into one summed series per name. Skips names that fail
+/// `is_wanted`.
 #[must_use]
 pub fn by_name(series: Vec<Series>, is_wanted: impl Fn(&str) -> bool) -> Vec<Series> {
     let mut sums: BTreeMap<String, BTreeMap<i64, f64>> = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! From partials to columns: series side by side, or states merged group by group and finished.
+//! Merges the partials of PromQL subplans into columns, either by concatenating series or by merging and
+//! finalizing the aggregation states of each group.
 
 use tricord_fragment::{Partial, PartialBody, PromqlFragment};
 use tricord_model::Labels;
@@ -10,40 +11,40 @@ use tricord_promql::value::{ABSENT, Column, Grid, is_absent};
 use crate::error::Error;
 use crate::plan::promql::{MergeStrategy, Subplan};
 
-/// The merged parts of a plan, by their ids.
+/// The merged results of a plan's subplans, indexed by subplan id.
 #[derive(Debug, Default)]
 pub struct Columns(Vec<MergedColumns>);
 
-/// A merged part.
+/// The merged result of one subplan.
 #[derive(Debug, Default)]
 pub struct MergedColumns {
-    /// Its series.
+    /// The series, one column each.
     pub columns: Vec<Column>,
-    /// Notes of the data nodes and of finishing.
+    /// Warnings and infos from the data nodes and from finalizing the aggregation.
     pub notes: Notes,
-    /// What its steps have taken, where that was counted.
+    /// The number of samples read per step, if the query counts them.
     pub steps: Option<StepSamples>,
 }
 
 impl Columns {
-    /// Adds the next part.
+    /// Appends the result of the next subplan.
     pub fn push(&mut self, part: MergedColumns) {
         self.0.push(part);
     }
 
-    /// Whether one part is nothing but its series: no notes, and no steps that were counted.
+    /// Returns whether subplan `id` has only series, with no annotations and no per-step sample counts.
     #[must_use]
     pub fn is_plain(&self, id: usize) -> bool {
         self.0.get(id).is_some_and(|part| part.notes.is_empty() && part.steps.is_none())
     }
 
-    /// The series of one part; none where there is no such part.
+    /// Returns the series of subplan `id`, or an empty list if it does not exist.
     #[must_use]
     pub fn into_part(mut self, id: usize) -> Vec<Column> {
         if id < self.0.len() { self.0.swap_remove(id).columns } else { vec![] }
     }
 
-    /// How many series each part has.
+    /// Returns the number of series in each subplan.
     pub fn sizes(&self) -> impl Iterator<Item = usize> + '_ {
         self.0.iter().map(|part| part.columns.len())
     }
@@ -63,10 +64,12 @@ impl Sources for Columns {
     }
 }
 
-/// The columns of a part, with the notes of the data nodes and of finishing.
+/// Merges the partials of a subplan. Returns its columns, and the annotations from the data nodes and from
+/// finalizing the aggregation.
 ///
 /// # Errors
-/// [`Error::Execution`] where two shards yield one label set, [`Error::Internal`] where a partial is of another kind.
+/// [`Error::Execution`] if two shards return conflicting series with the same label set, or
+/// [`Error::Internal`] if a partial has an unexpected kind.
 pub fn columns(part: &Subplan, partials: Vec<Partial>) -> Result<(Vec<Column>, Notes), Error> {
     let mut notes = Notes::default();
     let mut bodies = Vec::with_capacity(partials.len());
@@ -103,7 +106,7 @@ fn concatenate(bodies: Vec<PartialBody>) -> Result<Vec<Column>, Error> {
     Ok(merge_same_labels(all)?)
 }
 
-/// The groups of all nodes, sorted by labels.
+/// Merges the aggregation states of all data nodes by group. The groups are sorted by labels.
 fn merged(fragment: &PromqlFragment, bodies: Vec<PartialBody>) -> Result<Vec<GroupState>, Error> {
     let op = fragment.aggregate.as_ref().map_or(AggregateOp::Group, |spec| spec.op);
     let mut lists = Vec::with_capacity(bodies.len());
@@ -129,7 +132,8 @@ fn finished(part: &Subplan, groups: Vec<GroupState>, notes: &mut Notes) -> Resul
     Ok(columns)
 }
 
-/// One series that is 1 where no shard has any.
+/// Returns the result of `absent`: one series that is 1 at each step without a sample on any shard, or no
+/// series if every step has a sample.
 fn absent(labels: &Labels, present: &[Column], grid: Grid) -> Vec<Column> {
     let has = |step: usize| {
         present.iter().any(|column| !is_absent(column.floats[step]) || column.histogram_at(step).is_some())

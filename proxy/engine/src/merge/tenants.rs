@@ -1,4 +1,5 @@
-//! Adds the tenant label to the partials of a multi-tenant query, so that they merge like those of one tenant.
+//! Adds the tenant label to the partials of a multi-tenant query, so that they merge like those of one
+//! tenant.
 //!
 //! `plan::tenants` decides how the partials of each fragment are labeled.
 
@@ -11,7 +12,8 @@ use tricord_model::{Labels, Tenant};
 
 use crate::plan::tenants::{Label, PLACE_SHIFT, STORED_LABEL, TENANT_LABEL};
 
-/// Puts the tenant's label where it belongs, given the tenant's place among all.
+/// Adds the tenant label to `partial` as specified by `labeling`. `tenant_index` is the tenant's position
+/// among the query's tenants.
 pub fn label(partial: &mut Partial, tenant: &Tenant, place: usize, how: Label) {
     let name = match how {
         Label::Nothing => return,
@@ -25,7 +27,7 @@ pub fn label(partial: &mut Partial, tenant: &Tenant, place: usize, how: Label) {
     };
     match &mut partial.body {
         PartialBody::Names(names) if how == Label::Value => {
-            // The list was cut at its first item.
+            // The query used a limit of 1 only to test for data, so the result is not really truncated.
             partial.truncated = false;
             *names = if names.is_empty() { vec![] } else { vec![tenant.as_str().to_owned()] };
         }
@@ -41,7 +43,7 @@ pub fn label(partial: &mut Partial, tenant: &Tenant, place: usize, how: Label) {
         PartialBody::LogStreams(streams) => streams.iter_mut().for_each(|stream| tell(&mut stream.labels)),
         PartialBody::LogLines(lines) => tell_lines(lines, place),
         PartialBody::LogTotals(totals) => {
-            // Streams of two tenants are two, also where their labels are the same.
+            // Streams of different tenants must count separately even if their labels are equal.
             let own = Labels::from_pairs([(TENANT_LABEL, tenant.as_str())]).fingerprint() as u64;
             totals.streams = totals.streams.iter().map(|stream| stream ^ own).collect();
         }
@@ -50,7 +52,8 @@ pub fn label(partial: &mut Partial, tenant: &Tenant, place: usize, how: Label) {
     }
 }
 
-/// The labels with that of a tenant, if one is given; none where they stay as they are.
+/// Returns `labels` with a stored tenant label renamed to [`STORED_TENANT_LABEL`], and with the label for
+/// `tenant` added if one is given. Returns `None` if nothing changes.
 fn told(labels: &Labels, tenant: Option<&str>) -> Option<Labels> {
     let has_stored = labels.get(TENANT_LABEL).is_some();
     if !has_stored && tenant.is_none() {
@@ -64,7 +67,8 @@ fn told(labels: &Labels, tenant: Option<&str>) -> Option<Labels> {
     Labels::from_ascending(&pairs)
 }
 
-/// Adds the label to a list of names, which is empty where there is nothing that has it.
+/// Adds the tenant label to a list of label names. An empty list stays empty, because no series or stream
+/// matched.
 fn add_name(names: &mut Vec<String>) {
     if names.is_empty() {
         return;
@@ -78,14 +82,15 @@ fn add_name(names: &mut Vec<String>) {
     names.dedup();
 }
 
-/// The pipeline has made the label, and it is one of the stream's.
+/// Moves the tenant labels, which the pipeline created, from the parsed labels to the stream labels.
 fn tell_lines(lines: &mut LogLines, place: usize) {
     for LineLabels { stream, parsed, .. } in &mut lines.labels {
         let is_of_stream = |(name, _): &mut (String, String)| name == TENANT_LABEL || name == STORED_LABEL;
         stream.extend(parsed.extract_if(.., is_of_stream));
         stream.sort_unstable();
     }
-    // The same stream and time may be there of several tenants: a place between lines tells these apart.
+    // Several tenants can have lines with the same stream and timestamp. The tenant index lets a cursor
+    // distinguish them.
     lines.lines.iter_mut().for_each(|line| line.nth |= (place as u64) << PLACE_SHIFT);
 }
 
@@ -95,8 +100,8 @@ fn count_label(counts: &mut Cardinality, tenant: &Tenant) {
     }
 }
 
-/// Puts together what several tenants know of one trace; a search finds the spans of each by themselves. At most `spans` are
-/// shown of what was found.
+/// Merges the summaries of traces that were found in several tenants, because each tenant's spans are
+/// searched separately. Each merged list of matching spans is truncated to `max_spans`.
 pub fn join_traces(partials: &mut [Partial], spans: usize) {
     let mut places: HashMap<[u8; 16], (usize, usize)> = HashMap::new();
     for at in 0..partials.len() {

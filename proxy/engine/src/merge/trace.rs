@@ -1,5 +1,5 @@
-//! Merges spans, trace summaries, span metrics and operations. A trace is stored on one shard, so merging search results only
-//! requires sorting them.
+//! Merges spans, trace summaries, span metrics and operations. A trace is stored on one shard, so merging
+//! search results only requires sorting them.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use tricord_traceql::metric::Folded;
 use super::lists::mismatch;
 use crate::error::Error;
 
-/// Returns the spans of a trace, sorted by start time. Spans with the same id are duplicates only if their span and resource
-/// bytes are also equal.
+/// Returns the spans of a trace, sorted by start time. Spans with the same id are duplicates only if their
+/// span and resource bytes are also equal.
 ///
 /// # Errors
-/// [`Error::Internal`] if a partial has the wrong kind.
+/// [`Error::Internal`] if a partial has an unexpected kind.
 pub fn spans(partials: Vec<Partial>) -> Result<Vec<SpanRecord>, Error> {
     let mut all = Vec::new();
     for partial in partials {
@@ -42,7 +42,7 @@ pub fn spans(partials: Vec<Partial>) -> Result<Vec<SpanRecord>, Error> {
 /// Returns the newest `limit` traces, newest first. Trace ids break ties.
 ///
 /// # Errors
-/// As [`spans`].
+/// Same as [`merge_spans`].
 pub fn traces(partials: Vec<Partial>, limit: usize) -> Result<Vec<TraceSummary>, Error> {
     let mut all = Vec::new();
     for partial in partials {
@@ -58,7 +58,7 @@ pub fn traces(partials: Vec<Partial>, limit: usize) -> Result<Vec<TraceSummary>,
 /// Merges the aggregation states of a TraceQL metric query.
 ///
 /// # Errors
-/// As [`spans`].
+/// Same as [`merge_spans`].
 pub fn series(partials: Vec<Partial>) -> Result<Folded, Error> {
     let mut all = Folded::default();
     for partial in partials {
@@ -73,7 +73,7 @@ pub fn series(partials: Vec<Partial>) -> Result<Folded, Error> {
 /// Returns the operations, sorted and deduplicated.
 ///
 /// # Errors
-/// As [`spans`].
+/// Same as [`merge_spans`].
 pub fn operations(partials: Vec<Partial>) -> Result<Vec<Operation>, Error> {
     let mut all = BTreeSet::new();
     for partial in partials {

@@ -7,7 +7,7 @@ use tricord_model::moment;
 
 use super::promql::{MergeStrategy, Plan, Subplan};
 
-/// The rest at the proxy, then one line per part.
+/// Formats a plan as the expression that the proxy evaluates, followed by one line per subplan.
 #[must_use]
 pub fn text(plan: &Plan) -> String {
     let mut out = plan.rest.to_string();
@@ -17,7 +17,7 @@ pub fn text(plan: &Plan) -> String {
     out
 }
 
-/// One part: what is pushed and how it is merged.
+/// Describes the expression and aggregation that a subplan pushes down to the data nodes.
 #[must_use]
 pub fn describe(part: &Subplan) -> String {
     let fragment = &part.fragment;
@@ -50,7 +50,7 @@ fn operator(spec: &AggregateSpec) -> String {
     out
 }
 
-/// How the partials of a part are put together.
+/// Describes how the partials of a subplan are merged.
 #[must_use]
 pub fn merge(part: &Subplan) -> &'static str {
     match part.finish {

@@ -1,4 +1,5 @@
-//! Plans LogQL queries. Data nodes run the whole pipeline and the range aggregations; the engine evaluates the rest.
+//! Plans LogQL queries. Data nodes run the whole pipeline and the range aggregations; the engine evaluates
+//! the rest.
 
 pub mod explain;
 
@@ -11,24 +12,24 @@ use tricord_model::logs::{DETECTED_LEVEL, PATTERN};
 use tricord_model::{MatchOp, Matcher};
 use tricord_series::StepGrid;
 
-/// A time to look at, in nanoseconds: the start is part of it, the end is not.
+/// A half-open time range, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogRange {
-    /// The first moment.
+    /// The start, inclusive.
     pub start_ns: i64,
-    /// The first moment behind it.
+    /// The end, exclusive.
     pub end_ns: i64,
 }
 
-/// Lines to find, in which order and how many.
+/// Builds the fragment that returns the first `limit` matching lines, oldest first if `forward` is set.
 #[must_use]
 pub fn lines(log: &LogExpr, range: LogRange, limit: u32, forward: bool) -> LogLinesQuery {
     let LogRange { start_ns, end_ns } = range;
     LogLinesQuery { query: Expr::Log(log.clone()).to_string(), start_ns, end_ns, limit, forward, from: None }
 }
 
-/// The times of evaluation of a range query. They are whole multiples of the step and reach around the range, so that a
-/// panel that moves on shows the same steps again.
+/// Returns the evaluation times of a range query. The range is extended on both sides to multiples of the
+/// step, so that a dashboard panel shows the same steps after each refresh.
 #[must_use]
 pub fn steps(range: LogRange, step_ns: i64) -> StepGrid {
     let start_ns = range.start_ns.div_euclid(step_ns).saturating_mul(step_ns);
@@ -36,7 +37,7 @@ pub fn steps(range: LogRange, step_ns: i64) -> StepGrid {
     StepGrid::from_range(start_ns, beyond.div_euclid(step_ns).saturating_mul(step_ns), step_ns)
 }
 
-/// What data nodes fold for a part of an expression.
+/// Builds the fragment that computes the states of one range aggregation on the data nodes.
 #[must_use]
 pub fn series(part: Part, steps: StepGrid) -> LogSeriesQuery {
     LogSeriesQuery {
@@ -49,14 +50,15 @@ pub fn series(part: Part, steps: StepGrid) -> LogSeriesQuery {
     }
 }
 
-/// Streams that match any of some lists of matchers, or all, and have lines in a range.
+/// Builds the fragment that returns the streams that have lines in `range` and match any of the selectors in
+/// `matchers`. An empty list selects all streams.
 #[must_use]
 pub fn streams(matchers: Vec<Vec<Matcher>>, range: LogRange, detail: StreamDetail) -> LogStreamsQuery {
     let LogRange { start_ns, end_ns } = range;
     LogStreamsQuery { matchers, start_ns, end_ns, detail }
 }
 
-/// Whether the answer says that something is not there, which cannot be told while shards are missing.
+/// Returns whether `expr` uses `absent_over_time`, which cannot be evaluated while shards are missing.
 #[must_use]
 pub fn uses_absent(expr: &MetricExpr) -> bool {
     match expr {
@@ -68,7 +70,7 @@ pub fn uses_absent(expr: &MetricExpr) -> bool {
     }
 }
 
-/// The bytes of lines in each step.
+/// Builds a `bytes_over_time` aggregation whose range is one step.
 fn bytes(matchers: Vec<Matcher>, step_ns: i64) -> RangeAggregation {
     RangeAggregation {
         op: RangeOp::Bytes,
@@ -81,7 +83,7 @@ fn bytes(matchers: Vec<Matcher>, step_ns: i64) -> RangeAggregation {
     }
 }
 
-/// The bytes of lines in each step, summed up by labels of their streams.
+/// Builds the expression for the log bytes per step, summed by the stream labels `labels`.
 #[must_use]
 pub fn volume(matchers: Vec<Matcher>, labels: Vec<String>, step_ns: i64) -> MetricExpr {
     MetricExpr::Vector(VectorAggregation {
@@ -92,7 +94,7 @@ pub fn volume(matchers: Vec<Matcher>, labels: Vec<String>, step_ns: i64) -> Metr
     })
 }
 
-/// How many lines of each pattern and level came in each step.
+/// Builds the expression for the number of lines per step, summed by pattern and level.
 #[must_use]
 pub fn patterns(log: &LogExpr, step_ns: i64) -> MetricExpr {
     let range = RangeAggregation { op: RangeOp::Count, log: log.clone(), ..bytes(Vec::new(), step_ns) };
@@ -105,14 +107,15 @@ pub fn patterns(log: &LogExpr, step_ns: i64) -> MetricExpr {
     })
 }
 
-/// The same by the names of all labels that a stream has: those with the same names are one series.
+/// Builds the subplan for the log bytes per step, with one series for all streams that have the same label
+/// names.
 #[must_use]
 pub fn volume_by_names(matchers: Vec<Matcher>, step_ns: i64) -> Part {
     Part { range: bytes(matchers, step_ns), groups: None, by_names: true }
 }
 
-/// The steps whose windows lie side by side over a range. A window takes what is on its end and not what is on its start,
-/// while a range is the other way round: hence the nanosecond.
+/// Returns the steps whose windows cover `range` without gaps or overlap. A window includes its end and
+/// excludes its start, whereas a range does the opposite, so the steps are shifted back by one nanosecond.
 #[must_use]
 pub fn volume_steps(range: LogRange, step_ns: i64) -> StepGrid {
     let start_ns = range.start_ns.saturating_add(step_ns - 1);
@@ -121,10 +124,10 @@ pub fn volume_steps(range: LogRange, step_ns: i64) -> StepGrid {
     StepGrid::from_range(start_ns, start_ns.saturating_add((count - 1).saturating_mul(step_ns)), step_ns)
 }
 
-/// What holds for streams that have a label.
+/// Returns a matcher for the streams that have the label `name`.
 ///
 /// # Errors
-/// The reason, where the label's name cannot be one.
+/// Returns the error message if the matcher is invalid.
 pub fn has_label(name: &str) -> Result<Matcher, String> {
     Matcher::new(name, MatchOp::Regex, ".+").map_err(|error| error.to_string())
 }

@@ -1,8 +1,10 @@
-//! Splits an expression into parts that data nodes compute and a rest that the proxy evaluates over their results.
+//! Splits a PromQL expression into subplans that the data nodes compute and a remainder that the proxy
+//! evaluates over their results.
 //!
-//! What may be pushed is decided by the rules in [`super::pushdown`]; here the largest legal subtrees are taken out and
-//! replaced by [`ExprKind::Remote`] leaves. What is left and still names a selector (range selectors under a parameter
-//! that is not constant, `info`, a bare range selector) reads raw samples through the proxy's storage.
+//! The rules in [`super::pushdown`] determine what may be pushed down. This module extracts the largest
+//! subtrees that they allow and replaces them with [`ExprKind::Remote`] leaves. Selectors that stay in the
+//! remainder read raw samples through the proxy. Examples are range selectors in a call with a non-constant
+//! parameter, `info`, and a bare range selector.
 
 use tricord_fragment::{AggregateSpec, PromqlFragment};
 use tricord_model::{Labels, LabelsBuilder, MatchOp};
@@ -21,54 +23,55 @@ use tricord_promql::value::{Grid, QueryValue};
 use super::pushdown::{self, Locality};
 use super::target::Target;
 
-/// A query, split.
+/// A PromQL query that has been split between the proxy and the data nodes.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// What the proxy evaluates; its `Remote` leaves name parts.
+    /// The expression that the proxy evaluates. Its `Remote` leaves refer to the subplans.
     pub rest: Expr,
-    /// What data nodes compute, by the leaves' ids.
+    /// The subplans that the data nodes compute, indexed by the id of their `Remote` leaf.
     pub parts: Vec<Subplan>,
 }
 
-/// One fragment and what becomes of its partials.
+/// A fragment and the strategy for merging its partials.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Subplan {
-    /// What each data node runs.
+    /// The fragment that each data node runs.
     pub fragment: PromqlFragment,
-    /// How many nodes its expression has.
+    /// The number of nodes in the fragment's expression.
     pub nodes: u32,
-    /// How the partials become columns.
+    /// How the partials are merged into columns.
     pub finish: MergeStrategy,
-    /// The target that it is about, if it is about one alone.
+    /// The scrape target, if the fragment selects the series of only one target.
     pub target: Option<Target>,
 }
 
-/// How partials become columns.
+/// How the partials of a subplan are merged into columns.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MergeStrategy {
-    /// Series of all shards side by side.
+    /// Concatenates the series of all shards.
     Concatenate {
-        /// Whether labels were rewritten, so that two shards may have made one label set.
+        /// Whether labels were rewritten, in which case two shards may return the same label set.
         relabelled: bool,
     },
-    /// States merged group by group, then finished.
+    /// Merges the aggregation states of each group and finalizes them.
     States,
-    /// A series with these labels where no shard has any.
+    /// Produces a series with these labels at the steps where no shard has a sample.
     Absent(Labels),
 }
 
-/// Plans a query.
+/// Plans a single-tenant query.
 ///
 /// # Errors
-/// [`EvalError`] where a duration or a constant parameter cannot be resolved.
+/// [`EvalError`] if a duration or a constant parameter cannot be resolved.
 pub fn plan(expr: &Expr, grid: Grid, options: &EvalOptions) -> Result<Plan, EvalError> {
     plan_for(expr, grid, options, false)
 }
 
-/// Plans a query to several tenants, whose series differ in a label that data nodes do not know.
+/// Plans a multi-tenant query. The tenants' series differ in the tenant label, which the data nodes do not
+/// have, so less can be pushed down.
 ///
 /// # Errors
-/// As [`plan`].
+/// Same as [`plan`].
 pub fn plan_for_several(expr: &Expr, grid: Grid, options: &EvalOptions) -> Result<Plan, EvalError> {
     plan_for(expr, grid, options, true)
 }
@@ -80,7 +83,8 @@ fn plan_for(expr: &Expr, grid: Grid, options: &EvalOptions, several: bool) -> Re
 }
 
 impl Plan {
-    /// The part that is the whole query, if one is.
+    /// Returns the id of the subplan that computes the entire query, or `None` if the proxy has more to
+    /// evaluate.
     #[must_use]
     pub fn whole_part(&self) -> Option<usize> {
         let mut rest = &self.rest;
@@ -93,9 +97,9 @@ impl Plan {
         }
     }
 
-    /// Has data nodes answer no more series than a limit needs, and one that tells that there are more. That is only
-    /// possible where the query's series are those of the nodes side by side, in the order in which they are cut: nothing
-    /// is computed of them here, their labels are final, and no two nodes can have the same.
+    /// Makes each data node return at most `limit` series, plus one that indicates truncation. This applies
+    /// only if the result is the concatenation of the nodes' series in label order: the proxy computes
+    /// nothing from them, their labels are final, and no two nodes can return the same label set.
     pub fn limit(&mut self, limit: u64, options: &EvalOptions) {
         let id = self.whole_part().filter(|_| limit > 0 && !options.delayed_name_removal);
         let Some(part) = id.and_then(|id| self.parts.get_mut(id)) else { return };
@@ -107,15 +111,14 @@ impl Plan {
 
 struct Planner<'a> {
     options: &'a EvalOptions,
-    /// Whether several tenants are asked.
     several: bool,
-    /// The nodes from the root to the one at hand.
+    /// The expression nodes from the root to the current node.
     path: Vec<&'a Expr>,
     parts: Vec<Subplan>,
 }
 
 impl<'a> Planner<'a> {
-    /// The expression with everything that can be pushed replaced by leaves.
+    /// Returns `expr` with each subtree that can be pushed down replaced by a `Remote` leaf.
     fn split(&mut self, expr: &'a Expr, grid: Grid) -> Result<Expr, EvalError> {
         self.path.push(expr);
         let rest = self.split_node(expr, grid);
@@ -150,12 +153,14 @@ impl<'a> Planner<'a> {
         Ok(Expr { pos: expr.pos, kind })
     }
 
-    /// Whether data nodes can compute what has that place for the tenants that are asked.
+    /// Returns whether the data nodes can compute `expr` for the query's tenants. Only multi-tenant queries
+    /// are restricted.
     fn can_push_down(&self, expr: &Expr, place: Locality) -> bool {
         !self.several || (place == Locality::Shard && pushdown::suits_tenants(expr))
     }
 
-    /// A subquery at the proxy: its body is a distributed query over a grid of its own.
+    /// Splits a subquery that runs in the proxy. Its body is planned as a distributed query over the
+    /// subquery's own grid.
     fn subquery(&mut self, subquery: &'a Subquery, grid: Grid) -> Result<Subquery, EvalError> {
         let inner = subquery_grid(subquery, grid, self.options)?;
         Ok(Subquery { expr: self.split(&subquery.expr, inner)?, ..subquery.clone() })
@@ -192,14 +197,16 @@ impl<'a> Planner<'a> {
         }
         let mut args = Vec::with_capacity(call.args.len());
         for (at, arg) in call.args.iter().enumerate() {
-            // The second argument of info() only looks like a selector: it chooses labels.
+            // The second argument of `info()` has the syntax of a selector, but only chooses which labels to
+            // add.
             let stays = call.func == Function::Info && at == 1;
             args.push(if stays { arg.clone() } else { self.split(arg, grid)? });
         }
         Ok(Expr { pos: expr.pos, kind: ExprKind::Call(Call { func: call.func, args }) })
     }
 
-    /// For a seasonal function over a subquery at the proxy: the subquery of each period, whose body is a query of its own.
+    /// Splits a seasonal function over a subquery that runs in the proxy. Returns one subquery per period,
+    /// each planned separately, or `None` for any other call.
     fn seasons(&mut self, call: &'a Call, grid: Grid) -> Result<Option<Vec<Expr>>, EvalError> {
         let Some(arg) = call.args.first().filter(|_| is_seasonal(call.func)) else { return Ok(None) };
         let arg = arg.without_parens();
@@ -217,7 +224,8 @@ impl<'a> Planner<'a> {
         Ok(Some(args))
     }
 
-    /// A leaf for a part, whose nodes stand at `places` in the query; equal parts are computed once.
+    /// Adds a subplan and returns its `Remote` leaf. `positions` are the positions of its nodes in the query
+    /// text. Identical subplans are computed only once.
     fn part(
         &mut self,
         original: &Expr,
@@ -252,7 +260,8 @@ impl<'a> Planner<'a> {
         Expr { pos: original.pos, kind: ExprKind::Remote(remote) }
     }
 
-    /// The values of a parameter that depends on time alone: one where all steps agree.
+    /// Evaluates a parameter that depends only on time. Returns one value per step, or a single value if all
+    /// are equal.
     fn constants(&self, param: Option<&Expr>, grid: Grid) -> Result<Vec<f64>, EvalError> {
         let Some(param) = param else { return Ok(vec![]) };
         match evaluate(param, grid, &NoSamples, &NoSources, self.options)?.value {
@@ -265,7 +274,7 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// A storage for expressions that read none.
+/// Storage for expressions that must not read samples. Every selection fails.
 struct NoSamples;
 
 impl Storage for NoSamples {
@@ -285,8 +294,8 @@ fn is_range(expr: &Expr) -> bool {
     }
 }
 
-/// The labels of an `absent` series: those that the selector pins to one value. A label with several matchers is left
-/// out, as in Prometheus.
+/// Returns the labels of the series that `absent` produces: those for which the selector has an equality
+/// matcher. A label with several matchers is omitted, as in Prometheus.
 fn absent_labels(selector: &VectorSelector) -> Labels {
     let mut labels = LabelsBuilder::new();
     let mut seen = std::collections::HashSet::new();

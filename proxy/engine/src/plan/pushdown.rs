@@ -1,9 +1,13 @@
-//! The rules of pushing down: what may run where the data lies. A new function or operator gets its row here.
+//! The pushdown rules, which determine what may run on the data nodes. Add each new function or operator to
+//! the tables here.
 //!
-//! They rest on three facts. One complete replica answers for each shard. Fragments carry the query's own times, so a
-//! step is the same step everywhere. And series that differ only in `__name__` or `le` are on one shard (see
-//! `tricord_routing`): whatever drops names or folds `le` therefore meets all its input on one node, and a data node
-//! finds the same duplicates that one process would find.
+//! The rules rely on three facts:
+//!
+//! - One complete replica serves each shard.
+//! - Fragments carry the query's evaluation times, so all nodes use the same steps.
+//! - Series that differ only in `__name__` or `le` are on the same shard (see `tricord_routing`). An
+//!   operation that drops names or combines buckets therefore has all of its input on one node, and finds the
+//!   same duplicates as a single process would.
 
 use tricord_model::{METRIC_NAME, MatchOp, Matcher};
 use tricord_promql::ast::{
@@ -17,33 +21,32 @@ use super::tenants::{STORED_LABEL, TENANT_LABEL};
 /// Where the value of an expression can be computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Locality {
-    /// Anywhere: it depends on time alone. Scalars and texts.
+    /// On any node, because the value is a scalar or string that depends only on time.
     Anywhere,
-    /// Where its series lie: one process' answer is the union of the shards' answers, and labels other than the name
-    /// and `le` are as stored, so that equal labels still mean an equal shard.
+    /// On the shards that store the series. The result is the union of the shards' results. Labels other than
+    /// the name and `le` are unchanged, so series with equal labels are still on the same shard.
     Shard,
-    /// As [`Locality::Shard`], but with labels rewritten: two shards may yield one label set. It must be the last step of
-    /// a fragment, so that the proxy sees and judges such duplicates.
+    /// Like [`Locality::Shard`], but labels are rewritten, so two shards may return the same label set. This
+    /// must be the last operation of a fragment, so that the proxy can check for such duplicates.
     ShardRelabelled,
-    /// At the proxy, from the results of its parts.
+    /// In the proxy, from the results of subplans.
     Proxy,
 }
 
-/// What a function does with the series of its vector or range argument.
+/// How a function treats the series of its vector or range argument.
 enum FunctionClass {
-    /// One series in, at most one out; labels as they were but for the name.
+    /// Maps each series to at most one series, and changes no label except the name.
     PerSeries,
-    /// Folds the buckets of a histogram, which differ in `le` alone.
+    /// Combines the buckets of a classic histogram, which differ only in `le`.
     Buckets,
-    /// As `PerSeries` or `Buckets`, but writes labels.
+    /// Like `PerSeries` or `Buckets`, but also writes labels.
     Relabels,
-    /// Needs all series at once.
+    /// Needs the series of all shards together.
     Whole,
-    /// Takes no series.
+    /// Has no series argument.
     Timeless,
 }
 
-/// The table of functions.
 fn shape(function: Function) -> FunctionClass {
     use Function as F;
     match function {
@@ -95,29 +98,31 @@ fn shape(function: Function) -> FunctionClass {
     }
 }
 
-/// Whether an aggregation may run in two phases, states at the data nodes and their end at the proxy: its states must
-/// merge exactly in any order. The others gather the series.
+/// Returns whether an aggregation can run in two phases, in which the data nodes compute states and the proxy
+/// merges and finalizes them. The states must merge exactly in any order. For other aggregations, the proxy
+/// fetches the series.
 #[must_use]
 pub fn has_states(op: AggregateOp) -> bool {
     use AggregateOp as A;
     match op {
         A::Sum | A::Avg | A::Count | A::Min | A::Max | A::Group | A::Stddev | A::Stdvar => true,
-        // Selections are repeated over what the nodes have selected; a quantile's state is its values without labels.
+        // The proxy repeats a selection over the nodes' selections. The state of a quantile is its values
+        // without labels.
         A::Topk | A::Bottomk | A::Limitk | A::Quantile => true,
-        // The groups of count_values depend on values; limit_ratio must be applied once only.
+        // The groups of `count_values` depend on sample values, and `limit_ratio` must be applied only once.
         A::CountValues | A::LimitRatio => false,
     }
 }
 
-/// Whether the match of two sides implies that matching series share a shard: all stored labels but the name must be
-/// compared. A label left out (`on`, `ignoring`) may be one that decided the shard.
+/// Returns whether matching series are guaranteed to be on the same shard. That requires comparing all stored
+/// labels except the name, because a label that `on` or `ignoring` excludes may have determined the shard.
 fn match_implies_shard(matching: &Matching) -> bool {
     let plain = matches!(matching.card, Cardinality::OneToOne | Cardinality::ManyToMany);
     let filled = matching.fill_left.is_some() || matching.fill_right.is_some();
     plain && !filled && !matching.on && matching.labels.is_empty() && matching.include.is_empty()
 }
 
-/// Where an expression can be computed.
+/// Returns where `expr` can be computed.
 #[must_use]
 pub fn place(expr: &Expr) -> Locality {
     match &expr.kind {
@@ -126,7 +131,8 @@ pub fn place(expr: &Expr) -> Locality {
         ExprKind::VectorSelector(_) | ExprKind::MatrixSelector(_) => Locality::Shard,
         ExprKind::Subquery(subquery) => match place(&subquery.expr) {
             Locality::Shard => Locality::Shard,
-            // A range over rewritten labels would join what the proxy has not judged yet.
+            // A range over rewritten labels would combine series before the proxy has checked them for
+            // duplicates.
             _ => Locality::Proxy,
         },
         ExprKind::Call(call) => of_call(call),
@@ -140,7 +146,8 @@ fn of_call(call: &Call) -> Locality {
     let has_series = places.contains(&Locality::Shard);
     let all_near = places.iter().all(|place| matches!(place, Locality::Anywhere | Locality::Shard));
     match shape(call.func) {
-        // `hour()` and its kin without an argument yield a vector of no series: one, not one per shard.
+        // Without an argument, `hour()` and similar functions return one element in total, not one per shard,
+        // so they fall through to the proxy.
         FunctionClass::Timeless if call.func.signature().returns == ValueType::Scalar && all_near => {
             Locality::Anywhere
         }
@@ -164,10 +171,10 @@ fn of_binary(binary: &Binary) -> Locality {
     }
 }
 
-/// Whether no two series of an expression that runs on the shards can differ in the name alone.
+/// Returns whether a shard-local expression cannot return two series that differ only in the metric name.
 ///
-/// Two such series on the right of an arithmetic or comparison operator are an error, unless there is nothing at all on
-/// the left at that step. Where the left has nothing, a shard cannot know what there is on others.
+/// Two such series on the right side of an arithmetic or comparison operator are an error, unless the left
+/// side is empty at that step. One shard cannot determine whether the left side is empty on the other shards.
 fn is_unique_without_names(expr: &Expr) -> bool {
     match &expr.kind {
         ExprKind::VectorSelector(selector) => has_one_name(selector),
@@ -188,17 +195,19 @@ fn has_one_name(selector: &VectorSelector) -> bool {
     selector.matchers.iter().any(names)
 }
 
-/// Whether an aggregation is pushed as its first phase. Over rewritten labels it is not: one process would refuse
-/// duplicates that lie on two shards.
+/// Returns whether the first phase of an aggregation can be pushed down. It cannot if its input has rewritten
+/// labels, because duplicates on different shards would go undetected, whereas a single process would reject
+/// them.
 #[must_use]
 pub fn pushes_states(aggregate: &Aggregate) -> bool {
     let param = aggregate.param.as_ref().is_none_or(|param| place(param) == Locality::Anywhere);
     has_states(aggregate.op) && param && place(&aggregate.expr) == Locality::Shard
 }
 
-/// Whether data nodes can compute for each of several tenants by itself what has [`Locality::Shard`]. Tenants are as shards
-/// then: no two have the same series. But data nodes do not know the label that tells tenants apart, so selectors that name
-/// it must agree, and there must be something else that they select by.
+/// Returns whether the data nodes can compute a [`Locality::Shard`] expression separately for each tenant of
+/// a multi-tenant query. Like shards, tenants have no series in common. But the data nodes do not have the
+/// tenant label, so all selectors must have the same tenant matchers, and each must have another matcher that
+/// does not match the empty string.
 #[must_use]
 pub fn suits_tenants(expr: &Expr) -> bool {
     let selectors = expr.selectors();
@@ -211,8 +220,8 @@ pub fn suits_tenants(expr: &Expr) -> bool {
     })
 }
 
-/// Whether an aggregation that is pushed as its first phase can be so for each of several tenants: no series may be a part of
-/// its states, as it lacks the tenant's label there.
+/// Returns whether the first phase of an aggregation can be pushed down separately for each tenant. Its
+/// states must not contain series, because those series would be missing the tenant label.
 #[must_use]
 pub fn pushes_states_of_tenants(aggregate: &Aggregate) -> bool {
     use AggregateOp as A;
@@ -221,8 +230,9 @@ pub fn pushes_states_of_tenants(aggregate: &Aggregate) -> bool {
         && !aggregate.grouping.labels.iter().any(|label| label == STORED_LABEL)
 }
 
-/// For `absent` and `absent_over_time` over series that lie on shards: what each shard is asked for instead, and the
-/// selector that gives the answer its labels. Only the proxy can tell absence, and only when every shard answered.
+/// Rewrites `absent` or `absent_over_time` over a shard-local argument. Returns the expression that each
+/// shard evaluates instead, and the selector that provides the result's labels. Only the proxy can determine
+/// absence, and only if every shard has responded.
 #[must_use]
 pub fn presence(call: &Call) -> Option<(Expr, Option<&VectorSelector>)> {
     let arg = call.args.first()?.without_parens();
@@ -236,12 +246,14 @@ pub fn presence(call: &Call) -> Option<(Expr, Option<&VectorSelector>)> {
     };
     match call.func {
         Function::Absent => Some((arg.clone(), selector)),
-        // What refuses a mode of ranges should name the function that was asked for.
+        // Do not rewrite the call, so that the error for an unsupported range mode names the original
+        // function.
         Function::AbsentOverTime if matches!(&arg.kind, ExprKind::MatrixSelector(matrix) if matrix.selector.mode != RangeMode::Default) => {
             None
         }
         Function::AbsentOverTime => {
-            // This one keeps names, so that series which differ in nothing else are no error.
+            // `last_over_time` keeps metric names, so series that differ only in the name do not cause an
+            // error.
             let present = Call { func: Function::LastOverTime, args: vec![arg.clone()] };
             Some((Expr { pos: arg.pos, kind: ExprKind::Call(present) }, selector))
         }
@@ -249,7 +261,8 @@ pub fn presence(call: &Call) -> Option<(Expr, Option<&VectorSelector>)> {
     }
 }
 
-/// Whether the answer says that something is not there, which cannot be told while shards are missing.
+/// Returns whether `expr` uses `absent` or `absent_over_time`, which cannot be evaluated while shards are
+/// missing.
 #[must_use]
 pub fn uses_absent(expr: &Expr) -> bool {
     match &expr.kind {

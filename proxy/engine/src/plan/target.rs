@@ -1,10 +1,11 @@
-//! Detects queries that select one scrape target. All series of a target are on one shard, so only that shard is read.
+//! Detects queries that select one scrape target. All series of a target are on one shard, so only that shard
+//! is read.
 
 use tricord_fragment::FragmentBody;
 use tricord_model::{MatchOp, Matcher};
 use tricord_promql::ast::Expr;
 
-/// A job and an instance, neither of them empty.
+/// A scrape target, identified by a non-empty job and instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     /// The value of the label `job`.
@@ -14,13 +15,14 @@ pub struct Target {
 }
 
 impl Target {
-    /// The target of which all selectors of an expression select series.
+    /// Returns the target if all selectors of `expr` select the same single target.
     #[must_use]
     pub fn of_expr(expr: &Expr) -> Option<Self> {
         Self::of_all(expr.selectors().iter().map(|selector| selector.matchers.as_slice()))
     }
 
-    /// The target of whose series alone the lists and samples are that a fragment asks for.
+    /// Returns the target if `body` is a lookup or raw read whose selectors all select the same single
+    /// target.
     pub(crate) fn of_body(body: &FragmentBody) -> Option<Self> {
         match body {
             FragmentBody::Raw(query)

@@ -1,7 +1,8 @@
 //! Rewrites a multi-tenant fragment for each of its tenants.
 //!
-//! A multi-tenant query behaves as if one tenant had all the data, with an additional label that names the original tenant.
-//! No tenant stores that label: this module removes it from queries, and `merge::tenants` adds it to partials.
+//! A multi-tenant query behaves as if one tenant had all the data, with an additional label that names the
+//! original tenant. No tenant stores that label: this module removes it from queries, and `merge::tenants`
+//! adds it to partials.
 
 use tricord_fragment::log::{LogLinesQuery, LogPlace, LogSeriesQuery, LogStreamsQuery, StreamDetail};
 use tricord_fragment::{FragmentBody, LabelQuery, PromqlFragment};
@@ -13,47 +14,49 @@ use tricord_promql::parser::{ParserOptions, parse};
 
 use crate::error::Error;
 
-/// The label that tells the tenant.
+/// The label that identifies the tenant in a multi-tenant query.
 pub const TENANT_LABEL: &str = "__tenant_id__";
-/// How a stored label of that name is called meanwhile, as in Mimir.
+/// The name under which a stored `__tenant_id__` label appears in a multi-tenant query, as in Mimir.
 pub const STORED_LABEL: &str = "original___tenant_id__";
-/// The bits of a line's number that are the tenant's place, and how far they are shifted.
+/// The bit offset of the tenant index within a log line's sequence number.
 pub const PLACE_SHIFT: u32 = 56;
 
-/// A question to one of several tenants.
+/// A fragment that has been rewritten for one tenant of a multi-tenant query.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TenantFragment {
-    /// What the tenant is asked.
+    /// The fragment to run for the tenant.
     pub body: FragmentBody,
-    /// What becomes of its answer.
+    /// How the tenant label is added to the partials.
     pub label: Label,
 }
 
-/// What becomes of a tenant's answer before it is merged with those of others.
+/// How the tenant label is added to a tenant's partials before they are merged with those of other tenants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Label {
-    /// Nothing: it has no labels.
+    /// The partials need no change.
     Nothing,
-    /// All sets of labels get the tenant's.
+    /// Every label set gets the tenant label.
     Sets,
-    /// They are groups of which the tenant's label is no part.
+    /// The partials contain groups that exclude the tenant label. Only a stored label of that name is
+    /// renamed.
     Groups,
-    /// It lists names of labels, of which the tenant's is one.
+    /// The partials list label names, and the tenant label is added to the list.
     Names,
-    /// It only matters whether there is anything: then the answer is the tenant's name.
+    /// The query lists the values of the tenant label, so a non-empty list is replaced by the tenant's name.
     Value,
 }
 
-/// What one of several tenants is asked, given its place among them; nothing where the question leaves it out.
+/// Rewrites `body` for `tenant`, whose position among the query's tenants is `tenant_index`. Returns `None`
+/// if the query's matchers exclude the tenant.
 ///
 /// # Errors
-/// [`Error::Internal`] where the text of a fragment cannot be read.
+/// [`Error::Internal`] if the fragment is malformed or its query text cannot be parsed.
 pub fn ask(tenant: &Tenant, place: usize, body: FragmentBody) -> Result<Option<TenantFragment>, Error> {
     use FragmentBody as B;
     let asked = |body, label| Some(TenantFragment { body, label });
     Ok(match body {
         B::Promql(fragment) => promql(tenant, fragment)?,
-        // Their order may change with the label.
+        // Adding the tenant label can change the order of the series, so the limit is not pushed down.
         B::Raw(query) => {
             let [set] = query.matchers.as_slice() else { return Err(unreadable("it selects no samples")) };
             let Some(set) = matchers(tenant, set) else { return Ok(None) };
@@ -72,7 +75,7 @@ pub fn ask(tenant: &Tenant, place: usize, body: FragmentBody) -> Result<Option<T
         B::LabelValues { name, query } => {
             let Some(query) = labels(tenant, query) else { return Ok(None) };
             match name.as_str() {
-                // Who has series has names.
+                // A tenant has a matching series exactly if it has a label name.
                 TENANT_LABEL => asked(B::LabelNames(LabelQuery { limit: 1, ..query }), Label::Value),
                 STORED_LABEL => {
                     asked(B::LabelValues { name: TENANT_LABEL.to_owned(), query }, Label::Nothing)
@@ -96,7 +99,8 @@ pub fn ask(tenant: &Tenant, place: usize, body: FragmentBody) -> Result<Option<T
     })
 }
 
-/// What matchers ask of a tenant's own labels; nothing where they do not hold for the tenant.
+/// Converts matchers to apply to the tenant's stored labels. Returns `None` if a tenant matcher excludes the
+/// tenant.
 fn matchers(tenant: &Tenant, all: &[Matcher]) -> Option<Vec<Matcher>> {
     let (of_tenant, others): (Vec<&Matcher>, Vec<&Matcher>) =
         all.iter().partition(|matcher| matcher.name == TENANT_LABEL);
@@ -113,7 +117,7 @@ fn matchers(tenant: &Tenant, all: &[Matcher]) -> Option<Vec<Matcher>> {
         .then(|| others.into_iter().map(stored).collect())
 }
 
-/// The same for alternatives, of which there may be none: then everything matches.
+/// Applies [`rewrite_matchers`] to a list of alternative selectors. An empty list matches everything.
 fn alternatives(tenant: &Tenant, sets: &[Vec<Matcher>]) -> Option<Vec<Vec<Matcher>>> {
     let kept: Vec<_> = sets.iter().filter_map(|set| matchers(tenant, set)).collect();
     match kept.iter().any(Vec::is_empty) {
@@ -130,7 +134,8 @@ fn unreadable(error: impl std::fmt::Display) -> Error {
     Error::Internal(format!("a fragment cannot be read: {error}"))
 }
 
-/// What the planner pushes has the same matchers for the tenant in all of its selectors, see `pushdown::suits_tenants`.
+/// Rewrites a PromQL fragment. The planner guarantees that all of its selectors have the same tenant
+/// matchers; see `pushdown::can_run_per_tenant`.
 fn promql(tenant: &Tenant, mut fragment: PromqlFragment) -> Result<Option<TenantFragment>, Error> {
     if fragment.expr.contains(TENANT_LABEL) {
         let mut expr = parse(&fragment.expr, &ParserOptions::default()).map_err(unreadable)?;
@@ -139,7 +144,7 @@ fn promql(tenant: &Tenant, mut fragment: PromqlFragment) -> Result<Option<Tenant
         }
         fragment.expr = expr.to_string();
     }
-    // The order of series may change with the label.
+    // Adding the tenant label can change the order of the series, so the limit is not pushed down.
     fragment.first = 0;
     let label = match &mut fragment.aggregate {
         None => Label::Sets,
@@ -153,7 +158,7 @@ fn promql(tenant: &Tenant, mut fragment: PromqlFragment) -> Result<Option<Tenant
     Ok(Some(TenantFragment { body: FragmentBody::Promql(fragment), label }))
 }
 
-/// Takes the tenant's label out of all selectors; false where one of them leaves the tenant out.
+/// Removes the tenant matchers from all selectors. Returns false if a selector excludes the tenant.
 fn narrow(tenant: &Tenant, expr: &mut Expr) -> bool {
     let selector = match &mut expr.kind {
         ExprKind::VectorSelector(selector) => selector,
@@ -182,8 +187,8 @@ fn log_lines(
     Ok(Some(TenantFragment { body: FragmentBody::LogLines(query), label: Label::Sets }))
 }
 
-/// A place between lines of all tenants, as one of them knows it. Lines of one time and of streams with the same labels are
-/// in the order of their tenants.
+/// Converts a cursor over the lines of all tenants into a cursor for one tenant. Lines with the same
+/// timestamp and stream labels are ordered by tenant index.
 fn place_for(place: usize, from: LogPlace) -> LogPlace {
     let last = (1_u64 << PLACE_SHIFT) - 1;
     let before = match (place as u64).cmp(&(from.before >> PLACE_SHIFT)) {
@@ -194,8 +199,8 @@ fn place_for(place: usize, from: LogPlace) -> LogPlace {
     LogPlace { before, ..from }
 }
 
-/// Makes the tenant's label in the pipeline, so that all stages behind know it. What stands before them tells lines apart
-/// by their texts and labels alone, and is faster at that.
+/// Inserts a `label_format` stage that sets the tenant label for all later stages. Leading filter and `drop`
+/// stages that do not mention the label stay in front of it, where they run faster.
 fn make_label(tenant: &Tenant, log: &mut LogExpr) {
     let is_before = |stage: &&Stage| {
         matches!(stage, Stage::Line(_) | Stage::Label(_) | Stage::Drop(_))
@@ -211,7 +216,7 @@ fn make_label(tenant: &Tenant, log: &mut LogExpr) {
     log.stages.insert(at, Stage::LabelFormat(vec![stored, own]));
 }
 
-/// Whether a text names the tenant's label, or the stored one of that name.
+/// Returns whether `text` contains [`TENANT_LABEL`], which is also a substring of [`STORED_TENANT_LABEL`].
 fn names_tenant(text: &str) -> bool {
     text.contains(TENANT_LABEL)
 }
@@ -228,14 +233,14 @@ fn log_series(tenant: &Tenant, mut query: LogSeriesQuery) -> Result<Option<Tenan
     let may_have =
         |(without, labels): &(bool, &Vec<String>)| *without || labels.iter().any(|label| names_tenant(label));
     let is_answered = range.op != RangeOp::Absent && !query.by_names && groupings.iter().all(may_have);
-    // Templates may look at any label.
+    // Templates may read any label.
     let is_seen = |stage: &Stage| {
         matches!(stage, Stage::LineFormat(_) | Stage::LabelFormat(_)) || names_tenant(&stage.to_string())
     };
     let is_unwrapped = range.unwrap.as_ref().is_some_and(|unwrap| names_tenant(&format!("{unwrap:?}")));
     let is_needed = is_answered || is_unwrapped || range.log.stages.iter().any(is_seen);
     range.log.matchers = matchers;
-    // Series that do not tell tenants apart are folded as fast as those of one.
+    // Skip the stage if nothing uses the label, so that the aggregation is as fast as for a single tenant.
     if is_needed {
         make_label(tenant, &mut range.log);
     }

@@ -1,5 +1,5 @@
-//! The plan of a TraceQL query as a tree, for `explain`: what the proxy merges and evaluates, what data nodes run, what they
-//! ask of each span alone, and what they need whole traces for.
+//! Builds the `explain` tree of a TraceQL query. The tree shows what the proxy merges and evaluates, what the
+//! data nodes run, which filter they apply to individual spans, and why they need complete traces.
 
 use serde::Serialize;
 use tricord_fragment::trace::TraceqlSearch;
@@ -11,36 +11,36 @@ use tricord_traceql::search::{local_filter, required};
 
 use super::tree::{ExecutionSite, Step, step};
 
-/// Spans that data nodes read.
+/// A read of spans on the data nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SpanRead {
-    /// From, in nanoseconds.
+    /// The start of the range, in nanoseconds.
     pub start_ns: u64,
-    /// To, in nanoseconds; 0 for no bound.
+    /// The end of the range in nanoseconds, or 0 if it is open-ended.
     pub end_ns: u64,
-    /// What each span alone is asked for; nothing where any may be of use.
+    /// The filter that is applied to each span individually, or `None` if every span may be relevant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
-    /// Which traces are read whole then.
+    /// Which traces are read completely after that filter.
     pub whole_traces: FullTraceReads,
-    /// The parts of the query that take whole traces to know.
+    /// The parts of the query that can only be evaluated on complete traces.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub because_of: Vec<String>,
 }
 
-/// Which traces are read whole.
+/// Which traces a query has to read completely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FullTraceReads {
-    /// None: spans alone tell everything.
+    /// No traces, because individual spans determine the result.
     None,
-    /// Those of the answer.
+    /// Only the traces in the result.
     Answered,
-    /// All that have a span that the filter lets through; a search stops when it has enough.
+    /// Every trace that has a span that passes the filter. A search stops when it reaches its limit.
     Candidates,
 }
 
-/// The tree of a search.
+/// Builds the tree of a search.
 #[must_use]
 pub fn traces(stages: &[Stage], query: &TraceqlSearch) -> Step<SpanRead> {
     let because_of = Reasons::of(stages).0;
@@ -60,7 +60,7 @@ pub fn traces(stages: &[Stage], query: &TraceqlSearch) -> Step<SpanRead> {
     step(ExecutionSite::Proxy, format!("part 0: {newest} of all shards"), Some(0), vec![pushed])
 }
 
-/// The tree of series.
+/// Builds the tree of a metric query.
 #[must_use]
 pub fn series(series: &Series, grid: StepGrid) -> Step<SpanRead> {
     let root = of_series(series, grid, &mut 0);
@@ -71,7 +71,8 @@ fn reading(read: SpanRead) -> Step<SpanRead> {
     Step { read: Some(read), ..step(ExecutionSite::DataNodes, "read spans".to_owned(), None, vec![]) }
 }
 
-/// The step of series; none for a number. `next` is the place of the next metric, in the order of the text.
+/// Returns the step for `series`, or `None` for a number literal. `next_id` is the id of the next subplan, in
+/// source order.
 fn of_series(series: &Series, grid: StepGrid, next: &mut usize) -> Option<Step<SpanRead>> {
     let (does, inputs) = match series {
         Series::Number(_) => return None,
@@ -124,7 +125,7 @@ fn of_metric(id: usize, metric: &Metric, grid: StepGrid) -> Step<SpanRead> {
     step(ExecutionSite::Proxy, format!("part {id}: merge states"), Some(id), vec![pushed])
 }
 
-/// The parts of a query that a span alone does not tell, each once.
+/// The distinct parts of a query that cannot be evaluated on an individual span.
 #[derive(Default)]
 struct Reasons(Vec<String>);
 
@@ -145,7 +146,7 @@ impl Reasons {
     fn add_stages(&mut self, stages: &[Stage]) {
         for (place, stage) in stages.iter().enumerate() {
             match stage {
-                // It filters what the ones before have left.
+                // A later stage filters the span sets of the previous stages.
                 Stage::Spans(spans) if place > 0 => {
                     self.add("|");
                     self.add_spans(spans);

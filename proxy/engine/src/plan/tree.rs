@@ -1,4 +1,5 @@
-//! A plan as a tree of steps, for `explain`: what the proxy evaluates, what data nodes run, and what they read.
+//! The tree that `explain` returns for all languages, and its construction for PromQL. The tree shows what
+//! the proxy evaluates, what the data nodes run, and what they read.
 
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -17,46 +18,46 @@ use super::promql::{Plan, Subplan};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ExecutionSite {
-    /// In the proxy, over what data nodes have answered.
+    /// In the proxy, over the results of the data nodes.
     Proxy,
-    /// On the data nodes, each over the shards that it is asked for.
+    /// On the data nodes, each over its assigned shards.
     DataNodes,
 }
 
-/// One step and what it takes its input from. What is read are samples, unless it says otherwise.
+/// One operation of a plan, with its inputs. `R` describes a read, and defaults to a read of samples.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Step<R = Read> {
-    /// Where it runs.
+    /// Where the step runs.
     pub at: ExecutionSite,
-    /// What it does, in the words of PromQL where it has any.
+    /// A description of the operation, in the syntax of the query language if possible.
     pub does: String,
-    /// The part of the plan that comes from the data nodes here.
+    /// The id of the subplan whose partials this step merges.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub part: Option<usize>,
-    /// What is read, for a step that reads.
+    /// The data that the step reads, if it is a read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read: Option<R>,
-    /// What it takes its input from.
+    /// The steps that provide the input.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<Step<R>>,
 }
 
-/// A selection of samples.
+/// A read of samples on the data nodes.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Read {
-    /// From, in milliseconds (inclusive).
+    /// The start of the range in milliseconds, inclusive.
     pub from_ms: i64,
-    /// To, in milliseconds (inclusive).
+    /// The end of the range in milliseconds, inclusive.
     pub until_ms: i64,
-    /// What the index says that it will cost.
+    /// The cost of the read, estimated from the index.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub estimated: Option<Estimate>,
-    /// What data nodes are asked for.
+    /// The selection that is sent to the data nodes for the estimate.
     #[serde(skip)]
     pub query: LabelQuery,
 }
 
-/// The tree of a plan over a grid.
+/// Builds the tree of a PromQL plan that is evaluated over `grid`.
 #[must_use]
 pub fn tree(plan: &Plan, grid: Grid, options: &EvalOptions) -> Step {
     let builder = Builder { plan, options };
@@ -77,7 +78,7 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    /// The step of a node; none for a literal.
+    /// Returns the step for `expr`, or `None` for a literal.
     fn step(&self, expr: &Expr) -> Option<Step> {
         let (does, inputs): (String, Vec<&Expr>) = match &expr.kind {
             ExprKind::Number(_) | ExprKind::String(_) => return None,
@@ -119,22 +120,22 @@ impl Builder<'_> {
         Some(step(ExecutionSite::Proxy, does, None, steps))
     }
 
-    /// What comes from the data nodes, and what they read for it.
+    /// Returns the merge step of a subplan, with the data nodes' work and reads below it.
     fn part(&self, id: usize, part: &Subplan) -> Step {
         let pushed = step(ExecutionSite::DataNodes, describe(part), None, self.reads(part));
         step(ExecutionSite::Proxy, format!("part {id}: {}", merge(part)), Some(id), vec![pushed])
     }
 
-    /// The engine itself knows best what it reads: it is run over nothing.
+    /// Finds the reads of a subplan by running the evaluator without data and recording its selections.
     fn reads(&self, part: &Subplan) -> Vec<Step> {
         let Ok(expr) = parse(&part.fragment.expr, &ParserOptions::default()) else { return vec![] };
         let recorder = Recorder::default();
-        // The answer, which is empty, does not matter, nor whether there is one.
+        // Only the recorded selections matter, not the result or an error.
         let _ = evaluate_part(&expr, part.fragment.grid, &recorder, &EmptySources, self.options);
         recorder.into_steps()
     }
 
-    /// What selectors that are left at the proxy read.
+    /// Returns the reads of the selectors that were not pushed down.
     fn raw_reads(&self, grid: Grid) -> Vec<Step> {
         let recorder = Recorder::default();
         let _ = evaluate(&self.plan.rest, grid, &recorder, &EmptySources, self.options);
@@ -147,7 +148,7 @@ fn operator(op: BinaryOp, lhs: Option<String>, rhs: Option<String>) -> String {
     format!("{lhs} {} {rhs}", op.as_str())
 }
 
-/// Parts without series.
+/// Provides an empty result for every subplan.
 struct EmptySources;
 
 impl Sources for EmptySources {
@@ -156,7 +157,7 @@ impl Sources for EmptySources {
     }
 }
 
-/// A store that has nothing, and remembers what it was asked for.
+/// Empty storage that records the distinct selections made on it.
 #[derive(Default)]
 struct Recorder(Mutex<Vec<LabelQuery>>);
 
@@ -192,7 +193,7 @@ impl Recorder {
 }
 
 impl<R> Step<R> {
-    /// What data nodes run for a part of the plan.
+    /// Returns the description of what the data nodes run for a subplan.
     #[must_use]
     pub fn pushed(&self, part: usize) -> Option<&str> {
         match self.part == Some(part) {
@@ -201,7 +202,7 @@ impl<R> Step<R> {
         }
     }
 
-    /// Visits all reads.
+    /// Calls `visit` for every read in the tree.
     pub fn reads_mut<'s>(&'s mut self, visit: &mut impl FnMut(&'s mut R)) {
         if let Some(read) = &mut self.read {
             visit(read);

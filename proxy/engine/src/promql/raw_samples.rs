@@ -1,7 +1,7 @@
 //! Raw samples for the selectors that are not pushed down.
 //!
-//! Only the evaluator knows which selections it makes. It runs over the samples fetched so far and records the missing
-//! selections, which are fetched before it runs again.
+//! Only the evaluator knows which selections it makes. It runs over the samples fetched so far and records
+//! the missing selections, which are fetched before it runs again.
 
 use std::sync::Arc;
 

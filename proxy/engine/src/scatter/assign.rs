@@ -22,9 +22,9 @@ pub(crate) struct Assignment {
     pub(crate) nobody: Vec<ShardId>,
 }
 
-/// Chooses one in-sync replica per shard, excluding the replicas in `tried`. Nodes that are marked dead rank last but remain
-/// candidates, because the map may be outdated and a call is cheap. `turn` rotates the choice among equal candidates from query
-/// to query.
+/// Chooses one in-sync replica per shard, excluding the replicas in `tried`. Nodes that are marked dead rank
+/// last but remain candidates, because the map may be outdated and a call is cheap. `rotation` varies the
+/// choice among equal candidates from query to query.
 pub(crate) fn assign(
     map: &ShardMap,
     shards: &[ShardId],
@@ -54,7 +54,7 @@ pub(crate) fn assign(
             let turned = node.0.wrapping_sub(1).wrapping_add(turn) % map.nodes.len().max(1) as u64;
             (!alive.contains(node), rank, !local(**node), turned, node.0)
         };
-        // Ranking takes a lock to find out whether a node is local, which a single replica does not need.
+        // Skip ranking if there is only one replica, because `is_local` takes a lock.
         let best = if config.in_sync.len() > 1 { candidates.min_by_key(rank) } else { candidates.next() };
         let Some(node) = best else {
             assignment.nobody.push(*shard);

@@ -1,4 +1,4 @@
-//! One request to one data node.
+//! Sends one request to a data node and assembles its streamed response.
 
 use std::time::{Duration, Instant};
 
@@ -32,12 +32,13 @@ pub(super) struct NodeFailure {
     pub(super) node: NodeId,
     pub(super) shards: Vec<ShardId>,
     pub(super) error: WireError,
-    /// Whether this proxy ran out of memory for the response, in which case a retry on another node would not help.
+    /// Whether this proxy ran out of memory for the response, in which case a retry on another node would not
+    /// help.
     pub(super) is_own: bool,
 }
 
 impl Scatter {
-    /// Runs the fragment on `node` for `shards`. With `may_be_behind`, the response may omit the newest writes.
+    /// Runs the fragment on `node` for `shards`. With `allow_stale`, the response may omit the newest writes.
     pub(super) async fn call(
         &self,
         job: &Job,
@@ -80,7 +81,8 @@ impl Scatter {
         }
     }
 
-    /// Records the latency and size of a response, and moves the statistics from `partial` into the returned report.
+    /// Records the latency and size of a response, and moves the statistics from `partial` into the returned
+    /// report.
     pub(super) fn report(
         &self,
         node: NodeId,
@@ -95,7 +97,8 @@ impl Scatter {
         CallReport { node, shards, stats: std::mem::take(&mut partial.stats), micros, bytes }
     }
 
-    /// Sends the request and assembles the response. A node in this process passes its buffers without copying.
+    /// Sends the request and assembles the response. A node in this process passes its buffers without
+    /// copying.
     async fn collect(
         &self,
         node: NodeId,
@@ -170,7 +173,8 @@ impl<'a> ResponseAssembler<'a> {
         self.memory.settle(self.held);
         match (&mut self.partial, more) {
             (none @ None, mut first) => {
-                // Preallocate for the known span count, because a growing vector briefly exists twice.
+                // Preallocate for the known span count, because reallocation briefly needs both the old and
+                // the new buffer.
                 if let (PartialBody::Spans(spans), false) = (&mut first.body, first.truncated) {
                     let all = first.stats.spans.min(MAX_PREALLOCATED_SPANS) as usize;
                     spans.reserve_exact(all.saturating_sub(spans.len()));
@@ -186,7 +190,8 @@ impl<'a> ResponseAssembler<'a> {
         Ok(())
     }
 
-    /// Returns the partial after the stream has ended. Older data nodes do not mark the last chunk of a partial.
+    /// Returns the partial after the stream has ended. Older data nodes do not mark the last chunk of a
+    /// partial.
     async fn end(&mut self) -> Result<Partial, WireError> {
         if !self.pieces.is_empty() || self.partial.is_none() {
             self.decode().await?;

@@ -1,5 +1,5 @@
-//! Hedged requests. A slow call is also sent to another replica, and a call is abandoned when its node stops being a live
-//! in-sync replica.
+//! Hedged requests. A slow call is also sent to another replica, and a call is abandoned when its node stops
+//! being a live in-sync replica.
 
 use std::collections::{HashSet, VecDeque};
 use std::pin::pin;
@@ -80,8 +80,8 @@ impl LatencyTracker {
         self.p95_us.store(u64::try_from(p95.as_micros()).unwrap_or(u64::MAX).max(1), Ordering::Relaxed);
     }
 
-    /// Returns the hedge delay: the p95 latency, limited to between [`MIN_HEDGE_DELAY`] and `most`. Returns `most` while the
-    /// p95 is unknown.
+    /// Returns the p95 latency, limited to between [`MIN_HEDGE_DELAY`] and `max_delay`. Returns `max_delay`
+    /// while the p95 is unknown.
     fn late_after(&self, most: Duration) -> Duration {
         match self.p95_us.load(Ordering::Relaxed) {
             0 => most,
@@ -91,8 +91,8 @@ impl LatencyTracker {
 }
 
 impl Scatter {
-    /// Calls `node` for `shards`, with hedging. Returns the node's response, or responses of other replicas that cover all of
-    /// `shards`.
+    /// Calls `node` for `shards`, with hedging. Returns the node's response, or responses of other replicas
+    /// that cover all of `shards`.
     pub(super) async fn ask(
         &self,
         job: &Job,
@@ -133,8 +133,8 @@ impl Scatter {
         }
     }
 
-    /// Calls other replicas for the same shards. Returns `None` if a shard has no other replica, the hedge budget is exhausted,
-    /// or a call fails.
+    /// Calls other replicas for the same shards. Returns `None` if a shard has no other replica, the hedge
+    /// budget is exhausted, or a call fails.
     async fn send_hedged(
         &self,
         job: &Job,
@@ -157,8 +157,8 @@ impl Scatter {
         try_join_all(calls).await.ok()
     }
 
-    /// Completes when `node` is no longer a live in-sync replica of one of `shards`. A stopped or partitioned node may never
-    /// respond.
+    /// Completes when `node` is no longer a live in-sync replica of one of `shards`. A stopped or partitioned
+    /// node may never respond.
     async fn gone(&self, node: NodeId, shards: &[(ShardId, Epoch)], deadline: Instant) {
         let counts = |map: &ShardMap| {
             let alive = map.node(node).is_some_and(|info| info.alive);
@@ -167,7 +167,8 @@ impl Scatter {
                     .iter()
                     .all(|(s, _)| map.shard(*s).is_some_and(|config| config.in_sync.contains(&node)))
         };
-        // A node that was already dead or out of sync was chosen as the last resort, so do not abandon the call.
+        // A node that was already dead or out of sync was chosen as the last resort, so do not abandon the
+        // call.
         if !counts(&self.cluster.map()) {
             return std::future::pending().await;
         }

@@ -1,5 +1,5 @@
-//! Fast path to a data node in this process that has all shards. For a small fragment, replica selection, encoding and
-//! decoding take longer than the execution.
+//! Fast path to a data node in this process that has all shards. For a small fragment, replica selection,
+//! encoding and decoding take longer than the execution.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -19,8 +19,8 @@ impl Scatter {
         let _ = self.local.set((node, service));
     }
 
-    /// Runs `job` synchronously on the local data node. Returns `None` unless that node is the only in-sync replica of all the
-    /// job's shards and can respond immediately.
+    /// Runs `job` synchronously on the local data node. Returns `None` unless that node is the only in-sync
+    /// replica of all the job's shards and can respond immediately.
     pub(super) fn at_once(&self, job: &Job) -> Option<ScatterResult> {
         let ((node, service), map, started) = (self.local.get()?, self.cluster.map(), Instant::now());
         if map.shards.is_empty() || started >= job.deadline {

@@ -18,7 +18,7 @@ pub enum MissingReason {
 /// A shard that is missing from a result, or possibly stale in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MissingShard {
-    /// The reason.
+    /// Why the shard is not covered completely.
     pub why: MissingReason,
     /// The affected shard.
     pub shard: ShardId,

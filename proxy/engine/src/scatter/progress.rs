@@ -13,9 +13,10 @@ use super::stale_reads;
 /// First delay between retry rounds. It doubles after each round, up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
 const MAX_BACKOFF: Duration = Duration::from_millis(400);
-/// A shard that is being reconfigured is retried this many times longer than a shard without a replica. Its replicas must sync
-/// the new epoch, and a new primary may have to wait for the previous primary's lease to expire. The wait is limited to half of
-/// the query's remaining time, which leaves time to return a partial result.
+/// A shard that is being reconfigured is retried this many times longer than a shard without a replica. Its
+/// replicas must sync the new epoch, and a new primary may have to wait for the previous primary's lease to
+/// expire. The wait is limited to half of the query's remaining time, which leaves time to return a partial
+/// result.
 const RECONFIGURATION_WAIT_FACTOR: u32 = 5;
 
 /// The retry state of one fragment.
@@ -35,7 +36,7 @@ pub(super) struct Progress {
     /// The most recent error from a data node.
     pub(super) last_error: Option<WireError>,
     began: Instant,
-    /// When a reconfiguration was first observed. This can be long after `began` if the fragment is slow.
+    /// When a reconfiguration was first observed. This can be long after `started` if the fragment is slow.
     changing_since: Option<Instant>,
     backoff: ExponentialBackoff,
 }
@@ -61,7 +62,8 @@ impl Progress {
         }
     }
 
-    /// Takes the shards to request next. Shards that can only be served by a stale read are moved to `forlorn`.
+    /// Takes the shards to request next. Shards that can only be served by a stale read are moved to
+    /// `stale_only`.
     pub(super) fn take_waiting(&mut self, map: &ShardMap) -> Vec<ShardId> {
         if self.held_back.is_empty() {
             return std::mem::take(&mut self.waiting);
@@ -86,7 +88,8 @@ impl Progress {
         self.last_error = Some(error);
     }
 
-    /// Ends a round in which all replicas were tried. Returns the delay before the next round, or `None` to stop retrying.
+    /// Ends a round in which all replicas were tried. Returns the delay before the next round, or `None` to
+    /// stop retrying.
     pub(super) fn next_round(
         &mut self,
         map: &ShardMap,
@@ -127,8 +130,9 @@ mod tests {
 
     use super::*;
 
-    /// The second at which a shard is given up whose two replicas refuse so each second of some, with 2 to retry for. The query
-    /// began at 0, and ends with them.
+    /// Runs one retry round per second of `seconds`, in which a shard's two replicas fail with `errors`.
+    /// Returns the second at which retrying stops. The query starts at second 0, its deadline is the end of
+    /// `seconds`, and the retry timeout is 2 seconds.
     fn given_up_at(seconds: Range<u64>, refusals: impl Fn(u64) -> [WireKind; 2]) -> Option<u64> {
         let (shard, nodes) = (ShardId(0), [NodeId(1), NodeId(2)]);
         let config =

@@ -1,5 +1,5 @@
-//! Reads from shards with too few live replicas to hold a lease. Such a replica cannot know whether the shard has accepted
-//! writes without it, so the result names the shard as possibly stale.
+//! Reads from shards with too few live replicas to hold a lease. Such a replica cannot know whether the shard
+//! has accepted writes without it, so the result names the shard as possibly stale.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -15,8 +15,9 @@ use super::progress::Progress;
 use super::{Job, Scatter, ScatterResult, batches};
 use crate::error::Error;
 
-/// Returns whether the shard map shows that waiting for a normal read is futile: fewer replicas are alive than a write needs,
-/// the unreachable replicas could be accepting writes without them, and every live replica has responded with `NotServing`.
+/// Returns whether the shard map shows that waiting for a normal read is futile: fewer replicas are alive
+/// than a write needs, the unreachable replicas could be accepting writes without them, and every live
+/// replica has responded with `NotServing`.
 pub(super) fn is_forlorn(map: &ShardMap, shard: ShardId, held_back: &HashSet<(ShardId, NodeId)>) -> bool {
     let Some(config) = map.shard(shard) else { return false };
     let is_alive = |node: &&NodeId| map.node(**node).is_some_and(|info| info.alive);
@@ -27,8 +28,8 @@ pub(super) fn is_forlorn(map: &ShardMap, shard: ShardId, held_back: &HashSet<(Sh
 }
 
 impl Scatter {
-    /// Sends stale reads to the replicas that responded with `NotServing`. Shards that get a response are removed from
-    /// `progress` and reported as possibly stale.
+    /// Sends stale reads to the replicas that responded with `NotServing`. Shards that get a response are
+    /// removed from `state` and reported as possibly stale.
     ///
     /// # Errors
     /// Fails if this proxy cannot reserve memory for a response.
@@ -83,7 +84,7 @@ impl Scatter {
     }
 }
 
-/// Chooses a replica from `held_back` for each shard, preferring the primary.
+/// Chooses a replica from `not_serving` for each shard, preferring the primary.
 fn choose(
     map: &ShardMap,
     shards: &[ShardId],

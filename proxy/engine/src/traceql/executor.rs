@@ -44,9 +44,9 @@ pub struct PartialList<T> {
 /// A search for traces.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Search {
-    /// By a TraceQL query.
+    /// A search with a TraceQL query.
     Traceql(TraceqlSearch),
-    /// By the parameters of APIs that are older than TraceQL.
+    /// A search with the parameters of the APIs that predate TraceQL.
     Older(SearchQuery),
 }
 
@@ -83,8 +83,8 @@ impl Trace {
     }
 }
 
-/// An admitted query over spans. Its methods fail if they exceed a limit or the deadline, or if a shard is missing and partial
-/// results are not allowed.
+/// An admitted query over spans. Its methods fail if they exceed a limit or the deadline, or if a shard is
+/// missing and partial results are not allowed.
 pub struct TraceQueryExecutor<'a> {
     session: QuerySession<'a>,
     behind: Mutex<Vec<MissingShard>>,
@@ -119,7 +119,8 @@ impl<'a> TraceQueryExecutor<'a> {
         })
     }
 
-    /// Releases the permit and returns the memory reservation, so that other queries need not wait for the client.
+    /// Releases the permit and returns the memory reservation, so that other queries need not wait for the
+    /// client.
     pub fn into_memory(self) -> QueryResources {
         let mut held = QueryResources::from(self);
         held.release_permit();
@@ -129,14 +130,16 @@ impl<'a> TraceQueryExecutor<'a> {
     /// Returns the spans of a trace, or no spans if it does not exist. The executor holds their memory.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if the trace's shard is missing, or if no span is found and the shard is possibly stale.
+    /// [`Error::Unavailable`] if the trace's shard is missing, or if no span is found and the shard is
+    /// possibly stale.
     pub async fn trace(&self, id: TraceId) -> Result<Trace, Error> {
         let (trace, held) = self.trace_with_memory(id).await?;
         self.session.hold(held);
         Ok(trace)
     }
 
-    /// As [`TraceQueryExecutor::trace`], but the caller gets the memory reservation and can release it early.
+    /// Like [`TraceQueryExecutor::load_trace`], but the caller gets the memory reservation and can release it
+    /// early.
     pub async fn trace_with_memory(&self, id: TraceId) -> Result<(Trace, QueryResources), Error> {
         let body = FragmentBody::TraceById(TraceById { trace_id: id.0, start_ns: 0, end_ns: 0 });
         // Leave memory for rendering the trace and for other queries.
@@ -179,7 +182,8 @@ impl<'a> TraceQueryExecutor<'a> {
         missing
     }
 
-    /// Returns the error for a trace that was not found. `text` is the message unless sampling dropped the trace.
+    /// Returns the error for a trace that was not found. Uses `default_message` unless sampling dropped the
+    /// trace.
     pub fn no_trace(&self, id: &TraceId, text: impl FnOnce() -> String) -> Error {
         Error::NotFound(match self.is_sampled_out.load(Ordering::Relaxed) {
             true => format!("trace {id} was there, and was left out by the rules for sampling"),
@@ -220,9 +224,10 @@ impl<'a> TraceQueryExecutor<'a> {
         Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
     }
 
-    /// Evaluates a metric query. With `is_weighed`, spans are extrapolated to account for sampling.
+    /// Evaluates a metric query. With `is_weighted`, spans are extrapolated to account for sampling.
     ///
-    /// An explicit number of `exemplars` is chosen from all matching spans. The default number may come from a sample.
+    /// If `exemplars` is set, that many exemplars are chosen from all matching spans. Otherwise, the default
+    /// number may be chosen from a sample of the spans.
     pub async fn series(
         &self,
         series: &Series,
@@ -241,7 +246,8 @@ impl<'a> TraceQueryExecutor<'a> {
                 points: grid.points as u32,
                 exemplars,
             };
-            // Roll-ups contain no trace ids. To keep their speed and exact counts, exemplars take a second query.
+            // Roll-ups contain no trace ids. To keep their speed and exact counts, exemplars take a second
+            // query.
             let has_separate_exemplars =
                 may_sample && Fold::new(metric, grid, 0).weighed(is_weighed).by_counts().is_some();
             let exemplar_query = has_separate_exemplars.then(|| query.clone());
@@ -270,8 +276,9 @@ impl<'a> TraceQueryExecutor<'a> {
         Ok(PartialList { items, missing })
     }
 
-    /// Adds exemplars to `counts` by running `query` on just enough shards to cover [`EXEMPLAR_SAMPLE_SPANS`]. The counts
-    /// are complete without exemplars, so an error, such as a query limit, only omits the exemplars.
+    /// Adds exemplars to `counts` by running `query` on just enough shards to cover
+    /// [`EXEMPLAR_SAMPLE_SPANS`]. The counts are complete without exemplars, so an error, such as a query
+    /// limit, only omits the exemplars.
     async fn add_sampled_exemplars(&self, query: TraceqlSeries, counts: &mut Folded) {
         let stride =
             usize::try_from(counts.span_count().div_ceil(EXEMPLAR_SAMPLE_SPANS)).unwrap_or(usize::MAX);
@@ -311,7 +318,8 @@ impl<'a> TraceQueryExecutor<'a> {
         Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
     }
 
-    /// Returns pairs of type and value of an attribute, or pairs of scope and tag if `query` names no attribute.
+    /// Returns the `(type, value)` pairs of an attribute, or `(scope, tag)` pairs if `query` names no
+    /// attribute.
     pub async fn tag_pairs(&self, query: TraceqlValues) -> Result<PartialList<(String, String)>, Error> {
         let limit = query.limit;
         let body = FragmentBody::TraceqlValues(query);

@@ -1,5 +1,6 @@
-//! Splits a search into steps from the newest traces to the oldest. The results of a step are final, so they can be shown while
-//! older spans are still being read. All steps together find the same traces as one search over the whole range.
+//! Splits a search into steps from the newest traces to the oldest. The results of a step are final, so they
+//! can be shown while older spans are still being read. All steps together find the same traces as one search
+//! over the whole range.
 
 use std::collections::HashSet;
 
@@ -18,14 +19,14 @@ pub struct IncrementalSearch {
     /// The start of each step in nanoseconds, latest first.
     starts: Vec<u64>,
     done: usize,
-    /// Traces that are held back because they started before the latest completed step.
+    /// Traces that are deferred because they started before the range of the last completed step.
     early: Vec<TraceSummary>,
     /// Number of traces still needed to reach the limit.
     wanted: usize,
 }
 
 impl IncrementalSearch {
-    /// Plans the steps of `search`. A search without an end starts at `now_ns`.
+    /// Plans the steps of `search`. If the search has no end time, the steps go back from `now_ns`.
     pub fn new(search: Search, now_ns: u64) -> Self {
         let (starts, wanted) = match &search {
             Search::Traceql(query) => (starts(query, now_ns), query.limit),
@@ -49,7 +50,8 @@ impl IncrementalSearch {
         Some(search)
     }
 
-    /// Adds the results of the current step. Returns the traces that no later step can change or displace, newest first.
+    /// Adds the results of the current step. Returns the traces that no later step can change or displace,
+    /// newest first.
     pub fn take(&mut self, found: Vec<TraceSummary>) -> Vec<TraceSummary> {
         let start_ns = self.starts.get(self.done).copied().unwrap_or_default();
         self.done += 1;
@@ -104,7 +106,7 @@ mod tests {
         TraceqlSearch { query: "{ }".into(), start_ns, end_ns, limit, spans_per_set: 3 }
     }
 
-    /// Traces of which each begins at the first time and has its last span at the second.
+    /// Returns the test traces. Each pair is the hour at which a trace starts and the hour of its last span.
     fn traces() -> Vec<TraceSummary> {
         let times = [
             (995, 996),
@@ -127,7 +129,7 @@ mod tests {
         times.iter().enumerate().map(trace).collect()
     }
 
-    /// What a data node finds: the newest traces that overlap the range and have a span near it.
+    /// Simulates a data node: returns the newest traces that overlap the range and have a span near it.
     fn find(query: &TraceqlSearch) -> Vec<TraceSummary> {
         let end_ns = if query.end_ns == 0 { u64::MAX } else { query.end_ns };
         let mut found = traces();

@@ -1,4 +1,4 @@
-//! What a search asks for, whichever version of the API it came by.
+//! Converts the search parameters of all Jaeger API versions to trace searches.
 
 use std::collections::BTreeMap;
 
@@ -13,19 +13,18 @@ use super::pb::Call;
 use super::service_name::asked_service;
 use crate::api::traces::service_field;
 
-/// What Jaeger answers where a request does not say.
+/// Jaeger's default number of traces per search.
 const DEFAULT_LIMIT: u64 = 100;
-/// The most traces in one answer.
+/// Maximum number of traces per response.
 pub(super) const MAX_TRACES: u64 = 1500;
 /// Maximum number of traces that one request loads concurrently.
 pub(super) const MAX_CONCURRENT_LOADS: usize = 16;
-/// The most tags that one search may ask for.
+/// Maximum number of tags per search.
 const MAX_TAGS: usize = 64;
 
-/// The parameters of a search, as texts; an empty one asks for nothing.
+/// The criteria of a Jaeger search. An empty field matches all spans.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Wanted<'a> {
-    /// Of any service, where it is empty.
     pub(super) service: &'a str,
     pub(super) operation: &'a str,
     pub(super) tags: BTreeMap<String, String>,
@@ -36,7 +35,7 @@ pub(super) struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
-    /// Conditions that one span has to meet.
+    /// Returns the conditions that a single span must satisfy.
     pub(super) fn conditions(self) -> Result<Vec<Condition>, Error> {
         let mut conditions = match (self.service, asked_service(self.service)) {
             ("", _) => vec![],
@@ -53,7 +52,7 @@ impl Wanted<'_> {
             return Err(Error::parameter("tags", format!("at most {MAX_TAGS} are allowed")));
         }
         conditions.extend(self.tags.into_iter().map(|(key, value)| match key.as_str() {
-            // Words of OTLP, which people write in capitals too.
+            // The stored values are lowercase, but users also write them in uppercase.
             "span.kind" | "span.status" => equal(Field::Anywhere(key), &value.to_ascii_lowercase()),
             _ => equal(Field::Anywhere(key), &value),
         }));
@@ -71,7 +70,8 @@ impl Wanted<'_> {
     }
 }
 
-/// The nanoseconds of a duration as text, which is a parameter of this name; none where it is empty.
+/// Parses `text`, the value of the parameter `name`, as a duration in nanoseconds. Returns `None` if it is
+/// empty.
 pub(super) fn duration(name: &str, text: &str) -> Result<Option<i64>, Error> {
     let wrong = || Error::parameter(name, "give a duration such as 1.2s, 100ms or 500us");
     if text.is_empty() { Ok(None) } else { read_duration(text).ok_or_else(wrong).map(Some) }
@@ -81,7 +81,7 @@ fn equal(field: Field, text: &str) -> Condition {
     Condition::new(field, Comparison::Equal, Operand::Text(text.to_owned()))
 }
 
-/// A JSON object of tags, whose values may be numbers and truth values too.
+/// Parses a JSON object of tags. Other values, such as numbers and booleans, are converted to strings.
 pub(super) fn tags(name: &str, text: &str) -> Result<BTreeMap<String, String>, Error> {
     let map: BTreeMap<String, Value> = serde_json::from_str(text)
         .map_err(|error| Error::parameter(name, format!("give a JSON object of texts: {error}")))?;
@@ -89,7 +89,7 @@ pub(super) fn tags(name: &str, text: &str) -> Result<BTreeMap<String, String>, E
     Ok(map.into_iter().map(|(key, value)| (key, text(value))).collect())
 }
 
-/// How many traces are asked for.
+/// Validates the requested number of traces. Zero selects the default.
 pub(super) fn limit(name: &str, given: u64) -> Result<u32, Error> {
     match given {
         0 => Ok(DEFAULT_LIMIT as u32),
@@ -100,7 +100,8 @@ pub(super) fn limit(name: &str, given: u64) -> Result<u32, Error> {
     }
 }
 
-/// A search for traces with a span that satisfies a filter, which stands alone.
+/// Builds a search for traces with a span that satisfies a structured filter. Fails unless `criteria` is
+/// empty.
 pub(super) fn filtered(
     filter: &Call,
     beside: &Wanted<'_>,
@@ -117,7 +118,7 @@ pub(super) fn filtered(
     Ok(Search::Traceql(TraceqlSearch { query, start_ns, end_ns, limit, spans_per_set: 0 }))
 }
 
-/// A search for traces with a span that meets all conditions and starts in a range of nanoseconds.
+/// Builds a search for traces with a span that satisfies all `conditions` and starts in the time range.
 pub(super) fn all_of(conditions: Vec<Condition>, (start_ns, end_ns): (u64, u64), limit: u32) -> SearchQuery {
     SearchQuery {
         conditions,

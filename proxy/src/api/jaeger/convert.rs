@@ -1,4 +1,4 @@
-//! OTLP spans in Jaeger's JSON.
+//! Converts OTLP spans to Jaeger's JSON model.
 
 use std::collections::HashMap;
 
@@ -19,20 +19,20 @@ use super::service_name::shown_service;
 use crate::outgoing::{Parts, chain, whole};
 use crate::stored_spans::decode;
 
-/// A trace, whose spans are decoded and written one by one as the answer is sent.
+/// A trace in Jaeger's model. Spans are decoded and rendered one at a time while the response is sent.
 pub(super) struct Trace {
     id: String,
-    /// The spans by start, each with the places of its process and of its scope.
+    /// The encoded spans in start order, each with its indexes into `processes` and `scopes`.
     spans: Vec<(Bytes, usize, usize)>,
-    /// Spans of one resource share a process, however often the resource was sent.
+    /// One Jaeger process per distinct resource, regardless of how often the resource was sent.
     processes: Vec<Value>,
     scopes: Vec<InstrumentationScope>,
-    /// What people should know who look at it.
+    /// A warning that is shown to the user with the trace.
     warning: Option<String>,
 }
 
 impl Trace {
-    /// A trace of spans that are sorted by start.
+    /// Creates a trace from `records`, which must be sorted by start time.
     pub(super) fn new(id: TraceId, records: &[SpanRecord]) -> Result<Self, Error> {
         let (mut processes, mut scopes) = (Vec::new(), Vec::new());
         let mut known: HashMap<String, usize> = HashMap::new();
@@ -65,12 +65,11 @@ impl Trace {
         Ok(Self { id: id.to_string(), spans, processes, scopes, warning: None })
     }
 
-    /// The same with a warning.
     pub(super) fn warned(self, warning: Option<String>) -> Self {
         Self { warning, ..self }
     }
 
-    /// The trace as JSON.
+    /// Renders the trace as JSON, incrementally.
     pub(super) fn into_parts(self) -> Parts {
         let Self { id, spans, processes, scopes, warning } = self;
         let warnings = warning.map_or(Value::Null, |warning| json!([warning]));
@@ -92,12 +91,12 @@ impl Trace {
     }
 }
 
-/// How the process at a place is called.
+/// Returns Jaeger's ID for the process at `index`.
 fn name(place: usize) -> String {
     format!("p{}", place + 1)
 }
 
-/// The service of a resource; empty where it has none.
+/// Returns a resource's service name, or an empty string if it has none.
 pub(super) fn service(resource: &Resource) -> &str {
     let mut named = resource.attributes.iter().filter(|attribute| attribute.key == SERVICE_NAME);
     match named.next().and_then(|attribute| attribute.value.as_ref()?.value.as_ref()) {
@@ -110,7 +109,7 @@ fn process(resource: &Resource) -> Value {
     let attributes = resource.attributes.iter();
     let mut tags: Vec<Value> =
         attributes.filter(|attribute| attribute.key != SERVICE_NAME).map(attribute).collect();
-    // As a set: the order in which SDKs list a resource's attributes means nothing.
+    // Sort the tags so that resources that differ only in attribute order share a process.
     tags.sort_by(|a, b| a["key"].as_str().cmp(&b["key"].as_str()));
     json!({ "serviceName": shown_service(service(resource)), "tags": tags })
 }
@@ -129,7 +128,7 @@ fn span(trace_id: &str, span: &Span, scope: Option<&InstrumentationScope>, proce
         "processID": process,
         "warnings": null,
     });
-    // The lower byte are the W3C trace flags; senders of older OTLP leave them out.
+    // The low byte holds the W3C trace flags, which clients with older OTLP versions do not set.
     if span.flags & 0xff != 0 {
         out["flags"] = json!(span.flags & 0xff);
     }
@@ -155,7 +154,7 @@ fn references(trace_id: &str, span: &Span) -> Vec<Value> {
     references
 }
 
-/// A link follows from its span, unless an OpenTracing bridge says otherwise.
+/// Returns `FOLLOWS_FROM`, unless an OpenTracing bridge marked the link as `child_of`.
 fn reference_type(link: &Link) -> &'static str {
     let is_child = link.attributes.iter().any(|attribute| {
         let value = attribute.value.as_ref().and_then(|value| value.value.as_ref());
@@ -210,7 +209,7 @@ fn attribute(attribute: &KeyValue) -> Value {
         Some(Any::BoolValue(truth)) => ("bool", json!(truth)),
         Some(Any::IntValue(number)) => ("int64", json!(number)),
         Some(Any::DoubleValue(number)) if number.is_finite() => ("float64", json!(number)),
-        // JSON has no such number.
+        // JSON cannot represent NaN or infinity.
         Some(Any::DoubleValue(number)) => ("string", json!(number.to_string())),
         Some(Any::BytesValue(bytes)) => ("binary", json!(BASE64_STANDARD.encode(bytes))),
         Some(other) => ("string", json!(plain(Some(other)).to_string())),
@@ -218,7 +217,7 @@ fn attribute(attribute: &KeyValue) -> Value {
     json!({ "key": attribute.key, "type": kind, "value": value })
 }
 
-/// Arrays and maps as plain JSON.
+/// Converts an attribute value, including nested arrays and maps, to JSON without type tags.
 fn plain(value: Option<&Any>) -> Value {
     let inner = |value: &AnyValue| plain(value.value.as_ref());
     match value {
@@ -236,7 +235,7 @@ fn plain(value: Option<&Any>) -> Value {
             Value::Object(pairs.collect())
         }
         Some(Any::BytesValue(bytes)) => json!(BASE64_STANDARD.encode(bytes)),
-        // An index into a table that only profiles have.
+        // An index into a string table, which only OTLP profiles have.
         Some(Any::StringValueStrindex(_)) => Value::Null,
     }
 }

@@ -1,4 +1,4 @@
-//! Data and errors in the envelope of Jaeger's JSON API.
+//! Wraps data and errors in the response envelope of Jaeger's JSON API.
 
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use crate::api::reply::respond_trace;
 use crate::api::response::ApiResponse;
 use crate::outgoing::{Parts, chain, lists, whole};
 
-/// An error in Jaeger's envelope.
+/// An error that is rendered in Jaeger's envelope.
 pub(super) struct Failure(pub(super) Error);
 
 impl From<Error> for Failure {
@@ -36,7 +36,7 @@ pub(super) fn enveloped(data: &[Value], limit: u64, missing: Vec<MissingShard>) 
     in_envelope(whole(text), data.len(), limit, missing)
 }
 
-/// As [`enveloped`], for traces that are rendered while they are sent.
+/// Like [`list_response`], but for traces, which are rendered while the response is sent.
 pub(super) fn enveloped_traces(traces: Vec<Trace>, limit: u64, missing: Vec<MissingShard>) -> ApiResponse {
     let total = traces.len();
     in_envelope(lists(traces.into_iter().map(Trace::into_parts).collect()), total, limit, missing)

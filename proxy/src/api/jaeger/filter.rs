@@ -1,7 +1,9 @@
-//! Jaeger's structured filters, as expressions of TraceQL.
+//! Translates Jaeger's structured filters to TraceQL.
 //!
-//! A filter is a tree of calls over attributes, fields and constants, which one span has to satisfy. Constants come as texts:
-//! beside a field they are what the field is, beside an attribute whatever they can be read as, unless they say so themselves.
+//! A filter is a tree of operator calls on attributes, fields and constants, which a single span must
+//! satisfy. Constants arrive as strings with an optional type. An untyped constant takes the type of the
+//! field that it is compared with. If it is compared with an attribute, it matches as every type that it can
+//! be parsed as.
 
 mod constants;
 mod error;
@@ -18,7 +20,8 @@ use constants::{FIELDS, KINDS, STATUSES, Type, readings};
 use error::wrong;
 use pb::expression::Term;
 
-/// The levels that attributes and fields are at; `instrumentation` is an older name of `scope`.
+/// Jaeger's attribute and field levels, with their TraceQL scopes. `instrumentation` is an older name for
+/// `scope`.
 pub(super) const LEVELS: [(&str, Scope); 6] = [
     ("span", Scope::Span),
     ("resource", Scope::Resource),
@@ -27,28 +30,28 @@ pub(super) const LEVELS: [(&str, Scope); 6] = [
     ("event", Scope::Event),
     ("link", Scope::Link),
 ];
-/// The calls that there are.
+/// The supported operators.
 pub(super) const OPERATORS: [&str; 16] = [
     "and", "or", "not", "eq", "ne", "gt", "lt", "gte", "lte", "regex", "exists", "in", "not_in", "some",
     "phrase", "fulltext",
 ];
 
-/// So much of a query that is made here is shown where it is wrong.
+/// Maximum length of the generated query, and of its parse error, in an error message.
 const SHOWN: usize = 300;
-/// More texts of a list are one pattern, as each operator counts.
+/// The strings of a longer list are combined into one regex, because TraceQL limits the number of operators.
 const MAX_COMPARED: usize = 16;
 
-/// The query that finds what a filter does.
+/// Returns the TraceQL query that is equivalent to `filter`.
 ///
 /// # Errors
-/// [`Error::BadData`] where it makes no sense, or asks for what is not kept as such.
+/// [`Error::BadData`] if the filter is invalid or refers to an unsupported field.
 pub(super) fn query(filter: &pb::Call) -> Result<String, Error> {
     let condition = with_regex_budget(|| Reader { within: None }.call(filter)).map_err(wrong)??;
     let stage = Stage::Spans(Spans::Filter(condition));
     let text = stage.to_string();
-    // Types that do not go together are found here, and too many operators.
+    // Parsing the query detects type mismatches and enforces the operator limit.
     tricord_traceql::parse(&text).map_err(|error| {
-        // It travels in a header.
+        // Keep the message short, because gRPC sends it in a header.
         let (error, shown) = (error.to_string(), text.chars().take(SHOWN).collect::<String>());
         let error: String = error.chars().take(SHOWN).collect();
         wrong(format!("{error}, in the TraceQL {shown}"))
@@ -56,22 +59,24 @@ pub(super) fn query(filter: &pb::Call) -> Result<String, Error> {
     Ok(text)
 }
 
-/// Something of a span, by all places where it may be.
+/// A reference to an attribute or field of a span.
 struct Reference {
+    /// The TraceQL attributes that may hold the value. An attribute without a level may be on the span or the
+    /// resource.
     places: Vec<Attribute>,
-    /// Of a field.
+    /// The type of a field, or `None` for an attribute.
     holds: Option<Type>,
 }
 
-/// A side of a comparison.
+/// One side of a comparison.
 enum Operand<'a> {
     Reference(Reference),
-    /// With the type that it says to have, if any.
+    /// The constant's value and its declared type, which may be empty.
     Constant(&'a str, &'a str),
 }
 
 fn any(op: Op, mut all: Vec<Expr>) -> Expr {
-    // As a balanced tree, since what is deep is refused.
+    // Build a balanced tree, because the parser limits the nesting depth.
     match all.len() {
         0 => Expr::Value(Value::Bool(op == Op::And)),
         1 => all.remove(0),
@@ -90,7 +95,8 @@ fn attribute(attribute: &Attribute) -> Box<Expr> {
     Box::new(Expr::Attribute(attribute.clone()))
 }
 
-/// Fields that are texts are there for every span, if empty.
+/// Returns a condition that `attr` is set. Every span has all string fields, so they count as set only if
+/// they are not empty.
 fn exists(place: &Attribute, holds: Option<Type>) -> Expr {
     let none = match place {
         Attribute::Intrinsic(Intrinsic::ParentId) => "0".repeat(16),
@@ -104,10 +110,10 @@ fn exists(place: &Attribute, holds: Option<Type>) -> Expr {
     }
 }
 
-/// Reads a part of a filter.
+/// Translates a subexpression of a filter.
 #[derive(Clone, Copy)]
 struct Reader {
-    /// The events or links of which one is meant.
+    /// The scope (event or link) of the enclosing `some` call, if any.
     within: Option<Scope>,
 }
 
@@ -216,8 +222,8 @@ impl Reader {
         })
     }
 
-    /// What holds at one of the places of a reference at least. Outside of `some`, each comparison may hold for another
-    /// event or link.
+    /// Returns an expression that is true if `condition` is true for any attribute of `reference`. Outside
+    /// `some`, each comparison may match a different event or link.
     fn each(self, reference: &Reference, holds: impl Fn(&Attribute) -> Expr) -> Expr {
         let at = |place: &Attribute| match place.of_many().filter(|scope| self.within != Some(*scope)) {
             Some(scope) => Expr::OfOne(scope, Box::new(holds(place))),
@@ -226,7 +232,7 @@ impl Reader {
         any(Op::Or, reference.places.iter().map(at).collect())
     }
 
-    /// What is not so, where there is a value at all.
+    /// Returns an expression that is true if `reference` is set and `condition` is false.
     fn none(self, reference: &Reference, is_so: Expr) -> Expr {
         let exists = self.each(reference, |place| exists(place, reference.holds));
         any(Op::And, vec![exists, not(is_so)])
@@ -268,7 +274,7 @@ impl Reader {
         let values = list.values.iter().map(|text| readings(reference.holds, text, &list.r#type, false));
         let mut values: Vec<Value<'static>> = values.collect::<Result<Vec<_>, Error>>()?.concat();
         let mut pattern = None;
-        // Ids are compared in more than one spelling.
+        // Trace IDs have several equivalent spellings, which a regex would not match.
         let is_id = |place: &Attribute| {
             matches!(place, Attribute::Intrinsic(Intrinsic::TraceId | Intrinsic::LinkTraceId))
         };
@@ -294,7 +300,8 @@ impl Reader {
         }))
     }
 
-    /// One value must have all words: one behind the other, or in any order.
+    /// Translates `phrase` (`in_order`) or `fulltext`. A single value must contain all words: consecutively
+    /// for `phrase`, in any order for `fulltext`.
     fn searched(self, in_order: bool, of: &pb::Expression, list: &pb::Expression) -> Result<Expr, Error> {
         let (reference, words) = match (&of.term, &list.term) {
             (Some(Term::Attr(_)), Some(Term::List(list))) if !list.values.is_empty() => {
@@ -319,7 +326,7 @@ impl Reader {
         }))
     }
 
-    /// A pattern may match anywhere in a text.
+    /// Translates `regex`. Unlike in TraceQL, the pattern may match anywhere in the string.
     fn matching(self, of: &pb::Expression, pattern: &pb::Expression) -> Result<Expr, Error> {
         let reference = self.reference(of)?;
         let Operand::Constant(pattern, "" | "string") = self.operand(pattern)? else {

@@ -1,4 +1,4 @@
-//! Finds traces by id or by conditions, and counts the calls between services.
+//! Handlers that find traces by ID or by search criteria, and count the calls between services.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -54,8 +54,8 @@ pub(super) async fn traces(
     Ok(proxy.observe("trace", answer).await?)
 }
 
-/// `GET /api/traces/{id}`. The optional time range is only a hint for storage backends. It is ignored because Grafana sends it
-/// in milliseconds and Jaeger's own clients send it in microseconds.
+/// `GET /api/traces/{id}`. The optional time range is only a hint for storage backends. It is ignored because
+/// Grafana sends it in milliseconds and Jaeger's own clients send it in microseconds.
 pub(super) async fn trace(
     State(proxy): State<Proxy>,
     Path(id): Path<String>,
@@ -100,7 +100,7 @@ pub(super) fn query(context: &RequestContext) -> Result<SearchQuery, Error> {
     Ok(all_of(wanted.conditions()?, time_range(context)?, limit("limit", params.count("limit")?)?))
 }
 
-/// `tags={"key":"value"}` and `tag=key:value`.
+/// Parses the parameters `tags={"key":"value"}` and `tag=key:value`.
 fn tags(context: &RequestContext) -> Result<BTreeMap<String, String>, Error> {
     let mut tags = BTreeMap::new();
     for text in context.params.all("tags").filter(|text| !text.is_empty()) {
@@ -113,7 +113,7 @@ fn tags(context: &RequestContext) -> Result<BTreeMap<String, String>, Error> {
     Ok(tags)
 }
 
-/// `start` and `end` in microseconds, as nanoseconds; 0 is no bound.
+/// Parses `start` and `end` in microseconds and returns them in nanoseconds. Zero means unbounded.
 fn time_range(context: &RequestContext) -> Result<(u64, u64), Error> {
     let start_ns = context.params.count("start")?.saturating_mul(1000);
     let end_ns = match context.params.count("end")? {
@@ -126,7 +126,8 @@ fn time_range(context: &RequestContext) -> Result<(u64, u64), Error> {
     Ok((start_ns, end_ns))
 }
 
-/// `GET /api/dependencies?endTs=…&lookback=…` (milliseconds): who calls whom, counted over the newest traces.
+/// `GET /api/dependencies?endTs=…&lookback=…`, both in milliseconds. Counts the calls between services in the
+/// newest traces.
 pub(super) async fn dependencies(
     State(proxy): State<Proxy>,
     context: RequestContext,
@@ -194,7 +195,7 @@ fn add_calls(spans: &[SpanRecord], calls: &mut BTreeMap<(String, String), u64>) 
                 names.len() - 1
             }
         };
-        // One at a time: decoded, spans take many times what they have in bytes.
+        // Decode one span at a time, because a decoded span uses many times its encoded size.
         let parent = decode::<Span>(&record.span)?.parent_span_id;
         services.insert(record.span_id, service);
         edges.extend(<[u8; 8]>::try_from(parent.as_slice()).ok().map(|parent| (parent, service)));

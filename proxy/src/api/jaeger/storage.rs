@@ -1,5 +1,5 @@
-//! Jaeger's remote storage over gRPC, version 2: a Jaeger of its own reads traces here, and writes them by OTLP. What it
-//! asks is answered as the JSON API does.
+//! Version 2 of Jaeger's remote storage gRPC API. A separate Jaeger server reads traces through this API and
+//! writes them over OTLP. Queries behave as in the JSON API.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -29,7 +29,7 @@ use crate::api::grpc::{self, MESSAGE_BYTES, Messages, Outbox, parts};
 use crate::state::Proxy;
 use crate::stored_spans::grouped;
 
-/// The services at their paths.
+/// Returns the routes of the gRPC services.
 pub(in crate::api) fn routes(proxy: &Proxy) -> axum::Router {
     let storage = Storage(proxy.clone());
     let (gzip, zstd) = (CompressionEncoding::Gzip, CompressionEncoding::Zstd);
@@ -42,12 +42,13 @@ pub(in crate::api) fn routes(proxy: &Proxy) -> axum::Router {
 #[derive(Clone)]
 struct Storage(Proxy);
 
-/// Who asks; what for is in the message.
+/// Returns the context from the request's metadata. It has no parameters, because the query is in the
+/// message.
 fn context<T>(request: &Request<T>) -> Result<RequestContext, Status> {
     RequestContext::of_grpc(request.metadata(), [])
 }
 
-/// A time in nanoseconds. What lies before 1970 stands for none, as Go's zero does.
+/// Converts a timestamp to Unix nanoseconds. A time before 1970, such as Go's zero time, means unset.
 fn nanos(time: Option<Timestamp>) -> u64 {
     let time = time.unwrap_or_default();
     let seconds = u64::try_from(time.seconds).unwrap_or(0);
@@ -59,14 +60,14 @@ fn timestamp(nanos: u64) -> Option<Timestamp> {
     Some(Timestamp { seconds: seconds as i64, nanos: nanos as i32 })
 }
 
-/// A bound on durations, which 0 is none.
+/// Converts a duration limit to nanoseconds. Returns `None` if it is not positive, which means no limit.
 fn duration(duration: Option<Duration>) -> Option<i64> {
     let Duration { seconds, nanos } = duration?;
     let nanos = seconds.saturating_mul(1_000_000_000).saturating_add(i64::from(nanos));
     (nanos > 0).then_some(nanos)
 }
 
-/// Attributes as texts, with which those of all types compare.
+/// Converts attribute values to strings, which a search compares with stored values of any type.
 fn attributes(given: Vec<KeyValue>) -> Result<BTreeMap<String, String>, Error> {
     let text = |attribute: KeyValue| {
         let text = match attribute.value.and_then(|value| value.value) {
@@ -74,7 +75,7 @@ fn attributes(given: Vec<KeyValue>) -> Result<BTreeMap<String, String>, Error> {
             Some(Any::StringValue(text)) => text,
             Some(Any::BoolValue(truth)) => truth.to_string(),
             Some(Any::IntValue(number)) => number.to_string(),
-            // With a fraction, as it is shown.
+            // `Debug` keeps the decimal point (`2.0`), which is how stored floats are formatted.
             Some(Any::DoubleValue(number)) => format!("{number:?}"),
             Some(_) => {
                 let why = format!("{:?} is a list, a map or bytes: give it as text", attribute.key);
@@ -117,7 +118,8 @@ fn trace_ids(request: pb::GetTracesRequest) -> Result<Vec<TraceId>, Error> {
     request.query.into_iter().map(id).collect()
 }
 
-/// Sends traces in this order. A few are loaded at once, so that a long list takes no more memory than a short one.
+/// Sends the traces in the order of `ids`. They are loaded in batches, so memory use does not grow with the
+/// number of IDs.
 async fn send_traces(
     proxy: &Proxy,
     context: &RequestContext,
@@ -131,7 +133,7 @@ async fn send_traces(
         let loaded: Vec<_> = loads.buffered(MAX_CONCURRENT_LOADS).try_collect().await?;
         missing = queries.missing_shards(missing);
         outbox.leave_out(queries.left_out());
-        // Others need not wait for the reader.
+        // Release the query permit, so that a slow client does not block other queries.
         drop(queries);
         for (trace, _memory) in loaded {
             for part in cut(&trace.spans) {
@@ -142,13 +144,13 @@ async fn send_traces(
     Ok(missing)
 }
 
-/// The spans of a trace in parts that fit a message each. A span that is too large by itself stands alone, for readers
-/// that take more than others.
+/// Splits the spans of a trace into batches that each fit in a message. An oversized span gets its own
+/// message, which clients with a higher size limit can still read.
 fn cut(spans: &[SpanRecord]) -> Vec<&[SpanRecord]> {
     let (mut parts, mut begin, mut size) = (Vec::new(), 0, 0);
     let mut contexts = HashSet::new();
     for (at, record) in spans.iter().enumerate() {
-        // Each resource and scope is there once in a message, with the lengths of all around it.
+        // Each resource and scope is encoded once per message. The constants allow for protobuf framing.
         let context = (&record.resource, &record.scope);
         let context_size = record.resource.len() + record.scope.len() + 256;
         let more = record.span.len() + 8 + if contexts.contains(&context) { 0 } else { context_size };
@@ -165,7 +167,7 @@ fn cut(spans: &[SpanRecord]) -> Vec<&[SpanRecord]> {
     parts
 }
 
-/// Spans as OTLP groups them. Nothing is decoded.
+/// Groups spans by resource and scope, as in OTLP, without decoding them.
 fn traces_data(spans: &[SpanRecord]) -> pb::TracesData {
     let resource_spans = grouped(spans).into_iter().map(|group| {
         let scope_spans = group.scopes.into_iter().map(|group| pb::ScopeSpans {
@@ -377,7 +379,7 @@ mod tests {
         for part in parts {
             let message = TracesData::decode(traces_data(part).encode_to_vec().as_slice()).unwrap();
             let mut expected = resource_spans(part).unwrap();
-            // What is empty is not written.
+            // Empty resources and scopes are not encoded.
             for group in &mut expected {
                 group.resource = group.resource.take().filter(|resource| *resource != Default::default());
                 group.scope_spans.iter_mut().for_each(|group| group.scope = None);
@@ -444,7 +446,7 @@ mod tests {
             pb::TraceQuery { attributes: vec![list], ..query.clone() },
             pb::TraceQuery { search_depth: 9999, ..query.clone() },
             pb::TraceQuery { start_time_min: timestamp(6_000_000_000), ..query.clone() },
-            // It does not go with the others.
+            // A filter cannot be combined with other criteria.
             pb::TraceQuery { filter: Some(pb::Call::default()), ..query.clone() },
         ] {
             assert_eq!(ask(wrong.clone()).unwrap_err().kind().status(), 400, "{wrong:?}");

@@ -1,4 +1,4 @@
-//! `POST /api/transform`: the spans of a file that somebody has opened in Jaeger's UI, in the form that the UI shows.
+//! `POST /api/transform`: converts an OTLP JSON file that a user opens in the Jaeger UI to the UI's format.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,9 @@ use super::convert::Trace;
 use super::envelope::{Failure, enveloped_traces};
 use crate::api::response::ApiResponse;
 
-/// The largest file, in bytes.
 const MAX_BYTES: usize = 32 << 20;
 
-/// Answers OTLP's JSON as Jaeger's traces. Nothing is stored.
+/// Converts the OTLP JSON in `body` to Jaeger traces. Nothing is stored.
 pub(super) async fn transform(body: Body) -> Result<ApiResponse, Failure> {
     let refused =
         |why: &dyn std::fmt::Display| Error::BadData(format!("cannot read the spans as OTLP's JSON: {why}"));

@@ -1,4 +1,5 @@
-//! Version 3 of Jaeger's API, by which its UI finds traces: spans are OTLP, times are RFC 3339.
+//! Version 3 of Jaeger's HTTP API, which the Jaeger UI uses to search for traces. Spans are in OTLP format
+//! and times in RFC 3339.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +35,7 @@ pub(super) fn routes() -> Router<Proxy> {
         .route("/traces/{id}", get(trace))
 }
 
-/// An error in the form of this version.
+/// An error that is rendered in the format of API v3.
 struct Failure(Error);
 
 impl From<Error> for Failure {
@@ -53,7 +54,7 @@ impl IntoResponse for Failure {
     }
 }
 
-/// A parameter by its name in camel case, or by the older one in snake case.
+/// Returns the parameter with the camel case `name`, falling back to its older snake case spelling.
 fn get_either<'a>(context: &'a RequestContext, name: &str) -> &'a str {
     match context.params.get(name) {
         "" => {
@@ -92,8 +93,8 @@ async fn operations(State(proxy): State<Proxy>, context: RequestContext) -> Resu
     Ok(proxy.observe("trace", answer).await?)
 }
 
-/// Names and kinds of a service's operations, of one kind or (empty) of all. Behind the kind that is wanted stands what spans
-/// without one are said to be. Without a service there are none.
+/// Returns the name and span kind of each operation of `service`, or an empty list if `service` is empty. A
+/// non-empty `kind_filter` selects one kind. Spans without a kind are reported as `default_kind`.
 pub(super) async fn operations_of(
     proxy: &Proxy,
     context: &RequestContext,
@@ -110,7 +111,7 @@ pub(super) async fn operations_of(
         let kind = if operation.kind.is_empty() { unset.to_owned() } else { operation.kind };
         (wanted.is_empty() || wanted == kind).then_some((operation.name, kind))
     });
-    // Once: a span without a kind may count as an internal one.
+    // Deduplicate, because `default_kind` may equal the kind of another span with the same name.
     let operations: BTreeSet<_> = operations.collect();
     Ok(PartialList { items: operations.into_iter().collect(), missing: found.missing })
 }
@@ -143,7 +144,7 @@ fn summary(trace: &TraceSummary) -> Value {
     })
 }
 
-/// `GET /traces?query.…`: whole traces.
+/// `GET /traces?query.…`: returns complete traces.
 async fn traces(State(proxy): State<Proxy>, context: RequestContext) -> Result<ApiResponse, Failure> {
     let answer = async {
         let query = query(&context)?;
@@ -153,7 +154,8 @@ async fn traces(State(proxy): State<Proxy>, context: RequestContext) -> Result<A
         let loads = ids.into_iter().map(|id| queries.trace(id));
         let loaded: Vec<_> =
             futures::stream::iter(loads).buffered(MAX_CONCURRENT_LOADS).try_collect().await?;
-        // Readers such as Grafana take each group of spans for a trace of its own.
+        // Group each trace separately, because clients such as Grafana assume that a group contains only one
+        // trace.
         let groups = loaded.iter().flat_map(|trace| grouped(&trace.spans)).collect();
         let answer = enveloped(groups)?.with_missing_shards(queries.missing_shards(found.missing));
         Ok(answer.leaving_out(queries.left_out()).holding(queries))
@@ -161,7 +163,7 @@ async fn traces(State(proxy): State<Proxy>, context: RequestContext) -> Result<A
     Ok(proxy.observe("trace", answer).await?)
 }
 
-/// `GET /traces/{id}`. As in the older API a range of time is not heeded.
+/// `GET /traces/{id}`. The time range is ignored, as in the older API.
 async fn trace(
     State(proxy): State<Proxy>,
     Path(id): Path<String>,
@@ -219,7 +221,7 @@ pub(super) fn query(context: &RequestContext) -> Result<Search, Error> {
     filtered(&filter, &wanted, range, limit)
 }
 
-/// A time in nanoseconds; 0 where it is not given, which is no bound.
+/// Parses a time parameter as Unix nanoseconds. Returns 0, which means unbounded, if it is not set.
 fn time_ns(context: &RequestContext, name: &str) -> Result<u64, Error> {
     match get_either(context, name) {
         "" => Ok(0),

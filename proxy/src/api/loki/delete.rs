@@ -1,5 +1,5 @@
-//! Deleting log records. A delete is done when it is answered: nobody finds the records any more, and data nodes take them
-//! off their disks as they merge.
+//! Loki's log deletion API. A delete takes effect before the response is sent: queries no longer return the
+//! lines, and data nodes remove them from disk during compaction.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -18,7 +18,7 @@ use crate::state::Proxy;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
-/// `POST|PUT /delete`: deletes the records between two times that pass a query.
+/// `POST|PUT /delete`: deletes the log lines that match a query in a time range.
 pub(super) async fn begin(
     State(proxy): State<Proxy>,
     context: RequestContext,
@@ -50,12 +50,12 @@ pub(super) async fn begin(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// `GET /delete`: no delete is ever waiting.
+/// `GET /delete`: always returns an empty list, because deletes are never pending.
 pub(super) async fn list() -> ApiResponse {
     ApiResponse::parts("application/json", whole(b"[]".to_vec()))
 }
 
-/// `DELETE /delete`: what is done cannot be cancelled.
+/// `DELETE /delete`: always fails, because deletes take effect immediately and cannot be canceled.
 pub(super) async fn cancel() -> Failure {
     Error::NotFound("no delete is waiting: each is done when it is answered".to_owned()).into()
 }

@@ -1,4 +1,5 @@
-//! `explain`: the plan of a LogQL query as a tree, with what it reads, estimated and, where it is run, measured.
+//! LogQL `explain`: returns a query's plan as a tree, with estimates of the data that it reads. If the query
+//! is executed, measured statistics are included.
 
 use std::time::Instant;
 
@@ -27,14 +28,15 @@ use crate::state::Proxy;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
-/// A query with its times.
+/// A parsed LogQL query with its time parameters.
 enum ExplainQuery {
     Lines { log: LogExpr, query: LogLinesQuery, interval_ns: i64 },
     Numbers { expr: MetricExpr, steps: StepGrid },
 }
 
 impl ExplainQuery {
-    /// Numbers are those of a range where one is given, else those of an instant.
+    /// Parses the request. A metric query is a range query if `start` or `since` is set, and an instant query
+    /// otherwise.
     fn read(context: &RequestContext) -> Result<Self, Error> {
         let given = |name: &&str| !context.params.get(name).is_empty();
         match parse(context.params.get("query"))? {
@@ -77,7 +79,7 @@ impl ExplainQuery {
         }
     }
 
-    /// Runs the query as it runs when its answer is wanted.
+    /// Executes the query as the query endpoints do, and discards the result.
     async fn run(self, logs: &LogQueryExecutor<'_>) -> Result<(), Error> {
         match self {
             Self::Lines { query, interval_ns, .. } => drop(logs.spaced_lines(query, interval_ns).await?),
@@ -87,8 +89,8 @@ impl ExplainQuery {
     }
 }
 
-/// `GET|POST /explain`, with the parameters of `query` or `query_range`. The query is run where a time is given, unless
-/// `analyze` says otherwise; `format=text` answers the tree alone, as text.
+/// `GET|POST /explain`, with the parameters of `query` or `query_range`. By default, the query is executed if
+/// a time parameter is set; `analyze` overrides this. `format=text` returns only the tree, as text.
 pub(super) async fn explain(
     State(proxy): State<Proxy>,
     context: RequestContext,

@@ -1,8 +1,9 @@
-//! `/api/v1/logs/export`: all lines of a query, as one JSON object each.
+//! `/api/v1/logs/export`: streams all lines that match a query, as one JSON object per line.
 //!
-//! Data nodes are asked for a page when the client has taken the one before, so that an export of any size takes the memory
-//! of one page, and a client that goes away ends it. A page is all there is of a time, as far as it fits: for the first lines
-//! of a longer one each shard would read many that are cut off. The last object says how it has ended.
+//! The next page is fetched only after the client has read the previous one, so an export of any size uses
+//! the memory of one page, and stops when the client disconnects. Each page covers a time range that is sized
+//! so that all of its lines should fit. With a longer range, every shard would read many lines that the page
+//! limit then discards. A final status object, the trailer, reports how the export ended.
 
 use std::time::{Duration, Instant};
 
@@ -26,50 +27,50 @@ use crate::api::context::RequestContext;
 use crate::api::reply::ErrorReply;
 use crate::state::Proxy;
 
-/// The most lines of the first page. Further ones take as much time as has about so many bytes of text.
+/// Maximum number of lines in the first page.
 const FIRST_PAGE: u32 = 2000;
+/// Later pages are sized to contain about this many bytes.
 const PAGE_BYTES: u64 = 8 << 20;
-/// How many times as long as the last one a page may be: the next lines may be longer.
+/// Maximum growth from one page to the next, because later lines may be longer.
 const GROWTH: u64 = 8;
-/// The least time of a page, in nanoseconds.
+/// Minimum time range of a page.
 const MIN_SPAN_NS: i64 = 1_000_000;
-/// How long a connection is kept for the last object to leave, before it is broken off.
+/// Time for the error trailer to reach the client before the connection is aborted.
 const FAREWELL: Duration = Duration::from_millis(200);
 
-/// An export that goes on.
+/// The state of a running export.
 struct Export {
     proxy: Proxy,
     context: RequestContext,
-    /// The last page, and the place of the next one.
+    /// The query of the most recent page, with `from` set to the start of the next page.
     query: LogLinesQuery,
-    /// What is left of the time.
+    /// The time range that remains to be exported.
     range: LogRange,
-    /// How much of it the next page takes, in nanoseconds.
+    /// The length of the next page's time range.
     span_ns: i64,
-    /// The most lines that a page has.
+    /// Maximum number of lines in the next page.
     page: u32,
-    /// How many lines are still wanted.
+    /// Number of lines left until the request's `limit`.
     wanted: u64,
-    /// How many have come.
     lines: u64,
-    /// That of the last line.
+    /// The cursor of the last exported line.
     cursor: Option<String>,
-    /// Whether it goes on without shards that nobody answers for.
+    /// Whether the export continues when shards are unavailable.
     allows_partial: bool,
     missing: Vec<MissingShard>,
-    /// The memory of the page that is sent.
+    /// The memory reservation for the page that is being sent.
     held: QueryResources,
     started: Instant,
     state: Next,
 }
 
-/// What comes next.
+/// Determines what the response body yields next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
     Page,
-    /// The end of the body.
+    /// The body is complete.
     End,
-    /// The connection is broken off.
+    /// The export failed, and the connection is about to be aborted.
     Break,
 }
 
@@ -79,7 +80,7 @@ pub(in crate::api) async fn export(
     context: RequestContext,
 ) -> Result<Response, ErrorReply> {
     let mut export = Export::read(&proxy, context)?;
-    // What fails before the first line is an error as any other.
+    // Fetch the first lines before responding, so that an early failure gets an ordinary error response.
     let first = export.text().await.inspect_err(|error| export.count(error.kind().as_str()))?;
     let headers = [(header::CONTENT_TYPE, "application/x-ndjson"), (header::CACHE_CONTROL, "no-store")];
     Ok((headers, Body::from_stream(export.body(first))).into_response())
@@ -98,7 +99,7 @@ impl Export {
                 Error::parameter("cursor", format!("{text:?} is none: give that of an exported line"))
             })?),
         };
-        // A cursor stands for the start, or backward for the end.
+        // A cursor replaces `start`, or `end` in a backward export.
         let range = match cursor {
             Some(line) if forward => {
                 let end_ns = params::time(params, "end")?.unwrap_or_else(|| params::now_ns(&context));
@@ -132,7 +133,7 @@ impl Export {
         })
     }
 
-    /// The next text, with the last object where it is the last one.
+    /// Returns the next non-empty chunk of the body. The last chunk ends with the trailer.
     async fn text(&mut self) -> Result<Vec<u8>, Error> {
         loop {
             let text = self.page().await?;
@@ -163,7 +164,8 @@ impl Export {
         self.cursor = last.map(write_cursor).or_else(|| self.cursor.take());
         self.go_on(last.filter(|_| count == u64::from(self.query.limit)), text.len() as u64);
         if count > 0 {
-            // Twice as many as should come: what is cut off was read in vain.
+            // Allow twice the expected number of lines, because lines beyond the limit are read and then
+            // discarded.
             let fitting = 2 * PAGE_BYTES * count / text.len() as u64;
             self.page = fitting.clamp(1, (count * GROWTH).min(params::MAX_LINES)) as u32;
         }
@@ -181,7 +183,8 @@ impl Export {
         Ok(text)
     }
 
-    /// Moves on behind the last page, or behind its last line where it was cut there.
+    /// Advances past the time range of the last page, or only to `truncated_at` if the page reached its line
+    /// limit there. Sizes the next page from the last page's size in `bytes`.
     fn go_on(&mut self, cut: Option<LogPlace>, bytes: u64) {
         let LogLinesQuery { start_ns, end_ns, forward, .. } = self.query;
         let (reached_ns, place) = match (cut, forward) {
@@ -201,7 +204,7 @@ impl Export {
         self.span_ns = ((took_ns as f64 * times) as i64).max(MIN_SPAN_NS);
     }
 
-    /// The lines of the next page. Where they are too many for the limits of a query, it has fewer.
+    /// Fetches the next page. If it exceeds a query limit, retries with fewer lines.
     async fn ask(&mut self) -> Result<(LogLines, Vec<MissingShard>, QueryResources), Error> {
         let LogRange { start_ns, end_ns } = self.range;
         (self.query.start_ns, self.query.end_ns) = match self.query.forward {
@@ -222,7 +225,7 @@ impl Export {
         }
     }
 
-    /// Appends the last object.
+    /// Appends the trailer, in which `key` is `end` or `error`.
     fn say(&self, out: &mut Vec<u8>, (how, why): (&str, &str)) {
         let mut object = json!({ how: why, "lines": self.lines });
         if how == "error" || why == "limit" {
@@ -238,7 +241,7 @@ impl Export {
         self.proxy.count("export", outcome, self.started);
     }
 
-    /// The body, which begins with a page that is there already.
+    /// Returns the response body, starting with the already fetched chunk `first`.
     fn body(self, first: Vec<u8>) -> impl Stream<Item = Result<Bytes, Error>> {
         stream::unfold((self, Some(first)), |(mut export, first)| async {
             let text = match (first, export.state) {
@@ -259,7 +262,8 @@ impl Export {
         })
     }
 
-    /// The last object of an export that cannot go on. Who does not read it is told by the connection.
+    /// Returns the error trailer and schedules a connection abort, so that clients that ignore the trailer
+    /// also detect the failure.
     fn fail(&mut self, error: &Error) -> Vec<u8> {
         self.count(error.kind().as_str());
         self.state = Next::Break;
@@ -273,7 +277,8 @@ fn place(line: &LogLine) -> LogPlace {
     LogPlace { time_ns: line.time_ns, stream: line.stream, before: line.nth }
 }
 
-/// A cursor names a line: its time, its stream, and which one of their lines it is.
+/// Formats a cursor, which identifies a line by its timestamp, its stream and its index among the lines with
+/// that timestamp and stream.
 fn write_cursor(LogPlace { time_ns, stream, before }: LogPlace) -> String {
     format!("{time_ns}_{stream:016x}_{before}")
 }

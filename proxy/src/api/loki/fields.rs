@@ -1,4 +1,5 @@
-//! `detected_fields` and `detected_field/{name}/values`: what the newest lines of a query hold.
+//! `detected_fields` and `detected_field/{name}/values`: the fields and values in the newest lines that match
+//! a query.
 
 mod detect;
 mod kind;
@@ -18,10 +19,10 @@ use crate::api::response::ApiResponse;
 use crate::state::Proxy;
 use detect::Detector;
 
-/// How many fields, or values of one, are answered where a request does not say.
+/// Default maximum number of fields or values per response.
 const DEFAULT_LIMIT: u64 = 1000;
 
-/// Looks for fields in the newest lines that a query finds.
+/// Detects the fields in the newest lines that match the request's query.
 async fn detect(logs: &LogQueryExecutor<'_>, context: &RequestContext) -> Result<Detector, Error> {
     let Expr::Log(log) = parse(context.params.get("query"))? else {
         return Err(Error::BadData("fields are found in lines: give a selector".to_owned()));

@@ -1,4 +1,4 @@
-//! Names and values of streams' labels, and streams themselves.
+//! Handlers that list stream label names, label values and streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +16,11 @@ use crate::outgoing::list;
 use crate::render::{write_labels, write_string};
 use crate::state::Proxy;
 
-/// Labels that say where something runs: they are offered whatever their values look like.
+/// Labels that identify where a workload runs. `detected_labels` reports them even if their values look like
+/// IDs.
 const PLACES: [&str; 4] = ["cluster", "namespace", "instance", "pod"];
 
-/// The selector in `query`, if there is one.
+/// Parses the selector in the `query` parameter. Returns an empty list if it is not set.
 pub(super) fn selector(context: &RequestContext) -> Result<Vec<Vec<Matcher>>, Error> {
     match context.params.get("query") {
         "" => Ok(vec![]),
@@ -27,7 +28,8 @@ pub(super) fn selector(context: &RequestContext) -> Result<Vec<Vec<Matcher>>, Er
     }
 }
 
-/// Parses a selector for the routes on which Loki also accepts `{}`. That selects all streams and has no matchers.
+/// Parses a selector for the routes on which Loki also accepts `{}`. That selects all streams and has no
+/// matchers.
 pub(super) fn parse_selector_or_all(text: &str) -> Result<Vec<Matcher>, ParseError> {
     if text.chars().filter(|c| !c.is_whitespace()).eq("{}".chars()) {
         Ok(vec![])
@@ -88,7 +90,7 @@ pub(super) async fn series(
     Ok(proxy.observe("logs", answer).await?)
 }
 
-/// `GET|POST /detected_labels`: those worth choosing from, with how many values each has.
+/// `GET|POST /detected_labels`: the labels that are useful as filters, each with its number of values.
 pub(super) async fn detected(
     State(proxy): State<Proxy>,
     context: RequestContext,
@@ -112,7 +114,7 @@ pub(super) async fn detected(
     Ok(proxy.observe("logs", answer).await?)
 }
 
-/// Whether a value is a number or a UUID, which nobody picks from a list.
+/// Returns whether `value` is a number or a UUID. Users do not pick such values from a list.
 fn is_id(value: &str) -> bool {
     let is_uuid = || {
         let parts = value.split('-').map(str::len);

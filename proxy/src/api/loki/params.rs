@@ -1,4 +1,4 @@
-//! Times, steps and limits as Loki's clients send them.
+//! Parses the time, step and limit parameters of the Loki API.
 
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::plan::logql::LogRange;
@@ -6,26 +6,25 @@ use tricord_proxy_engine::plan::logql::LogRange;
 use crate::api::context::RequestContext;
 use crate::api::params::{Params, rfc3339};
 
-/// The most lines that one query may ask for.
+/// Maximum number of lines that one query may request.
 pub(super) const MAX_LINES: u64 = 50_000;
-/// How many lines are answered where a query does not say.
 const DEFAULT_LINES: u64 = 100;
-/// The most steps of a range query.
+/// Maximum number of steps in a range query.
 const MAX_STEPS: i64 = 11_000;
-/// How much earlier than its end a range begins that names no start.
+/// Length of the time range if neither `start` nor `since` is set.
 const DEFAULT_SINCE_MS: i64 = 3_600_000;
-/// Into how many steps a range is cut that names none.
+/// Approximate number of steps if `step` is not set.
 const DEFAULT_STEPS: i64 = 250;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
-/// The time of asking, in nanoseconds.
+/// Returns the time of the request, in Unix nanoseconds.
 pub(super) fn now_ns(context: &RequestContext) -> i64 {
     context.now_ms.saturating_mul(NANOS_PER_MS)
 }
 
-/// A time in nanoseconds; `None` where it is not given.
+/// Parses a time parameter as Unix nanoseconds. Returns `None` if it is not set.
 pub(super) fn time(params: &Params, name: &str) -> Result<Option<i64>, Error> {
     match params.get(name) {
         "" => Ok(None),
@@ -36,12 +35,13 @@ pub(super) fn time(params: &Params, name: &str) -> Result<Option<i64>, Error> {
     }
 }
 
-/// Up to ten digits are seconds, more are nanoseconds; with a point it is seconds too.
+/// Parses RFC 3339 or a Unix time. A number is in seconds if it has a decimal point or at most ten digits,
+/// and in nanoseconds otherwise.
 fn parse_time(text: &str) -> Option<i64> {
     if text.contains('.')
         && let Ok(seconds) = text.parse::<f64>()
     {
-        // No more than milliseconds: a float knows the time of today to a fifth of a microsecond.
+        // Round to milliseconds, because an `f64` represents current Unix times only to about 0.2 µs.
         let (whole, millis) = (seconds.trunc(), (seconds.fract() * 1000.0).round());
         let nanos = whole * NANOS_PER_SECOND as f64;
         let is_known = nanos.is_finite() && nanos.abs() < i64::MAX as f64;
@@ -56,17 +56,17 @@ fn parse_time(text: &str) -> Option<i64> {
     }
 }
 
-/// `start`, `end` and `since`.
+/// Parses the time range from `start`, `end` and `since`.
 pub(super) fn range(context: &RequestContext) -> Result<LogRange, Error> {
     let end_ns = time(&context.params, "end")?.unwrap_or_else(|| now_ns(context));
     range_until(context, end_ns)
 }
 
-/// `start` and `since`, before an end.
+/// Parses `start` and `since` for a range that ends at `end_ns`.
 pub(super) fn range_until(context: &RequestContext, end_ns: i64) -> Result<LogRange, Error> {
     let now_ns = now_ns(context);
     let since_ms = context.params.duration("since")?.unwrap_or(DEFAULT_SINCE_MS);
-    // Nothing lies in the future: a range whose end does still reaches back as far.
+    // If the range ends in the future, count `since` back from now, because the future has no data.
     let start_ns = time(&context.params, "start")?
         .unwrap_or_else(|| end_ns.min(now_ns).saturating_sub(since_ms.saturating_mul(NANOS_PER_MS)));
     match end_ns < start_ns {
@@ -75,7 +75,7 @@ pub(super) fn range_until(context: &RequestContext, end_ns: i64) -> Result<LogRa
     }
 }
 
-/// `step`, in nanoseconds.
+/// Parses `step` in nanoseconds, or derives a default from `range`.
 pub(super) fn step(context: &RequestContext, range: LogRange) -> Result<i64, Error> {
     let length = range.end_ns.saturating_sub(range.start_ns);
     let step_ns = match context.params.duration("step")? {
@@ -92,7 +92,7 @@ pub(super) fn step(context: &RequestContext, range: LogRange) -> Result<i64, Err
     Ok(step_ns)
 }
 
-/// `interval`, in nanoseconds: 0 takes every line.
+/// Parses `interval` in nanoseconds. Zero, the default, returns every line.
 pub(super) fn interval(params: &Params) -> Result<i64, Error> {
     match params.duration("interval")? {
         Some(millis) if millis < 0 => Err(Error::parameter("interval", "it must not be negative")),
@@ -100,7 +100,7 @@ pub(super) fn interval(params: &Params) -> Result<i64, Error> {
     }
 }
 
-/// A number of lines.
+/// Parses a line limit between 1 and [`MAX_LINES`].
 pub(super) fn lines(params: &Params, name: &str) -> Result<u32, Error> {
     match count(params, name, DEFAULT_LINES)? {
         lines if lines > MAX_LINES => {
@@ -110,7 +110,7 @@ pub(super) fn lines(params: &Params, name: &str) -> Result<u32, Error> {
     }
 }
 
-/// A count of at least one.
+/// Parses a count of at least one. Returns `default` if the parameter is not set.
 pub(super) fn count(params: &Params, name: &str, default: u64) -> Result<u64, Error> {
     match params.get(name) {
         "" => Ok(default),
@@ -121,7 +121,7 @@ pub(super) fn count(params: &Params, name: &str, default: u64) -> Result<u64, Er
     }
 }
 
-/// Whether the oldest lines come first.
+/// Returns whether `direction` requests the oldest lines first.
 pub(super) fn is_forward(params: &Params) -> Result<bool, Error> {
     match params.get("direction").to_ascii_lowercase().as_str() {
         "" | "backward" => Ok(false),
@@ -153,7 +153,7 @@ mod tests {
             ("4000000000", Some(4_000_000_000_000_000_000)),
             ("1700000000", Some(1_700_000_000_000_000_000)),
             ("1700000000123456789", Some(1_700_000_000_123_456_789)),
-            // Milliseconds are taken for nanoseconds, as Loki does.
+            // Milliseconds are interpreted as nanoseconds, as in Loki.
             ("1700000000123", Some(1_700_000_000_123)),
             ("1700000000.5", Some(1_700_000_000_500_000_000)),
             ("2023-11-14T22:13:20Z", Some(1_700_000_000_000_000_000)),

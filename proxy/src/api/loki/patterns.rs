@@ -1,4 +1,4 @@
-//! `patterns`: the shapes that the lines of a query have, and how often they came.
+//! `patterns`: groups the lines that match a query into patterns, and counts the lines per pattern and step.
 
 use axum::extract::State;
 use serde_json::json;
@@ -14,7 +14,7 @@ use crate::api::response::ApiResponse;
 use crate::outgoing::whole;
 use crate::state::Proxy;
 
-/// How many patterns are answered.
+/// Maximum number of patterns per response.
 const MAX_PATTERNS: usize = 300;
 
 /// `GET|POST /patterns`

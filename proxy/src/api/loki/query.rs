@@ -1,4 +1,4 @@
-//! `query` and `query_range`: lines, and numbers made of them.
+//! Loki's `query` and `query_range` endpoints, for log queries and metric queries.
 
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -16,7 +16,7 @@ use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
 use crate::state::Proxy;
 
-/// So many lines are put together where they arrive.
+/// Results up to this size are grouped into streams inline, instead of in the blocking pool.
 const LIGHT_LINES: usize = 1000;
 
 /// `GET|POST /query`

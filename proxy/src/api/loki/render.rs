@@ -1,4 +1,4 @@
-//! Answers of queries as Loki writes them.
+//! Renders query results in Loki's JSON formats.
 
 use std::io::Write as _;
 
@@ -40,10 +40,10 @@ impl EncodingFlags {
     }
 }
 
-/// The data of a query.
+/// Renders the `data` object of a query response.
 fn result(kind: &str, form: Option<&EncodingFlags>, result: Parts) -> Parts {
     let mut head = format!("{{\"resultType\":\"{kind}\",").into_bytes();
-    // Before the result, since Grafana reads the answer as a stream.
+    // The flags must precede the result, because Grafana parses the response as a stream.
     write_flags(&mut head, form);
     head.extend_from_slice(b"\"result\":");
     chain(whole(head), chain(result, whole(b",\"stats\":{}}".to_vec())))
@@ -60,12 +60,12 @@ fn write_flags(out: &mut Vec<u8>, form: Option<&EncodingFlags>) {
     }
 }
 
-/// Lines by their streams, as a query answers them.
+/// Renders the result of a log query.
 pub(super) fn streams(streams: Vec<Stream>, form: &EncodingFlags) -> Parts {
     result("streams", Some(form), stream_list(streams))
 }
 
-/// A message with new lines.
+/// Renders a live tail message with new lines.
 pub(super) fn tail(streams: Vec<Stream>, form: &EncodingFlags) -> Parts {
     let mut head = b"{".to_vec();
     write_flags(&mut head, Some(form));
@@ -84,7 +84,8 @@ fn stream_list(streams: Vec<Stream>) -> Parts {
     lists(streams.into_iter().map(stream).collect())
 }
 
-/// `["<ns>","line"]`, with the line's own labels as a third element where there are any to tell apart.
+/// Writes `["<ns>","line"]`. If labels are categorized, the line's metadata and parsed labels follow as a
+/// third element.
 fn write_line(out: &mut Vec<u8>, line: &StreamLine) {
     let _ = write!(out, "[\"{}\",", line.time_ns);
     write_string(out, &line.text);
@@ -112,7 +113,7 @@ fn write_labels(out: &mut Vec<u8>, labels: &[(String, String)]) {
     write_pairs(out, labels.iter().map(|(name, value)| (name.as_str(), value.as_str())));
 }
 
-/// Lines as objects of their own, one a row.
+/// Renders lines as newline-delimited JSON for the export endpoint.
 pub(super) fn exported(lines: LogLines, cursor: impl Fn(&LogLine) -> String) -> Vec<u8> {
     let write_set = |set: &LineLabels| {
         let mut text = b"\"labels\":".to_vec();
@@ -138,7 +139,7 @@ pub(super) fn exported(lines: LogLines, cursor: impl Fn(&LogLine) -> String) -> 
     out
 }
 
-/// The value of an instant query.
+/// Renders the result of an instant query.
 pub(super) fn instant(value: Value, time_ns: i64) -> Parts {
     match value {
         Value::Scalar(number) => {
@@ -160,7 +161,7 @@ pub(super) fn instant(value: Value, time_ns: i64) -> Parts {
     }
 }
 
-/// The value of a range query. A number is a series without labels.
+/// Renders the result of a range query. A scalar becomes a series without labels.
 pub(super) fn range(value: Value, steps: StepGrid) -> Parts {
     let mut series = match value {
         Value::Series(series) => series,

@@ -26,13 +26,14 @@ pub(super) fn object_response(logs: LogQueryExecutor<'_>, mut object: serde_json
     finish_response(logs, ApiResponse::json(&object))
 }
 
-/// Names the missing shards in `response`, and keeps the query's resources until the response has been sent.
+/// Reports the missing shards in `response`, and holds the query's resources until the response has been
+/// sent.
 pub(super) fn finish_response(logs: LogQueryExecutor<'_>, response: ApiResponse) -> ApiResponse {
     let (missing, held) = logs.finish();
     response.with_missing_shards(missing).holding(held)
 }
 
-/// An error as a line of text, with Loki's status codes.
+/// An error that is rendered as plain text, with Loki's status codes.
 pub(super) struct Failure(Error);
 
 impl From<Error> for Failure {

@@ -1,4 +1,4 @@
-//! What clients ask beside logs: versions, limits, rules, and a query's own text.
+//! Auxiliary endpoints that Loki clients expect: build information, limits, rules and query formatting.
 
 use axum::extract::State;
 use axum::http::{StatusCode, header};
@@ -12,10 +12,10 @@ use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
 use crate::state::Proxy;
 
-/// The version of Loki whose API this is: Logs Drilldown does without some of it before 3.2.
+/// The Loki version that Tricord reports. Logs Drilldown disables some features for versions before 3.2.
 const LOKI_VERSION: &str = "3.5.0";
 
-/// `GET /status/buildinfo`: without an envelope, unlike Prometheus.
+/// `GET /status/buildinfo`. Unlike in Prometheus, the response has no envelope.
 pub(super) async fn buildinfo() -> ApiResponse {
     ApiResponse::json(&json!({
         "version": LOKI_VERSION,
@@ -30,12 +30,12 @@ pub(super) async fn buildinfo() -> ApiResponse {
 /// `GET /drilldown-limits`
 pub(super) async fn drilldown_limits(State(proxy): State<Proxy>, context: RequestContext) -> ApiResponse {
     let settings = proxy.settings();
-    // 0 keeps everything, as with Loki.
+    // As in Loki, 0 means unlimited retention.
     let kept_ms = settings.keep_ms(&context.tenants).unwrap_or(0);
     let mut streams = Vec::new();
     for rule in context.tenants.all().iter().flat_map(|tenant| settings.retention.log_rules_of(tenant)) {
         let rule = json!({ "period": rule.period.to_string(), "priority": 0, "selector": rule.selector });
-        // Several tenants may have the same.
+        // Several tenants may have the same rule.
         if !streams.contains(&rule) {
             streams.push(rule);
         }
@@ -76,12 +76,13 @@ pub(super) async fn format_query(context: RequestContext) -> Response {
     }
 }
 
-/// `GET|POST /index/shards`: how a client may cut a query. Data nodes share the work anyway.
+/// `GET|POST /index/shards`: how a client may split a query. The list is empty, because Tricord already
+/// distributes queries over the data nodes.
 pub(super) async fn shards() -> ApiResponse {
     ApiResponse::json(&json!({ "shards": [] }))
 }
 
-/// `GET /rules`: groups by their namespace, as YAML.
+/// `GET /rules` in a process that does not evaluate rules: an empty YAML map of namespaces to rule groups.
 pub(super) async fn rules() -> Response {
     ([(header::CONTENT_TYPE, "application/yaml")], "{}\n").into_response()
 }

@@ -21,12 +21,13 @@ pub(super) struct StreamLine {
     pub(super) time_ns: i64,
     /// The log line.
     pub(super) text: String,
-    /// The line's structured metadata and parsed labels, if they are reported separately from the stream labels.
+    /// The line's structured metadata and parsed labels, if they are reported separately from the stream
+    /// labels.
     pub(super) own: Option<Arc<LineLabels>>,
 }
 
-/// Groups lines into streams, sorted by labels. With `categorize`, groups by the stream labels and keeps the other labels with
-/// each line. Otherwise, groups by all labels.
+/// Groups lines into streams, sorted by labels. With `categorize`, groups by the stream labels and keeps the
+/// other labels with each line. Otherwise, groups by all labels.
 #[must_use]
 pub(super) fn by_stream(lines: LogLines, categorize: bool) -> Vec<Stream> {
     let mut places: HashMap<Vec<(String, String)>, usize> = HashMap::new();

@@ -1,8 +1,9 @@
-//! `tail`: new lines over a websocket, as they come.
+//! Live tail: streams new log lines over a WebSocket.
 //!
-//! Data nodes are asked for the newest lines again and again. What is asked for overlaps, since lines come late; each is
-//! sent once. A round has its turn as any query, and none while it waits, so that hundreds who watch keep nobody else
-//! waiting.
+//! The session polls the data nodes for the newest lines. The polled time ranges overlap because lines can
+//! arrive late, and a deduplicator ensures that each line is sent once. Each poll goes through admission like
+//! any other query, and holds no query permit between polls, so hundreds of tail sessions do not block other
+//! queries.
 
 mod seen;
 
@@ -30,27 +31,26 @@ use crate::panics::guard_task;
 use crate::state::Proxy;
 use seen::Seen;
 
-/// How long a round waits for the next one.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How late a line may come and still be sent.
+/// A line that arrives later than this is not sent.
 const LATE_NS: i64 = 15_000_000_000;
-/// The lines of one message, but where one moment has more.
+/// Maximum number of lines per message, unless more lines share one timestamp.
 const PAGE: u32 = 1000;
-/// The longest wait that a client may ask for.
+/// Maximum value of the `delay_for` parameter.
 const MAX_DELAY_MS: i64 = 5000;
-/// A client that takes nothing for so long is given up.
+/// The session ends if sending a message takes longer than this.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The most bytes of a reason that fit the frame which closes a websocket.
+/// Maximum length of the reason in a WebSocket close frame.
 const MAX_REASON_BYTES: usize = 123;
 
-/// What is watched.
+/// The state of one live tail connection.
 struct Tail {
     proxy: Proxy,
     context: RequestContext,
     log: LogExpr,
     form: EncodingFlags,
     delay_ns: i64,
-    /// From here on lines are still looked for.
+    /// Start of the time range of the next poll.
     from_ns: i64,
     page: u32,
     seen: Seen,
@@ -108,7 +108,7 @@ impl Tail {
                     }
                     is_full
                 }
-                // Whoever watches would rather wait than look for the button again.
+                // Retry at the next poll, so that the user does not have to restart the tail.
                 Err(error) if error.retryable() => false,
                 Err(error) => return close(&mut socket, &error).await,
             };
@@ -119,13 +119,13 @@ impl Tail {
         }
     }
 
-    /// The newest lines before now, oldest first.
+    /// Returns the newest `limit` lines, oldest first.
     async fn first(&mut self, limit: u32) -> Result<(LogLines, bool), Error> {
         let until_ns = self.until_ns();
         let range = LogRange { start_ns: self.from_ns.min(until_ns), end_ns: until_ns };
         let mut lines = self.ask(range, limit, false).await?;
         lines.lines.reverse();
-        // Lines that were cut off are not made up for, and those that are shown are not shown again.
+        // Do not fetch the older lines that the limit excluded, and do not resend the returned lines.
         self.from_ns = match lines.lines.first() {
             Some(first) if lines.lines.len() >= limit as usize => first.time_ns.max(until_ns - LATE_NS),
             _ => self.from_ns.max(until_ns - LATE_NS),
@@ -134,7 +134,8 @@ impl Tail {
         Ok((lines, false))
     }
 
-    /// The lines that have come since, and whether there are more of them.
+    /// Returns the lines that have not been sent yet, and whether the page was full, in which case more may
+    /// be available.
     async fn next(&mut self) -> Result<(LogLines, bool), Error> {
         let until_ns = self.until_ns();
         let range = LogRange { start_ns: self.from_ns.min(until_ns), end_ns: until_ns };
@@ -142,7 +143,8 @@ impl Tail {
         let last_ns = lines.lines.last().map(|line| line.time_ns);
         let is_full = lines.lines.len() >= self.page as usize;
         let from_ns = match last_ns {
-            // Even the largest page holds only one timestamp. Skip its remaining lines, or the tail would never advance.
+            // Even the largest page holds only one timestamp. Skip its remaining lines, or the tail would
+            // never advance.
             Some(last_ns)
                 if is_full && last_ns == self.from_ns && u64::from(self.page) == params::MAX_LINES =>
             {
@@ -151,7 +153,8 @@ impl Tail {
             Some(last_ns) if is_full => last_ns,
             _ => self.from_ns.max(until_ns - LATE_NS),
         };
-        // A page full of one moment would come again and again.
+        // If all lines of a full page share one timestamp, enlarge the page. Otherwise every poll would
+        // return the same lines.
         self.page = match is_full && from_ns == self.from_ns {
             true => (self.page * 2).min(params::MAX_LINES as u32),
             false => PAGE,
@@ -174,14 +177,13 @@ impl Tail {
     }
 }
 
-/// A whole text of parts.
 fn text(mut parts: Parts) -> Result<String, Error> {
     let mut text = Vec::new();
     while parts(&mut text)? {}
     String::from_utf8(text).map_err(|error| Error::Internal(error.to_string()))
 }
 
-/// Sends a message; whether the client still listens.
+/// Sends a message. Returns `false` if the client has disconnected or the write timed out.
 async fn send(socket: &mut WebSocket, message: Message) -> bool {
     matches!(tokio::time::timeout(PATIENCE, socket.send(message)).await, Ok(Ok(())))
 }
@@ -195,7 +197,8 @@ async fn close(socket: &mut WebSocket, error: &Error) {
     send(socket, Message::Close(Some(frame))).await;
 }
 
-/// Waits for the next round, and shows the client that the connection lives; whether the client still listens.
+/// Waits for the poll interval, then pings the client to keep the connection alive. Returns `false` if the
+/// client has disconnected.
 async fn rest(socket: &mut WebSocket) -> bool {
     let until = tokio::time::Instant::from_std(Instant::now() + PAUSE);
     loop {

@@ -1,4 +1,4 @@
-//! How much streams have: `index/stats`, `index/volume` and `index/volume_range`.
+//! The size of log streams: `index/stats`, `index/volume` and `index/volume_range`.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
 use crate::state::Proxy;
 
-/// How many volumes are answered where a request does not say.
+/// Default maximum number of volumes per response.
 const DEFAULT_LIMIT: u64 = 100;
 
 /// `GET|POST /index/stats`
@@ -29,7 +29,8 @@ pub(super) async fn stats(
         let logs = proxy.logs(&context).await?;
         let LogTotals { streams, lines, bytes } = logs.totals(matchers, range).await?;
         let streams = streams.len();
-        // Streams are not kept in chunks of their own; clients only ask whether there are any.
+        // Tricord has no per-stream chunks. Report the stream count instead, because clients only check for
+        // zero.
         let stats = json!({ "streams": streams, "chunks": streams, "entries": lines, "bytes": bytes });
         Ok(object_response(logs, stats))
     };

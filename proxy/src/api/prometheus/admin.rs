@@ -1,4 +1,4 @@
-//! What an operator or a test may order.
+//! Admin endpoints for operators and tests: deleting series, flushing and compaction.
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -14,7 +14,7 @@ use crate::api::context::RequestContext;
 use crate::api::reply::{ErrorReply, Reply};
 use crate::state::Proxy;
 
-/// `POST|PUT /admin/tsdb/delete_series`: deletes the samples of series between two times.
+/// `POST|PUT /admin/tsdb/delete_series`: deletes the samples of the matching series in a time range.
 pub(super) async fn delete_series(
     State(proxy): State<Proxy>,
     context: RequestContext,
@@ -39,7 +39,7 @@ pub(super) async fn delete_series(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// `POST|PUT /admin/tsdb/clean_tombstones`: every data node removes from its disk what was deleted.
+/// `POST|PUT /admin/tsdb/clean_tombstones`: makes every data node remove deleted data from disk.
 pub(super) async fn clean_tombstones(State(proxy): State<Proxy>) -> Result<StatusCode, ErrorReply> {
     proxy.check_admin()?;
     let (nodes, sum) = order(&proxy, FlushRequest { clean: true, ..FlushRequest::default() }).await?;
@@ -54,19 +54,20 @@ pub(super) async fn clean_tombstones(State(proxy): State<Proxy>) -> Result<Statu
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// `POST|PUT /admin/tsdb/snapshot`: not offered.
+/// `POST|PUT /admin/tsdb/snapshot`: not supported.
 pub(super) async fn snapshot(State(proxy): State<Proxy>) -> ErrorReply {
     let text = "snapshots are not offered: copy the data directory of a node that is stopped";
     proxy.check_admin().err().unwrap_or_else(|| Error::NotFound(text.to_owned())).into()
 }
 
-/// `POST /admin/flush`: every data node seals and writes out what it has in memory.
+/// `POST /admin/flush`: makes every data node seal and flush its memtables.
 pub(super) async fn flush(State(proxy): State<Proxy>) -> Result<Reply, ErrorReply> {
     let (nodes, sum) = order(&proxy, FlushRequest::default()).await?;
     Ok(Reply::json(&json!({ "nodes": nodes, "windows": sum.windows, "bytes": sum.bytes })))
 }
 
-/// `POST /admin/merge`: as `flush`, and then every data node merges what it can into longer windows, at full speed.
+/// `POST /admin/merge`: like [`flush`], and then every data node compacts its windows as far as possible,
+/// without throttling.
 pub(super) async fn merge(State(proxy): State<Proxy>) -> Result<Reply, ErrorReply> {
     let (nodes, sum) = order(&proxy, FlushRequest { merge: true, ..FlushRequest::default() }).await?;
     Ok(Reply::json(&json!({
@@ -78,7 +79,8 @@ pub(super) async fn merge(State(proxy): State<Proxy>) -> Result<Reply, ErrorRepl
     })))
 }
 
-/// Orders something of every data node; answers how many there are, and what they did together.
+/// Sends `request` to every data node that has an in-sync replica. Returns the number of nodes and the sum of
+/// their responses.
 async fn order(proxy: &Proxy, request: FlushRequest) -> Result<(usize, FlushResponse), Error> {
     let cluster = proxy.scatter().cluster();
     let map = cluster.map();

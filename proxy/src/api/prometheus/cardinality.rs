@@ -1,5 +1,6 @@
-//! `cardinality/…`: how many series the names and values of labels have, and how that has grown. Paths, parameters and
-//! fields are those of Mimir, without an envelope; counted are the series in force at one time.
+//! The `cardinality/…` endpoints: the number of values per label name and of series per label value, and the
+//! change over time. Paths, parameters and response fields follow Mimir, without an envelope. Only the series
+//! that are active at the requested time are counted.
 
 use std::collections::HashMap;
 
@@ -22,23 +23,23 @@ use crate::outgoing::{chain, list, whole};
 use crate::render::write_labels;
 use crate::state::Proxy;
 
-/// Items in an answer where no limit is given, and at most.
+/// Default number of items per response.
 const DEFAULT_LIMIT: u64 = 20;
 const MAX_LIMIT: u64 = 500;
-/// Labels that one request may ask for.
+/// Maximum number of `label_names[]` per request.
 const MAX_LABELS: usize = 20;
-/// Names that are looked through for the ones with most values.
+/// Maximum number of label names whose values `label_names` counts.
 const MAX_NAMES: u64 = 500;
 
-/// What all three have in common.
+/// The parameters that all cardinality endpoints share.
 struct Counted {
-    /// The selector as it was given; all series where none was.
+    /// The selector as sent by the client, or a selector for all series.
     selector: String,
     matchers: Vec<Matcher>,
     limit: usize,
     t_ms: i64,
     lookback_ms: i64,
-    /// How long before, in milliseconds, the counts are compared with.
+    /// If set, the response also has the counts from this long before `time_ms`.
     since_ms: Option<i64>,
 }
 
@@ -73,7 +74,8 @@ impl Counted {
         LabelQuery { matchers: vec![self.matchers.clone()], start_ms, end_ms: self.t_ms, limit }
     }
 
-    /// What a query answers at a time, as a vector. Whoever asks again has to drop what this one holds.
+    /// Runs an instant query and returns its vector. The caller must drop the returned resources before the
+    /// next query, because they include a query permit.
     async fn ask(
         &self,
         proxy: &Proxy,
@@ -101,7 +103,7 @@ impl Counted {
     }
 }
 
-/// `GET|POST /cardinality/label_names`: the labels with most values.
+/// `GET|POST /cardinality/label_names`: the label names with the most values.
 pub(super) async fn label_names(
     State(proxy): State<Proxy>,
     context: RequestContext,
@@ -112,7 +114,7 @@ pub(super) async fn label_names(
             lookup::label_names(proxy.engine(), &proxy.query_context(&context), counted.labels(MAX_NAMES))
                 .await?;
         let (names, mut missing) = (found.value, found.missing);
-        // Each of the lookups that follow takes a permit of its own.
+        // Release the permit, because each of the following lookups acquires its own.
         drop(found.held);
         let mut counts = Vec::with_capacity(names.items.len());
         for name in names.items {
@@ -138,7 +140,7 @@ pub(super) async fn label_names(
     Ok(proxy.observe("cardinality", answer).await?)
 }
 
-/// `GET|POST /cardinality/label_values`: the values of some labels with most series.
+/// `GET|POST /cardinality/label_values`: for each requested label, the values with the most series.
 pub(super) async fn label_values(
     State(proxy): State<Proxy>,
     context: RequestContext,
@@ -162,7 +164,7 @@ pub(super) async fn label_values(
     Ok(proxy.observe("cardinality", answer).await?)
 }
 
-/// `GET|POST /cardinality/active_series`: the label sets of the series in force.
+/// `GET|POST /cardinality/active_series`: the label sets of the active series.
 pub(super) async fn active_series(
     State(proxy): State<Proxy>,
     context: RequestContext,
@@ -186,7 +188,7 @@ pub(super) async fn active_series(
 }
 
 impl Counted {
-    /// How many series there are.
+    /// Returns the number of series that match the selector.
     async fn total(
         &self,
         proxy: &Proxy,
@@ -198,7 +200,7 @@ impl Counted {
         Ok(columns.first().map_or(0, count))
     }
 
-    /// How many series each value of a label has, the greatest first.
+    /// Returns the response entry for the label `name`: the number of series per value, highest first.
     async fn label(
         &self,
         proxy: &Proxy,
@@ -236,7 +238,7 @@ impl Counted {
     }
 }
 
-/// The value of a count.
+/// Returns the value of a series in the result of a `count` aggregation.
 fn count(column: &Column) -> u64 {
     column.floats.first().map_or(0, |count| *count as u64)
 }

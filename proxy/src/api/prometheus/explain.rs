@@ -1,4 +1,5 @@
-//! `explain`: the plan of a query as a tree, with what it reads, estimated and, where it is run, measured.
+//! PromQL `explain`: returns a query's plan as a tree, with estimates of the data that it reads. If the query
+//! is executed, measured statistics are included.
 
 use std::time::Instant;
 
@@ -19,8 +20,9 @@ use crate::outgoing::whole;
 use crate::render::{Explained, explain_text};
 use crate::state::Proxy;
 
-/// `GET|POST /explain`: a range query where `start` is given, else an instant one. It is run where a time is given,
-/// unless `analyze` says otherwise; `format=text` answers the tree alone, as text.
+/// `GET|POST /explain`: explains a range query if `start` is set, and an instant query otherwise. By default,
+/// the query is executed if `time` or `start` is set; `analyze` overrides this. `format=text` returns only
+/// the tree, as text.
 pub(super) async fn explain(
     State(proxy): State<Proxy>,
     context: RequestContext,

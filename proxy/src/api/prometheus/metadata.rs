@@ -1,4 +1,4 @@
-//! `metadata` and `query_exemplars`.
+//! The `metadata` and `query_exemplars` endpoints of the Prometheus API.
 
 use axum::extract::State;
 use tricord_fragment::LabelQuery;
@@ -20,7 +20,7 @@ pub(super) async fn metadata(
 ) -> Result<Reply, ErrorReply> {
     let answer = async {
         let (limit, per_family) = (bound(&context, "limit")?, bound(&context, "limit_per_metric")?);
-        // As in Prometheus, no families are none, while 0 entries of each family are all of them.
+        // As in Prometheus, `limit=0` returns nothing, whereas `limit_per_metric=0` means no limit.
         if limit == Some(0) {
             return Ok(Reply::new(b"{}".to_vec()));
         }
@@ -35,7 +35,7 @@ pub(super) async fn metadata(
     Ok(proxy.observe("metadata", answer).await?)
 }
 
-/// A bound that may be left out or negative, which both mean none.
+/// Parses a limit parameter. Returns `None`, which means no limit, if it is missing or negative.
 fn bound(context: &RequestContext, name: &str) -> Result<Option<u64>, Error> {
     match context.params.get(name) {
         "" => Ok(None),
@@ -74,7 +74,8 @@ pub(super) async fn exemplars(
     Ok(proxy.observe("exemplars", answer).await?)
 }
 
-/// Grafana's probe sends milliseconds where the API has seconds: what would lie beyond the year 5000 is taken so.
+/// Parses a time parameter. A time after the year 5000 is interpreted as milliseconds, because Grafana's
+/// probe request sends milliseconds instead of seconds.
 fn exemplar_time(context: &RequestContext, name: &str) -> Result<Option<i64>, Error> {
     const YEAR_5000_MS: i64 = 95_617_584_000_000;
     Ok(context.params.time(name)?.map(|t_ms| if t_ms > YEAR_5000_MS { t_ms / 1000 } else { t_ms }))

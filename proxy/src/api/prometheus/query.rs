@@ -1,4 +1,4 @@
-//! `query`, `query_range`, `format_query`, `parse_query`.
+//! The `query`, `query_range`, `format_query` and `parse_query` endpoints of the Prometheus API.
 
 use std::time::{Duration, Instant};
 
@@ -19,9 +19,9 @@ use crate::outgoing::{Parts, chain, whole};
 use crate::render::{ResultShape, ResultWriter};
 use crate::state::Proxy;
 
-/// The most points per series that one range query may have.
+/// Maximum number of points per series in a range query.
 const MAX_POINTS: i64 = 11_000;
-/// The most warnings, and the most infos, that an answer spells out, as in Prometheus.
+/// Maximum number of warnings, and separately of infos, that a response lists, as in Prometheus.
 const MAX_NOTES: usize = 10;
 
 /// `GET|POST /query`
@@ -56,7 +56,7 @@ fn expression(proxy: &Proxy, context: &RequestContext) -> Result<Expr, Error> {
         .map_err(|error| Error::parameter("query", error))
 }
 
-/// The question of an instant query.
+/// Parses the parameters of an instant query.
 pub(super) fn instant_request(proxy: &Proxy, context: &RequestContext) -> Result<QueryRequest, Error> {
     let limit = context.params.count("limit")?;
     let t_ms = context.params.time("time")?.unwrap_or(context.now_ms);
@@ -67,7 +67,7 @@ pub(super) fn instant_request(proxy: &Proxy, context: &RequestContext) -> Result
     Ok(QueryRequest { context: query, expr, text, grid, lookback_ms, count_steps, limit })
 }
 
-/// The question of a range query.
+/// Parses the parameters of a range query.
 pub(super) fn range_request(proxy: &Proxy, context: &RequestContext) -> Result<QueryRequest, Error> {
     let limit = context.params.count("limit")?;
     let (start_ms, end_ms) = (context.params.required_time("start")?, context.params.required_time("end")?);
@@ -109,7 +109,7 @@ pub(super) fn context_with_timeout(proxy: &Proxy, context: &RequestContext) -> R
     })
 }
 
-/// How far instant selectors look back, in milliseconds, where that is said.
+/// Parses `lookback_delta` in milliseconds. Returns `None` if it is not set or not positive.
 pub(super) fn lookback(context: &RequestContext) -> Result<Option<i64>, Error> {
     match context.params.get("lookback_delta") {
         "" => Ok(None),
@@ -142,7 +142,7 @@ async fn answer(
     reply.truncated(truncated).missing(missing, context.denies_partial())
 }
 
-/// The result, written as it is sent.
+/// Renders the result incrementally while the response is sent.
 fn render(value: QueryValue, grid: Grid, shape: ResultShape, stats: Option<serde_json::Value>) -> Parts {
     let mut writer = ResultWriter::new(value, grid, shape);
     let result: Parts = Box::new(move |out| Ok(writer.write_part(out)));
@@ -150,7 +150,7 @@ fn render(value: QueryValue, grid: Grid, shape: ResultShape, stats: Option<serde
     chain(whole(b"{".to_vec()), chain(result, whole(end.into_bytes())))
 }
 
-/// Keeps the first series; returns whether any was left out.
+/// Keeps the first `limit` series, or all if `limit` is zero. Returns whether any series was dropped.
 fn truncate(value: &mut QueryValue, limit: u64) -> bool {
     let keep = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
     match value {
@@ -161,7 +161,7 @@ fn truncate(value: &mut QueryValue, limit: u64) -> bool {
     true
 }
 
-/// A line in the log for whoever wonders which panel is slow.
+/// Logs a query that reached the slow query threshold, with the Grafana panel that sent it.
 fn note_if_slow(
     proxy: &Proxy,
     context: &RequestContext,

@@ -11,7 +11,7 @@ use crate::api::reply::ErrorReply;
 use crate::remote_read::{self, Form, ReadRequest};
 use crate::state::Proxy;
 
-/// The largest body, in bytes.
+/// Maximum size of a request body.
 const MAX_BODY_BYTES: usize = 4 << 20;
 
 /// `POST /read`

@@ -1,4 +1,4 @@
-//! `series`, `labels` and `label/…/values`.
+//! The `series`, `labels` and `label/…/values` endpoints of the Prometheus API.
 
 use axum::extract::{Path, State};
 use tricord_fragment::LabelQuery;
@@ -11,7 +11,7 @@ use crate::outgoing::list;
 use crate::render::{write_labels, write_string};
 use crate::state::Proxy;
 
-/// What is asked; a `match[]` that cannot be used is refused with `refuse`.
+/// Parses the selectors, time range and limit. `to_error` builds the error for an invalid `match[]`.
 fn label_query(context: &RequestContext, refuse: impl Fn(String) -> Error) -> Result<LabelQuery, Error> {
     let limit = context.params.count("limit")?;
     let (start_ms, end_ms) = time_range(context)?;
@@ -65,7 +65,7 @@ pub(super) async fn values(
     Ok(proxy.observe("labels", answer).await?)
 }
 
-/// The name behind Prometheus' `U__` escaping; a name that does not follow its rules stays as it is.
+/// Decodes Prometheus' `U__` escaping of label names. Returns `name` unchanged if it is not validly escaped.
 fn unescape(name: &str) -> String {
     name.strip_prefix("U__").and_then(unescape_rest).unwrap_or_else(|| name.to_owned())
 }

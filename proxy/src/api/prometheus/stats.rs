@@ -1,4 +1,5 @@
-//! The statistics that a query's `stats` asks for: `true` for totals, `all` for every step's samples beside them.
+//! The query statistics that the `stats` parameter requests: `true` for totals, and `all` to add the samples
+//! per step.
 
 use std::time::Duration;
 
@@ -8,16 +9,16 @@ use tricord_proxy_engine::promql::QueryResult;
 
 use crate::api::context::RequestContext;
 
-/// The values of `stats` that have a meaning; any other counts as [`TOTALS`].
+/// The supported values of `stats`. Any other non-empty value is treated as [`STATS_TOTALS`].
 const TOTALS: &str = "true";
 const STEPS: &str = "all";
 
-/// Whether samples must be counted.
+/// Returns whether the request has a `stats` parameter, so that samples must be counted.
 pub(super) fn are_wanted(context: &RequestContext) -> bool {
     !context.params.get("stats").is_empty()
 }
 
-/// What is to be said of a value of `stats` that has no meaning, in Prometheus' words.
+/// Returns Prometheus' warning if the value of `stats` is not supported.
 pub(super) fn warning(context: &RequestContext) -> Option<String> {
     let value = context.params.get("stats");
     let known = ["", TOTALS, STEPS].contains(&value);
@@ -29,7 +30,7 @@ pub(super) fn warning(context: &RequestContext) -> Option<String> {
     })
 }
 
-/// The `stats` of an answer.
+/// Returns the `stats` field of the response, if it was requested.
 pub(super) fn json(context: &RequestContext, answer: &QueryResult, grid: Grid) -> Option<Value> {
     if !are_wanted(context) {
         return None;
@@ -50,7 +51,7 @@ pub(super) fn json(context: &RequestContext, answer: &QueryResult, grid: Grid) -
     Some(json!({
         "timings": {
             "evalTotalTime": seconds(evaluated),
-            // Series come sorted out of the merge.
+            // The merge already produces sorted series.
             "resultSortTime": 0.0,
             "queryPreparationTime": seconds(prepared),
             "innerEvalTime": seconds(timings.evaluated),
@@ -61,11 +62,11 @@ pub(super) fn json(context: &RequestContext, answer: &QueryResult, grid: Grid) -
     }))
 }
 
-/// Pairs of a step's time in seconds and its count.
+/// Returns a `[time in seconds, count]` pair for each step.
 fn per_step(counts: &[u64], grid: Grid) -> Value {
     let pair = |(step, count): (usize, &u64)| {
         let t_ms = grid.time(step);
-        // Whole seconds have no fraction, as in Go's JSON.
+        // Integer seconds have no decimal point, as in Go's JSON encoding.
         let time = if t_ms % 1000 == 0 { json!(t_ms / 1000) } else { json!(t_ms as f64 / 1000.0) };
         json!([time, count])
     };

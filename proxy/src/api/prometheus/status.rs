@@ -1,4 +1,5 @@
-//! `status/…` and the lists that a store without scraping, rules and alerts has empty.
+//! The `status/…` and `features` endpoints, and the scrape target lists, which are empty because Tricord does
+//! not scrape.
 
 use axum::extract::State;
 use axum::http::header;
@@ -12,7 +13,8 @@ use crate::api::context::RequestContext;
 use crate::api::reply::{ErrorReply, Reply};
 use crate::state::Proxy;
 
-/// The release of Prometheus whose API and language this is. Clients choose features by it.
+/// The Prometheus version whose API and query language Tricord implements. Clients enable features based on
+/// it.
 const PROMETHEUS_VERSION: &str = "3.14.0";
 
 /// `GET /targets`
@@ -51,8 +53,8 @@ pub(super) async fn features(State(proxy): State<Proxy>) -> Reply {
     }))
 }
 
-/// `GET /status/buildinfo`. Where groups of rules can be changed, it says so as Mimir does; without that, clients take this
-/// for a Prometheus.
+/// `GET /status/buildinfo`. If rule groups can be changed through the API, the response advertises that as
+/// Mimir does. Otherwise clients treat Tricord as a plain Prometheus server.
 pub(super) async fn buildinfo(can_change_rules: bool) -> Reply {
     let mut info = json!({
         "version": PROMETHEUS_VERSION,
@@ -68,7 +70,7 @@ pub(super) async fn buildinfo(can_change_rules: bool) -> Reply {
     Reply::json(&info)
 }
 
-/// `GET /status/cluster`: Tricord's own, as `tricord cluster status --json`.
+/// `GET /status/cluster`: a Tricord extension that returns the same data as `tricord cluster status --json`.
 pub(super) async fn cluster(State(proxy): State<Proxy>) -> Result<impl IntoResponse, ErrorReply> {
     let view = proxy.cluster_status().view().await?;
     Ok(([(header::CACHE_CONTROL, "no-store")], Reply::new(view.to_vec())))
@@ -76,10 +78,10 @@ pub(super) async fn cluster(State(proxy): State<Proxy>) -> Result<impl IntoRespo
 
 /// `GET /status/config`
 pub(super) async fn config(State(proxy): State<Proxy>) -> Result<Reply, ErrorReply> {
-    // JSON is YAML too.
+    // The `yaml` field can hold JSON, because JSON is valid YAML.
     let config = proxy.config();
     let text = serde_json::to_value(config).and_then(|mut settings| {
-        // Set for the whole process, and so no part of the proxy's own section.
+        // Retention is a process-wide setting, so it is not serialized with the proxy's section.
         settings["retention"] = config.retention.to_string().into();
         serde_json::to_string_pretty(&json!({ "proxy": settings }))
     });
@@ -113,13 +115,14 @@ pub(super) async fn runtimeinfo(State(proxy): State<Proxy>, context: RequestCont
     }))
 }
 
-/// A time in milliseconds as RFC 3339 in UTC.
+/// Formats Unix milliseconds as RFC 3339 in UTC.
 fn rfc3339(t_ms: i64) -> String {
     jiff::Timestamp::from_millisecond(t_ms).map_or_else(|_| t_ms.to_string(), |time| format!("{time:.3}"))
 }
 
-/// `GET /status/walreplay`: the WAL replay of the data node in this process, which serves requests while it replays.
-/// Shards are replayed in parallel, so there is no current segment: the replay is reported as a single step.
+/// `GET /status/walreplay`: the WAL replay of the data node in this process, which serves requests while it
+/// replays. Shards are replayed in parallel, so there is no current segment: the replay is reported as a
+/// single step.
 pub(super) async fn walreplay(State(proxy): State<Proxy>) -> Reply {
     let (remaining, state) = if proxy.is_replaying() { (1, "in progress") } else { (0, "done") };
     Reply::json(&json!({ "min": 0, "max": remaining, "current": 0, "state": state }))

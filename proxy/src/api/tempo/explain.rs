@@ -1,4 +1,5 @@
-//! `explain`: the plan of a TraceQL query as a tree, with what it needs of each span, and what it has read where it is run.
+//! The `explain` endpoint for TraceQL. Returns a query's plan as a tree, with execution statistics if the
+//! query is run.
 
 use std::time::Instant;
 
@@ -26,15 +27,16 @@ use crate::state::Proxy;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
-/// What a query asks data nodes for.
+/// A planned TraceQL query that can be run.
 enum ExplainQuery {
     Traces(TraceqlSearch),
-    /// With whether spans count for those that samplers left out.
+    /// A metrics query. The flag enables extrapolation from sampled traces.
     Series(Series, StepGrid, bool),
 }
 
 impl ExplainQuery {
-    /// Reads it, with its plan. Series are those of a range where one is given, else those of an instant.
+    /// Plans `query` with the request's parameters. A metrics query is a range query if `start` or `since` is
+    /// set, and an instant query otherwise.
     fn read(context: &RequestContext, query: Query) -> Result<(Self, Step<SpanRead>), Error> {
         let is_weighed = query.is_weighed();
         match query.body {
@@ -59,7 +61,7 @@ impl ExplainQuery {
         }
     }
 
-    /// Runs the query as it runs when its answer is wanted; answers which shards that lacks.
+    /// Runs the query normally and discards the result. Returns the missing shards.
     async fn run(self, queries: &TraceQueryExecutor<'_>) -> Result<Vec<MissingShard>, Error> {
         Ok(match self {
             Self::Traces(query) => queries.traceql(query).await?.missing,
@@ -70,8 +72,10 @@ impl ExplainQuery {
     }
 }
 
-/// `GET|POST /api/explain`, with the parameters of `search` or `metrics/query_range`. The query is run where a time is given,
-/// unless `analyze` says otherwise; `format=text` answers the tree alone, as text.
+/// `GET|POST /api/explain`, with the parameters of `search` or `metrics/query_range`.
+///
+/// By default, the query is run only if the request has a time range; `analyze` overrides this. `format=text`
+/// returns only the tree, as plain text.
 pub(super) async fn explain(
     State(proxy): State<Proxy>,
     context: RequestContext,

@@ -3,13 +3,14 @@
 use tricord_fragment::trace::{Comparison, Condition, Field, Operand};
 use tricord_proxy_engine::Error;
 
-/// The most conditions that one search may have.
+/// Maximum number of conditions in one search.
 const MAX_CONDITIONS: usize = 64;
 
-/// `key=value key="value with spaces"`, logfmt as Tempo's older search takes it.
+/// Parses tags in logfmt, such as `key=value key="value with spaces"`.
 ///
 /// # Errors
-/// [`Error::BadData`] where a pair lacks its `=` or a quote is not closed.
+/// [`Error::BadData`] if a pair has no `=`, a quote is not closed, or there are more than [`MAX_CONDITIONS`]
+/// tags.
 pub(super) fn legacy_tags(text: &str) -> Result<Vec<Condition>, Error> {
     let bad = |why: &str| Error::parameter("tags", why);
     let mut conditions = Vec::new();
@@ -36,7 +37,7 @@ pub(super) fn legacy_tags(text: &str) -> Result<Vec<Condition>, Error> {
     Ok(conditions)
 }
 
-/// The text up to the closing quote, and where what follows begins.
+/// Unescapes `text` up to the closing quote. Returns the value and the offset after that quote.
 fn unquote(text: &str) -> Option<(String, usize)> {
     let mut out = String::new();
     let mut chars = text.char_indices();
@@ -58,7 +59,7 @@ fn condition(key: &str, value: String) -> Condition {
         "root.service.name" | "rootServiceName" => Field::RootServiceName,
         key => Field::Anywhere(key.to_owned()),
     };
-    // Tempo takes a part of a text for the whole.
+    // As in Tempo, values match as substrings.
     let is_part = field != Field::Status;
     Condition { is_part, ..Condition::new(field, Comparison::Equal, Operand::Text(value)) }
 }

@@ -1,4 +1,5 @@
-//! What was found, as the messages of Tempo's API. Its JSON is made of them too.
+//! Converts query results to Tempo's protobuf messages. The JSON responses are also rendered from these
+//! messages.
 
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value as Any};
 use prost::Message;
@@ -7,16 +8,16 @@ use tricord_series::StepGrid;
 use tricord_traceql::metric::{Exemplar, Line};
 use tricord_traceql::value::{Value, duration_text};
 
-/// The messages and the service, as prost and tonic generate them from `proto/`.
+/// The messages and the service that prost and tonic generate from `proto/`.
 #[allow(missing_docs, unreachable_pub, dead_code, clippy::all, clippy::pedantic)]
 pub(super) mod pb {
     tonic::include_proto!("tempopb");
 }
 
-/// What a search shows where the root span has not arrived, as Tempo's clients know it.
+/// Tempo's placeholder for the root service of a trace whose root span has not arrived.
 pub(super) const NO_ROOT: &str = "<root span not yet received>";
 
-/// A trace that a search has found.
+/// Converts a search result.
 pub(super) fn trace(found: &TraceSummary) -> pb::Trace {
     let span_sets = match found.sets.as_slice() {
         [] => vec![set(&found.matched, found.matched_total, &[])],
@@ -86,7 +87,7 @@ fn labels(labels: &[(String, Value<'static>)]) -> Vec<KeyValue> {
     labels.iter().map(label).collect()
 }
 
-/// A series made of spans.
+/// Converts a series of a range query. Steps whose value is NaN are omitted.
 pub(super) fn series(grid: &StepGrid, line: &Line) -> pb::Series {
     let timestamp_ms = |place: usize| (grid.start_ns + place as i64 * grid.step_ns) / 1_000_000;
     let points = line.points.iter().enumerate().filter(|(_, value)| !value.is_nan());
@@ -104,7 +105,7 @@ pub(super) fn series(grid: &StepGrid, line: &Line) -> pb::Series {
     }
 }
 
-/// A series of one point.
+/// Converts a series of an instant query.
 pub(super) fn instant(line: &Line) -> pb::InstantSeries {
     let value = line.points.first().copied().unwrap_or(f64::NAN);
     pb::InstantSeries { labels: labels(&line.labels), value }

@@ -1,4 +1,4 @@
-//! Series made of spans, over a range or at one point.
+//! TraceQL metrics queries, both range and instant.
 
 use axum::extract::State;
 use serde_json::Value as Json;
@@ -18,31 +18,32 @@ use crate::outgoing::{chain, list, whole};
 use crate::state::Proxy;
 
 const SECOND_NS: i64 = 1_000_000_000;
-/// How far back a query goes that does not say.
+/// Time range of a query that sets neither `start` nor `since`.
 const DEFAULT_RANGE_NS: i64 = 3600 * SECOND_NS;
-/// The most points of a series.
+/// Maximum number of points per series.
 const MAX_POINTS: i64 = 10_000;
-/// Spans that may stand for the series of one answer.
+/// Maximum number of exemplars per response.
 const MAX_EXEMPLARS: i64 = 1000;
 
-/// A query that makes series of spans.
+/// A parsed TraceQL metrics query.
 pub(super) struct MetricsQuery {
     series: Series,
-    /// The times of its points.
+    /// The evaluation timestamps.
     pub(super) grid: StepGrid,
-    /// `None` selects the default.
+    /// Maximum number of exemplars. `None` selects the default.
     exemplars: Option<u32>,
+    /// Whether counts are extrapolated from sampled traces.
     is_weighed: bool,
     max_series: usize,
 }
 
 impl MetricsQuery {
-    /// Reads a query over a range.
+    /// Parses a range query.
     pub(super) fn range(context: &RequestContext) -> Result<Self, Error> {
         Self::read(context, range_grid(context)?)
     }
 
-    /// Reads a query of one point, which stands for the whole range.
+    /// Parses an instant query, whose single point covers the entire time range.
     pub(super) fn instant(context: &RequestContext) -> Result<Self, Error> {
         // Instant responses have no field for exemplars.
         Ok(Self { exemplars: Some(0), ..Self::read(context, instant_grid(context)?)? })
@@ -75,7 +76,7 @@ impl MetricsQuery {
         Ok(Self { series, grid, exemplars, is_weighed, max_series })
     }
 
-    /// The series.
+    /// Runs the query and returns at most `maxSeries` series.
     pub(super) async fn run(&self, queries: &TraceQueryExecutor<'_>) -> Result<PartialList<Line>, Error> {
         let mut found = queries.series(&self.series, self.grid, self.exemplars, self.is_weighed).await?;
         found.items.truncate(self.max_series);
@@ -83,19 +84,19 @@ impl MetricsQuery {
     }
 }
 
-/// The point that an instant query is about: all of its range.
+/// Returns the grid of an instant query: one step that covers the entire time range.
 pub(super) fn instant_grid(context: &RequestContext) -> Result<StepGrid, Error> {
     let (start_ns, end_ns) = range(context)?;
     Ok(StepGrid::with_points(end_ns, end_ns - start_ns, 1))
 }
 
-/// The points of a range query.
+/// Returns the grid of a range query.
 pub(super) fn range_grid(context: &RequestContext) -> Result<StepGrid, Error> {
     let (start_ns, end_ns) = range(context)?;
     Ok(StepGrid::covering(start_ns, end_ns, step(context, end_ns - start_ns)?))
 }
 
-/// The query's text.
+/// Returns the parameter `q`, or `query` if `q` is empty.
 pub(super) fn text(context: &RequestContext) -> &str {
     let params = &context.params;
     if params.get("q").is_empty() { params.get("query") } else { params.get("q") }
@@ -137,7 +138,7 @@ async fn answer(
     Ok(ApiResponse::parts("application/json", body).with_missing_shards(found.missing).holding(queries))
 }
 
-/// A time in seconds, in nanoseconds or as RFC 3339, in nanoseconds.
+/// Parses the parameter `name` as Unix seconds, Unix nanoseconds or RFC 3339.
 fn moment(name: &str, text: &str) -> Result<i64, Error> {
     let wrong = || Error::parameter(name, format!("cannot parse {text:?} to a valid timestamp"));
     let whole = text.parse::<i64>().ok();
@@ -179,7 +180,7 @@ fn range(context: &RequestContext) -> Result<(i64, i64), Error> {
     }
 }
 
-/// The time between points. Where it is not given there are about 240 of them, at times that people would choose.
+/// Parses `step`. The default is a round duration that yields about 240 points.
 fn step(context: &RequestContext, range_ns: i64) -> Result<i64, Error> {
     let text = context.params.get("step");
     if text.is_empty() {

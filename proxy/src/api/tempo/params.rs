@@ -4,8 +4,8 @@ use tricord_proxy_engine::Error;
 
 use crate::api::context::RequestContext;
 
-/// Parses `start` and `end` in seconds and returns them in nanoseconds. An `end` without a fraction includes that whole second.
-/// 0 means unbounded.
+/// Parses `start` and `end` in seconds and returns them in nanoseconds. An `end` without a fraction includes
+/// that whole second. 0 means unbounded.
 pub(super) fn time_range(context: &RequestContext) -> Result<(u64, u64), Error> {
     let nanos = |ms: i64| u64::try_from(ms).unwrap_or(0).saturating_mul(1_000_000);
     let start_ns = context.params.time("start")?.map_or(0, nanos);

@@ -1,11 +1,13 @@
-//! Recovers the complete conditions of a TraceQL query that is still being typed, for autocompletion of tags and values.
+//! Recovers the complete conditions of a TraceQL query that is still being typed, for autocompletion of tags
+//! and values.
 
 use tricord_traceql::ast::{Attribute, Query};
 use tricord_traceql::{parse, parse_attribute};
 
-/// Parses a span filter such as `{ .a = 1 && .b = }`, treating every invalid condition as true. Returns `None` if the
-/// remaining conditions match all spans, or if the query does not start with a single span filter. As in Tempo, it
-/// also returns `None` if a comparison with an intrinsic, such as `name =`, is incomplete.
+/// Parses a span filter such as `{ .a = 1 && .b = }`, treating every invalid condition as true. Returns
+/// `None` if the remaining conditions match all spans, or if the query does not start with a single span
+/// filter. As in Tempo, it also returns `None` if a comparison with an intrinsic, such as `name =`, is
+/// incomplete.
 pub(super) fn parse_complete_conditions(text: &str) -> Option<Query> {
     let (conditions, rest) = split_conditions(text.trim_start().strip_prefix('{')?);
     let rest = rest.trim_start();
@@ -35,8 +37,8 @@ fn starts_with_intrinsic(condition: &str) -> bool {
     matches!(operand.map(parse_attribute), Some(Ok(Attribute::Intrinsic(_))))
 }
 
-/// Splits the body of a span filter at `&&` and `||` outside strings and parentheses. Returns each condition with the
-/// operator before it (`&&` for the first), and the text after the closing brace.
+/// Splits the body of a span filter at `&&` and `||` outside strings and parentheses. Returns each condition
+/// with the operator before it (`&&` for the first), and the text after the closing brace.
 fn split_conditions(body: &str) -> (Vec<(&str, &str)>, &str) {
     let mut conditions = Vec::new();
     let (mut operator, mut start, mut depth, mut quote) = ("&&", 0, 0usize, None);

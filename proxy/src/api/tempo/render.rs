@@ -1,4 +1,4 @@
-//! Tempo's JSON, made of its messages. Readers refuse fields they do not know, so none is added.
+//! Renders Tempo's protobuf messages as JSON. Do not add fields, because clients reject unknown ones.
 
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use serde_json::{Map, Value, json};
@@ -7,7 +7,7 @@ use tricord_fragment::trace::TraceSummary;
 use super::messages::{self, pb};
 use crate::outgoing::{Parts, chain, list, whole};
 
-/// Search results, written one by one as they are sent.
+/// Returns a writer that renders search results one trace at a time.
 pub(super) fn search(traces: Vec<TraceSummary>) -> Parts {
     let write = |out: &mut Vec<u8>, found: TraceSummary| {
         // Writing a value to memory cannot fail.
@@ -30,7 +30,7 @@ fn trace(trace: &pb::Trace) -> Value {
         "durationMs": trace.duration_ms,
         "serviceStats": stats.collect::<Map<_, _>>(),
     });
-    // Grafana shows this one alone where it is there.
+    // If `spanSet` is present, Grafana shows only that set.
     if let [set] = sets.as_slice() {
         answer["spanSet"] = set.clone();
     }
@@ -61,7 +61,7 @@ fn key_values(pairs: &[KeyValue]) -> Value {
     pairs.iter().map(|pair| with_whole_numbers(json!(pair))).collect()
 }
 
-/// Writes floats that are whole numbers as such, as Go does.
+/// Converts floats without a fraction to integers, so that they are printed as in Go.
 fn with_whole_numbers(value: Value) -> Value {
     match value {
         Value::Number(number) if number.is_f64() => {
@@ -74,7 +74,7 @@ fn with_whole_numbers(value: Value) -> Value {
     }
 }
 
-/// A series made of spans.
+/// Renders a series of a range query.
 pub(super) fn series(series: &pb::Series) -> Value {
     let samples = series
         .samples
@@ -94,7 +94,7 @@ pub(super) fn series(series: &pb::Series) -> Value {
     answer
 }
 
-/// A series of one point.
+/// Renders a series of an instant query.
 pub(super) fn instant(series: &pb::InstantSeries) -> Value {
     json!({ "labels": key_values(&series.labels), "value": series.value })
 }

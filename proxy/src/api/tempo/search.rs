@@ -1,4 +1,4 @@
-//! Searching traces: TraceQL, or the older parameters `tags`, `minDuration` and `maxDuration`.
+//! Trace search, with TraceQL or with the legacy parameters `tags`, `minDuration` and `maxDuration`.
 
 use axum::extract::State;
 use tricord_fragment::trace::{SearchQuery, TraceqlSearch};
@@ -16,7 +16,7 @@ use crate::api::response::ApiResponse;
 use crate::api::traces::MAX_TRACES;
 use crate::state::Proxy;
 
-/// What Tempo answers where a request does not say.
+/// Default number of traces per search, as in Tempo.
 const DEFAULT_LIMIT: u64 = 20;
 const DEFAULT_SPANS_PER_SET: u64 = 3;
 
@@ -35,7 +35,8 @@ pub(super) async fn search(
     Ok(proxy.observe("trace", answer).await?)
 }
 
-/// The stages that choose spans; of a query that makes series, those before that.
+/// Parses a query and returns the stages that select spans. For a metrics query, these are the stages before
+/// the metrics function.
 fn spans(text: &str) -> Result<Vec<Stage>, Error> {
     match tricord_traceql::parse(text).map_err(wrong_query)?.body {
         Body::Spans(stages) => Ok(stages),
@@ -46,14 +47,14 @@ fn spans(text: &str) -> Result<Vec<Stage>, Error> {
     }
 }
 
-/// What data nodes are asked for stages.
+/// Builds the search that data nodes run for `stages`.
 pub(super) fn query(context: &RequestContext, stages: &[Stage]) -> Result<TraceqlSearch, Error> {
     let ((start_ns, end_ns), (limit, spans_per_set)) = (time_range(context)?, counts(context)?);
     let query = stages.iter().map(Stage::to_string).collect::<Vec<_>>().join(" | ");
     Ok(TraceqlSearch { query, start_ns, end_ns, limit, spans_per_set })
 }
 
-/// How many traces are wanted, and how many spans of each set.
+/// Returns the maximum number of traces (`limit`) and of spans per span set (`spss`).
 fn counts(context: &RequestContext) -> Result<(u32, u32), Error> {
     let count = |name: &str, default: u64, most: u64| match context.params.count(name)? {
         0 => Ok(default),
@@ -64,7 +65,7 @@ fn counts(context: &RequestContext) -> Result<(u32, u32), Error> {
     Ok((limit, count("spss", DEFAULT_SPANS_PER_SET, 1000)? as u32))
 }
 
-/// Reads the parameters of a search.
+/// Parses the parameters of a search.
 pub(super) fn read(context: &RequestContext) -> Result<Search, Error> {
     let params = &context.params;
     let older = ["tags", "minDuration", "maxDuration"];

@@ -1,5 +1,7 @@
-//! Tempo's streaming API over gRPC, by which Grafana searches as long as its data source does not turn that off. Requests
-//! are read and answered as those of the HTTP API are; what differs is when it is sent.
+//! Tempo's streaming gRPC API, which Grafana uses for searches unless the data source disables streaming.
+//!
+//! Requests are converted to HTTP parameters and then parsed and executed by the same code as HTTP requests.
+//! Unlike over HTTP, results are sent incrementally.
 
 use prost::Message;
 use tonic::codec::CompressionEncoding;
@@ -16,7 +18,8 @@ use crate::api::grpc::{self, MAX_MESSAGE_BYTES, Messages, Outbox, parts};
 use crate::state::Proxy;
 use pb::streaming_querier_server::{StreamingQuerier, StreamingQuerierServer};
 
-/// The service at its path, which has no prefix: clients know host and port of a URL only.
+/// Returns the service's route. The path has no prefix, because gRPC clients use only the host and port of a
+/// URL.
 pub(in crate::api) fn route(proxy: &Proxy) -> axum::Router {
     let service = StreamingQuerierServer::new(Streaming(proxy.clone()))
         .accept_compressed(CompressionEncoding::Gzip)
@@ -26,12 +29,12 @@ pub(in crate::api) fn route(proxy: &Proxy) -> axum::Router {
 
 struct Streaming(Proxy);
 
-/// A number as a parameter; 0 stands for none.
+/// Formats a number as a parameter value. 0 means unset.
 fn number(number: u64) -> String {
     if number == 0 { String::new() } else { number.to_string() }
 }
 
-/// A length of time in nanoseconds as a parameter in seconds.
+/// Formats a duration as a parameter value in seconds. 0 means unset.
 fn seconds(nanos: u64) -> String {
     if nanos == 0 { String::new() } else { (nanos as f64 / 1e9).to_string() }
 }
@@ -40,7 +43,7 @@ fn milliseconds(ms: u32) -> String {
     if ms == 0 { String::new() } else { format!("{ms}ms") }
 }
 
-/// Tags as the parameter of the same name has them.
+/// Formats tags as the value of the `tags` parameter.
 fn logfmt<'a>(tags: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
     let pair = |(key, value): (&String, &String)| {
         format!("{key}=\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
@@ -70,7 +73,8 @@ fn values_context(request: &Request<pb::ValuesRequest>) -> Result<RequestContext
     RequestContext::of_grpc(request.metadata(), params)
 }
 
-/// What a message of series says of shards that it lacks, and of what is not exact.
+/// Returns the status and message of a metrics response. Missing shards take precedence over `estimate`, the
+/// warning that values are extrapolated.
 fn completeness(missing: &[MissingShard], estimate: Option<&str>) -> (i32, String) {
     match missing.is_empty() {
         true => (pb::Status::Complete.into(), estimate.unwrap_or_default().to_owned()),
@@ -197,7 +201,8 @@ impl StreamingQuerier for Streaming {
             let _memory = queries.into_memory();
             let (status, message) = completeness(&found.missing, estimate);
             let series = found.items.iter().map(|line| messages::series(&query.grid, line));
-            // A reader adds up series of several messages, but does not replace a value that it has.
+            // Clients merge the series of successive messages, but never replace a value that they already
+            // have.
             for series in parts(series, Message::encoded_len) {
                 let message = message.clone();
                 outbox.send(pb::RangeResponse { series, progress: ALL_DONE, status, message }).await?;
@@ -226,7 +231,8 @@ impl StreamingQuerier for Streaming {
     }
 }
 
-/// Sends the traces of a search as soon as they are final. There is one message for each step at least, for the progress.
+/// Sends the traces of a search as soon as they are final. Each step sends at least one message, to report
+/// progress.
 async fn send_traces(
     proxy: &Proxy,
     context: &RequestContext,
@@ -253,7 +259,7 @@ async fn send_traces(
     Ok(missing)
 }
 
-/// A trace with as many of the spans that were found as fit a message; `matched` tells how many there are.
+/// Drops matched spans until the trace fits in one message. `matched` still reports the original count.
 fn fitting(mut trace: pb::Trace) -> pb::Trace {
     while trace.encoded_len() > MAX_MESSAGE_BYTES {
         let Some(longest) = trace.span_sets.iter_mut().max_by_key(|set| set.encoded_len()) else { break };
@@ -265,7 +271,8 @@ fn fitting(mut trace: pb::Trace) -> pb::Trace {
     trace
 }
 
-/// The answer with a value for each series. A reader keeps the last message alone, so there is one.
+/// Builds the response to an instant query. Clients keep only the last message, so series that do not fit in
+/// one message are dropped.
 fn instant_response(
     mut series: Vec<pb::InstantSeries>,
     missing: &[MissingShard],
@@ -274,7 +281,7 @@ fn instant_response(
     let (mut status, mut message) = completeness(missing, estimate);
     let (mut room, found) = (MAX_MESSAGE_BYTES, series.len());
     let fits = |series: &pb::InstantSeries| {
-        // With its own key and length.
+        // Includes the field's tag and length prefix.
         let bytes = series.encoded_len() + 6;
         let fits = bytes <= room;
         room = room.saturating_sub(bytes);

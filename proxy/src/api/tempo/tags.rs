@@ -1,4 +1,4 @@
-//! Which tags spans have and which values, of the newest spans: enough for an editor's completion.
+//! Tag names and values for autocompletion in editors. Only the newest spans are scanned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,12 +19,13 @@ use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
 use crate::state::Proxy;
 
-/// Values of one tag where a request does not say how many.
+/// Default limit on the number of values per tag.
 const DEFAULT_VALUES: u64 = 1000;
-/// The scopes that a list may be limited to; `none` stands for all.
+/// Valid values of the `scope` parameter. `none` and the empty string select all scopes.
 const SCOPES: [&str; 8] = ["", "none", "span", "resource", "instrumentation", "event", "link", "intrinsic"];
 
-/// What a span has beside attributes, by the names that editors know. Numbers of its place in the trace are not for people.
+/// Returns the sorted names of the intrinsics that editors know. Omits Tricord's extensions, and the child
+/// count and nested set fields, which are not user-facing.
 fn intrinsics() -> Vec<String> {
     let is_place = |field: Intrinsic| {
         use Intrinsic::{ChildCount, NestedSetLeft, NestedSetParent, NestedSetRight};
@@ -37,7 +38,7 @@ fn intrinsics() -> Vec<String> {
     names
 }
 
-/// Tags by their scopes, and the shards that the lists lack.
+/// Returns the tag names grouped by scope, and the missing shards.
 pub(super) async fn scopes(
     proxy: &Proxy,
     context: &RequestContext,
@@ -80,7 +81,7 @@ pub(super) async fn tags_v2(
     Ok(proxy.observe("trace", answer).await?)
 }
 
-/// Tags without their scopes, and the shards that the list lacks.
+/// Returns the tag names without scopes, and the missing shards.
 pub(super) async fn names(
     proxy: &Proxy,
     context: &RequestContext,
@@ -104,8 +105,8 @@ pub(super) async fn tags_v1(
     Ok(proxy.observe("trace", answer).await?)
 }
 
-/// Returns the pipeline that narrows a tag list, or an empty string for all spans. Editors send the query as typed so far,
-/// so only the complete conditions of an invalid query apply.
+/// Returns the pipeline that narrows a tag list, or an empty string for all spans. Editors send the query as
+/// typed so far, so only the complete conditions of an invalid query apply.
 fn narrowing(text: &str) -> String {
     match parse(text).ok().or_else(|| partial_query::parse_complete_conditions(text)).map(|query| query.body)
     {
@@ -114,7 +115,7 @@ fn narrowing(text: &str) -> String {
     }
 }
 
-/// Types and values of a tag that is named with its scope.
+/// Returns the types and values of a scoped tag, such as `span.http.method`.
 pub(super) async fn scoped_values(
     proxy: &Proxy,
     context: &RequestContext,
@@ -123,7 +124,7 @@ pub(super) async fn scoped_values(
     values(proxy, context, &parse_attribute(tag).map_err(wrong_query)?).await
 }
 
-/// Values of a tag that is named without a scope, and the shards that the list lacks.
+/// Returns the values of an unscoped tag, and the missing shards.
 pub(super) async fn plain_values(
     proxy: &Proxy,
     context: &RequestContext,
@@ -174,7 +175,7 @@ pub(super) async fn values_v2(
     Ok(proxy.observe("trace", answer).await?)
 }
 
-/// `GET /api/search/tag/{tag}/values`, where a tag has no scope.
+/// `GET /api/search/tag/{tag}/values`. The tag has no scope.
 pub(super) async fn values_v1(
     State(proxy): State<Proxy>,
     Path(tag): Path<String>,

@@ -1,4 +1,4 @@
-//! Looks up a trace by its id.
+//! Looks up a trace by its ID.
 
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, header};
@@ -41,7 +41,8 @@ async fn trace(
 ) -> Result<ApiResponse, Failure> {
     let answer = async {
         let id = trace_id(&id)?;
-        // The time range is validated but ignored. In Tempo it only narrows the lookup, and the whole trace is returned.
+        // The time range is validated but ignored. In Tempo it only narrows the lookup, and the whole trace
+        // is returned.
         time_range(context)?;
         let queries = proxy.span_queries(context).await?;
         let trace = queries.trace(id).await?;

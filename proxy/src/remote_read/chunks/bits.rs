@@ -1,14 +1,14 @@
-//! Bits in a row, the first one highest in its byte, and the numbers of Prometheus' chunks over them.
+//! A bit writer, and the integer and float encodings of Prometheus chunks.
 
-/// A growing row of bits.
+/// Appends bits to a buffer, filling each byte from its most significant bit.
 #[derive(Debug, Default)]
 pub(super) struct Bits {
     bytes: Vec<u8>,
-    /// Bits that are still free in the last byte.
+    /// Number of unused bits in the last byte.
     free: u32,
 }
 
-/// A prefix of so many bits and then a value of so many bits, from short to long.
+/// The size classes of the varbit encoding in ascending order, as (prefix, prefix bits, value bits).
 const VARBITS: [(u64, u32, u32); 7] = [
     (0b10, 2, 3),
     (0b110, 3, 6),
@@ -20,7 +20,7 @@ const VARBITS: [(u64, u32, u32); 7] = [
 ];
 
 impl Bits {
-    /// A row that starts with whole bytes.
+    /// Creates a writer whose output starts with `header`.
     pub(super) fn after(header: &[u8]) -> Self {
         Self { bytes: header.to_vec(), free: 0 }
     }
@@ -29,7 +29,7 @@ impl Bits {
         self.bytes.len()
     }
 
-    /// The bytes, with a count of samples put into the first two.
+    /// Stores the sample count in the first two bytes and returns the buffer.
     pub(super) fn finish(mut self, samples: u16) -> Vec<u8> {
         self.bytes[..2].copy_from_slice(&samples.to_be_bytes());
         self.bytes
@@ -39,7 +39,7 @@ impl Bits {
         self.bits(u64::from(bit), 1);
     }
 
-    /// The lowest `count` bits of a number, 64 at most.
+    /// Writes the lowest `count` bits of `value`. `count` must be at most 64.
     pub(super) fn bits(&mut self, value: u64, count: u32) {
         let mut left = count;
         while left > 0 {
@@ -61,7 +61,7 @@ impl Bits {
         self.bits(value.to_bits(), 64);
     }
 
-    /// Seven bits to a byte, the lowest first; the highest bit of a byte says that more follow.
+    /// Writes a LEB128 varint: seven bits per byte, lowest first, with the top bit set if more bytes follow.
     pub(super) fn uvarint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.bits(value & 0x7f | 0x80, 8);
@@ -70,12 +70,12 @@ impl Bits {
         self.bits(value, 8);
     }
 
-    /// As [`Bits::uvarint`], with the sign in the lowest bit.
+    /// Like [`Bits::uvarint`], with zigzag encoding for the sign.
     pub(super) fn varint(&mut self, value: i64) {
         self.uvarint(((value << 1) ^ (value >> 63)) as u64);
     }
 
-    /// Small numbers in few bits.
+    /// Writes an unsigned integer in Prometheus' varbit encoding, which uses fewer bits for smaller values.
     pub(super) fn varbit_uint(&mut self, value: u64) {
         if value == 0 {
             return self.bit(false);
@@ -92,7 +92,7 @@ impl Bits {
         }
     }
 
-    /// Numbers near zero in few bits.
+    /// Writes a signed integer in Prometheus' varbit encoding, which uses fewer bits for values near zero.
     pub(super) fn varbit_int(&mut self, value: i64) {
         if value == 0 {
             return self.bit(false);
@@ -110,17 +110,18 @@ impl Bits {
     }
 }
 
-/// Whether a number has a place in so many bits: one more above zero than below it.
+/// Returns whether `value` fits in `bits` bits. Unlike two's complement, Prometheus' range has one more
+/// positive value than negative values.
 pub(super) fn fits(value: i64, bits: u32) -> bool {
     let half = 1i64 << (bits - 1);
     (1 - half..=half).contains(&value)
 }
 
-/// A float that is written as the difference of its bits from the one before it.
+/// Gorilla float compression: encodes each value as its XOR with the previous value.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct XorFloat {
     value: f64,
-    /// Zero bits before and behind the last difference that was written with its bounds.
+    /// The leading and trailing zero counts that were last written. Later values reuse them if they fit.
     bounds: Option<(u32, u32)>,
 }
 
@@ -136,7 +137,7 @@ impl XorFloat {
             return out.bit(false);
         }
         out.bit(true);
-        // Five bits hold the number of leading zeros.
+        // The leading zero count is stored in five bits.
         let (leading, trailing) = (delta.leading_zeros().min(31), delta.trailing_zeros());
         if let Some((known_leading, known_trailing)) = self.bounds
             && leading >= known_leading
@@ -149,7 +150,8 @@ impl XorFloat {
         let significant = 64 - leading - trailing;
         out.bit(true);
         out.bits(u64::from(leading), 5);
-        // 64 does not fit into six bits and reads as 0, which a difference never has.
+        // 64 overflows six bits and is stored as 0. This is unambiguous, because a nonzero XOR has at least
+        // one significant bit.
         out.bits(u64::from(significant), 6);
         out.bits(delta >> trailing, significant);
     }

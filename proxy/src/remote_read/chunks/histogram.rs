@@ -1,17 +1,17 @@
-//! Native histograms as a chunk of float histograms: one layout of buckets for the whole chunk, then per sample its
-//! time and the differences of its numbers' bits.
+//! Prometheus' float histogram chunk encoding. A chunk has one bucket layout, followed by the samples. After
+//! the first sample, timestamps are delta-of-delta encoded and values are XOR encoded.
 
 use tricord_model::{BucketSpan, CounterResetHint, FloatHistogram, is_stale};
 use tricord_promql::storage::stored_reset_hint;
 
 use super::bits::{Bits, XorFloat};
 
-/// What a chunk's header says of its first sample.
+/// Header flags with the counter reset hint of the chunk's first sample.
 const HEADER_RESET: u8 = 0b1000_0000;
 const HEADER_NO_RESET: u8 = 0b0100_0000;
 const HEADER_GAUGE: u8 = 0b1100_0000;
 
-/// A chunk in the making.
+/// A float histogram chunk that is being encoded.
 pub(super) struct HistogramChunk {
     out: Bits,
     count: u16,
@@ -19,12 +19,13 @@ pub(super) struct HistogramChunk {
     last: FloatHistogram,
     last_ms: i64,
     step: i64,
+    /// Encoders for the count, the zero count and the sum.
     numbers: [XorFloat; 3],
     buckets: Vec<XorFloat>,
 }
 
 impl HistogramChunk {
-    /// A chunk with its first sample, which decides the layout.
+    /// Starts a chunk with its first sample, which determines the bucket layout.
     pub(super) fn new(t_ms: i64, histogram: &FloatHistogram) -> Self {
         let flags = match histogram.counter_reset_hint {
             CounterResetHint::Gauge => HEADER_GAUGE,
@@ -32,7 +33,7 @@ impl HistogramChunk {
             CounterResetHint::NotReset => HEADER_NO_RESET,
             CounterResetHint::Unknown => 0,
         };
-        // Of a stale marker only the sum counts.
+        // A stale marker is identified by its sum; the other fields are dropped.
         let first = match is_stale(histogram.sum) {
             true => FloatHistogram { sum: histogram.sum, ..FloatHistogram::default() },
             false => histogram.clone(),
@@ -55,8 +56,8 @@ impl HistogramChunk {
         }
     }
 
-    /// Whether a sample may follow: with the layout of the chunk, and without a counter reset, as readers take every
-    /// sample but the first for one without.
+    /// Returns whether `histogram` can be added to this chunk. It must have the same layout and must not be a
+    /// counter reset, because decoders assume that only a chunk's first sample can be one.
     pub(super) fn takes(&self, histogram: &FloatHistogram) -> bool {
         let first = &self.first;
         let same_layout = histogram.schema == first.schema
@@ -75,7 +76,7 @@ impl HistogramChunk {
         }
     }
 
-    /// Appends a sample that the chunk takes.
+    /// Appends a sample. The caller must check [`Self::takes`] first.
     pub(super) fn push(&mut self, t_ms: i64, histogram: &FloatHistogram) {
         let step = t_ms.wrapping_sub(self.last_ms);
         self.out.varbit_int(step.wrapping_sub(self.step));
@@ -91,7 +92,7 @@ impl HistogramChunk {
         self.count = self.count.saturating_add(1);
     }
 
-    /// Bytes so far.
+    /// Returns the encoded size in bytes.
     pub(super) fn len(&self) -> usize {
         self.out.len()
     }
@@ -124,7 +125,7 @@ fn write_spans(spans: &[BucketSpan], out: &mut Bits) {
     }
 }
 
-/// Zero and powers of two from 2^-243 to 2^10 in one byte, others in nine.
+/// Writes zero and the powers of two from 2^-243 to 2^10 in one byte, and other thresholds in nine bytes.
 fn write_zero_threshold(threshold: f64, out: &mut Bits) {
     if threshold == 0.0 {
         return out.bits(0, 8);
@@ -139,7 +140,8 @@ fn write_zero_threshold(threshold: f64, out: &mut Bits) {
     out.float(threshold);
 }
 
-/// Bounds of whole thousandths up to 33554.43 as numbers, others as floats behind a zero.
+/// Writes a custom bucket bound: as an integer if it is a multiple of 0.001 from 0 to 33554.43, and otherwise
+/// as a zero bit followed by the float.
 fn write_bound(bound: f64, out: &mut Bits) {
     let thousandths = bound * 1000.0;
     let whole = thousandths.round() / 1000.0 == bound;

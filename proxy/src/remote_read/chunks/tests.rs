@@ -1,4 +1,4 @@
-//! Chunks are read back by testkit's own decoder, and compared with bytes of Prometheus.
+//! Round-trip tests of the chunk encodings, using the testkit's independent decoder.
 
 use std::sync::Arc;
 
@@ -62,14 +62,14 @@ fn a_chunk_of_histograms_ends_where_the_counter_was_reset() {
     let chunks = chunks_of(vec![
         of(1, H::Unknown, &[1.0, 2.0]),
         of(2, H::Unknown, &[1.0, 3.0]),
-        // Less than before.
+        // A bucket count decreased.
         of(3, H::Unknown, &[1.0, 1.0]),
-        // Another layout.
+        // The layout changed.
         of(4, H::NotReset, &[1.0, 1.0, 0.0]),
         of(5, H::NotReset, &[1.0, 1.0, 1.0]),
-        // Said to be one.
+        // An explicit reset hint.
         of(6, H::Reset, &[1.0, 1.0, 1.0]),
-        // Gauges go up and down.
+        // A decrease in a gauge is not a reset.
         of(7, H::Gauge, &[1.0, 1.0, 1.0]),
         of(8, H::Gauge, &[0.0, 1.0, 1.0]),
     ]);
@@ -113,7 +113,7 @@ fn layouts_of_all_kinds_read_back() {
     assert_eq!((read.schema, read.custom_values), (-53, custom_values));
 }
 
-/// Values as senders have them and as nobody has them.
+/// Generates typical values and edge cases.
 fn value() -> impl Strategy<Value = f64> {
     prop_oneof![
         any::<u64>().prop_map(f64::from_bits),
@@ -125,7 +125,7 @@ fn value() -> impl Strategy<Value = f64> {
     ]
 }
 
-/// Distances in time, from regular to far.
+/// Generates intervals between samples, from regular scrapes to large gaps.
 fn step() -> impl Strategy<Value = i64> {
     prop_oneof![Just(15_000), 1..10i64, 14_990..15_010i64, 1..100_000_000i64, Just(1i64 << 40)]
 }
@@ -184,7 +184,7 @@ proptest! {
         for chunk in chunks_of(samples.clone()) {
             let decoded = chunks::float_histograms(&chunk.data).unwrap();
             for pair in decoded.windows(2) {
-                // Whatever follows in a chunk is taken for no reset.
+                // Decoders assume that there is no reset within a chunk.
                 let fell = pair[1].1.hint != 3
                     && pair[0].1.positive.iter().zip(&pair[1].1.positive).any(|(a, b)| b.1 < a.1);
                 prop_assert!(!fell, "{:?}", pair);

@@ -1,12 +1,12 @@
-//! Floats as an XOR chunk: a count, the first time and value, then differences of differences of times and differences
-//! of the values' bits.
+//! Prometheus' XOR chunk encoding for floats: the sample count, the first timestamp and value, and then
+//! delta-of-delta timestamps and XOR-encoded values.
 
 use super::bits::{Bits, XorFloat, fits};
 
-/// Sizes for a difference of two steps in time, with the prefix of each.
+/// The size classes for the delta of deltas of timestamps, as (prefix, prefix bits, value bits).
 const STEPS: [(u64, u32, u32); 3] = [(0b10, 2, 14), (0b110, 3, 17), (0b1110, 4, 20)];
 
-/// Samples, ascending by time, at most 65,535 of them, as the bytes of a chunk.
+/// Encodes at most 65,535 samples, which must be sorted by time, as one chunk.
 pub(super) fn encode(t_ms: &[i64], values: &[f64]) -> Vec<u8> {
     let mut out = Bits::after(&[0, 0]);
     let mut samples = t_ms.iter().zip(values);

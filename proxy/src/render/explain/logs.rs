@@ -1,4 +1,4 @@
-//! What is told of reading logs.
+//! Describes log scans in `explain` output.
 
 use std::fmt::Write as _;
 
@@ -53,7 +53,7 @@ impl Told for LogRead {
 }
 
 fn needle_text(needle: &Needle) -> String {
-    // Texts may have signs that a terminal would obey.
+    // Escape the strings, which may contain terminal control characters.
     let any: Vec<String> = needle.any.iter().map(|text| format!("{text:?}")).collect();
     let case = if needle.ignore_case { ", in any case" } else { "" };
     format!("each line needs {}{case}", any.join(" or "))

@@ -1,4 +1,5 @@
-//! An explained query whose parts data nodes fold, as a tree of text. What it reads is told by its language: see [`Told`].
+//! Renders `explain` output for LogQL and TraceQL, whose subplans run on data nodes. Each language describes
+//! its scans by implementing [`Told`].
 
 use std::fmt::Write as _;
 
@@ -10,35 +11,35 @@ use tricord_view::many;
 
 use super::{Beside, bytes, time, write_step};
 
-/// What is told of such a query.
+/// The plan of a LogQL or TraceQL query, with its statistics if it was run.
 #[derive(Clone, Copy, Debug)]
 pub struct ExplainedParts<'a, R> {
-    /// The query.
+    /// The query text.
     pub query: &'a str,
-    /// At how many times it is evaluated; none where it does not make series.
+    /// The number of evaluation steps, or `None` if this is not a metric query.
     pub steps: Option<u64>,
     /// The plan.
     pub tree: &'a Step<R>,
-    /// What running it took; nothing where it was only planned.
+    /// The execution statistics, or `None` if the query was not run.
     pub ran: Option<&'a ExecutionStats>,
 }
 
-/// What a data node reads for a query, in words.
+/// Describes a data node's scan in `explain` output.
 pub trait Told {
-    /// What the query finds where it does not make series.
+    /// The plural noun for the results of a non-metric query, such as `lines`.
     const FOUND: &'static str;
 
-    /// What counts of what was read.
+    /// Formats the statistics that are relevant to this kind of scan.
     fn costs(stats: &FragmentStats) -> String;
 
-    /// What stands behind the reading step.
+    /// Returns the text to append to the scan's line in the tree.
     fn behind(&self) -> String;
 
-    /// What stands below it.
+    /// Returns the lines to print below the scan.
     fn below(&self) -> Vec<String>;
 }
 
-/// The tree as lines.
+/// Renders a summary of the query, followed by its plan as a tree.
 #[must_use]
 pub fn explain_parts<R: Told>(explained: &ExplainedParts<'_, R>) -> String {
     let mut out = format!("{}\n", explained.query);

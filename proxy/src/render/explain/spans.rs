@@ -1,4 +1,4 @@
-//! What is told of reading spans.
+//! Describes span scans in `explain` output.
 
 use tricord_fragment::FragmentStats;
 use tricord_model::moment;

@@ -1,4 +1,4 @@
-//! Plans of LogQL queries, and what running them takes.
+//! Tests of LogQL plans and execution statistics.
 
 use super::*;
 

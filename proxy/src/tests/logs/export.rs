@@ -1,4 +1,4 @@
-//! Exports: what they look like, and how they end.
+//! Tests of the log export format and of how an export ends.
 
 use axum::body::BodyDataStream;
 use futures::StreamExt;
@@ -18,7 +18,7 @@ fn objects(piece: &[u8]) -> Vec<Value> {
     std::str::from_utf8(piece).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// Two streams of several pages, one on each of two shards.
+/// Creates two shards, each with one stream that spans several pages.
 fn long() -> FakeCluster {
     let of = |app: char, count: i64| {
         stream(&[("app", &app.to_string())], (0..count).map(|at| (at, format!("line {at}"))))
@@ -82,7 +82,7 @@ async fn a_shard_that_goes_missing_ends_an_export_where_it_can_go_on() {
     assert_eq!((&last[0]["cursor"], &last[0]["lines"]), (&json!(cursor), &json!(first.len())));
     assert!(body.next().await.unwrap().is_err() && body.next().await.is_none(), "the body is broken off");
 
-    // Who takes what there is gets it, and is told.
+    // With `partial_response=allow`, the export continues and ends with a warning.
     let mut body = begin(&cluster, &format!("&end=9000&cursor={cursor}&partial_response=allow")).await;
     let mut rest = Vec::new();
     while let Some(piece) = body.next().await {

@@ -1,4 +1,4 @@
-//! What lines hold: fields and patterns.
+//! Tests of detected fields and patterns.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Labels, streams, how much they have, and what clients ask beside logs.
+//! Tests of Loki's label, series, volume and auxiliary endpoints.
 
 use super::*;
 
@@ -16,7 +16,7 @@ async fn labels_values_and_streams_are_listed() {
     assert_eq!(of_shop, json!(["app", "city", "code"]));
     let cities = data(get(&cluster, &format!("/api/v1/label/city/values?{all}")).await);
     assert_eq!(cities, json!(["oslo", "rome"]));
-    // Grafana asks whether streams are split.
+    // Grafana queries this label to detect stream sharding.
     let none = data(get(&cluster, &format!("/api/v1/label/__stream_shard__/values?{all}")).await);
     assert_eq!(none, json!([]));
     let (rome, gate) = (escaped("{city=\"rome\"}"), escaped("{app=\"gate\"}"));

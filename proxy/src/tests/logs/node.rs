@@ -1,4 +1,4 @@
-//! Logs in memory, and the fragments over them as data nodes run them.
+//! In-memory logs, and a simplified implementation of the log fragments that data nodes run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use tricord_series::StepGrid;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error as WireError, ErrorKind};
 
-/// A stream's labels, and its lines as they arrived.
+/// A stream's labels, and its lines in arrival order.
 #[derive(Clone)]
 pub(in crate::tests) struct Stream {
     pub(in crate::tests) labels: Labels,
@@ -30,7 +30,7 @@ pub(in crate::tests) struct Line {
     pub(in crate::tests) metadata: Vec<(String, String)>,
 }
 
-/// Streams, and over how many shards they are spread.
+/// Log streams, and the number of shards over which they are distributed.
 #[derive(Clone, Default)]
 pub(in crate::tests) struct Logs {
     pub(in crate::tests) streams: Vec<Stream>,
@@ -50,7 +50,7 @@ fn invalid(error: impl std::fmt::Display) -> WireError {
 }
 
 impl Logs {
-    /// The answer to a fragment over logs; none to others.
+    /// Runs a log fragment. Returns `None` for any other kind of fragment.
     pub(in crate::tests) fn run(
         &self,
         request: &pb::ExecuteRequest,
@@ -152,7 +152,7 @@ fn series<'a>(
     Ok(folder.finish())
 }
 
-/// Streams in the detail that is asked for.
+/// Reduces stream summaries to the requested level of detail.
 fn told(streams: Vec<LogStreamSummary>, detail: &StreamDetail) -> PartialBody {
     let texts = |texts: BTreeSet<&str>| PartialBody::Names(texts.into_iter().map(str::to_owned).collect());
     match detail {

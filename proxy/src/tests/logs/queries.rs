@@ -1,4 +1,4 @@
-//! Lines, and numbers made of them.
+//! Tests of LogQL log queries and metric queries.
 
 use axum::http::Method;
 
@@ -18,7 +18,7 @@ async fn lines_come_in_order_whatever_the_shards_and_replicas() {
     let mut answers = vec![];
     for (shards, nodes, copies) in [(1, 1, 1), (7, 3, 3), (16, 5, 2)] {
         let cluster = cluster_of(&example(), (shards, nodes, copies), Config::default());
-        // Which replicas are asked changes from query to query.
+        // Successive queries use different replicas.
         for _ in 0..3 {
             let newest = result(&cluster, "query_range", query, "&start=0&end=100&limit=5").await;
             let oldest =

@@ -1,4 +1,4 @@
-//! Following logs over a websocket.
+//! Tests of live tail over a WebSocket.
 
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::*;
 
 type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
-/// A server before these nodes, and a client that follows a query there.
+/// Starts an HTTP server for `cluster` and connects a tail client. `path` is the query string.
 async fn follow(cluster: &FakeCluster, path: &str) -> Socket {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("ws://{}/loki/api/v1/tail?{path}", listener.local_addr().unwrap());
@@ -24,7 +24,7 @@ async fn follow(cluster: &FakeCluster, path: &str) -> Socket {
     connect_async(request).await.unwrap().0
 }
 
-/// The next message but for pings.
+/// Returns the next message that is not a ping.
 async fn next(socket: &mut Socket) -> Message {
     let next = async {
         loop {
@@ -52,7 +52,7 @@ async fn new_lines_are_sent_as_they_come_and_each_once() {
     let cluster = cluster_of(&streams, (1, 1, 1), Config::default());
     let mut socket = follow(&cluster, &format!("limit=2&query={}", escaped("{app=\"x\"}"))).await;
     assert_eq!(lines(&next(&mut socket).await), ["line 4", "line 5"]);
-    // The second one came late, and has a twin that was sent already.
+    // The second line arrives late and is identical to a line that was already sent.
     for (seconds, text) in [(now - 2, "line 6"), (now - 5, "line 5")] {
         streams[0].lines.push(Line { time_ns: seconds * SECOND, text: text.to_owned(), metadata: vec![] });
     }

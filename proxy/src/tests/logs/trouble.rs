@@ -1,4 +1,4 @@
-//! Wrong questions, missing shards, and bounds.
+//! Tests of invalid queries, missing shards and limits in the Loki API.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

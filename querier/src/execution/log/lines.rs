@@ -12,16 +12,17 @@ use tricord_storage::logs::{Beside, LogsVisitor, shard_of};
 
 /// The sort key of a line: timestamp, stream and shard, arrival order.
 type LinePosition = (i64, u64, u64);
-/// What a stream's number has of its hash; the rest is the shard. So lines of one time have the same order wherever they are
-/// put together, also where a heavy stream has them on several shards.
+/// The bits of a stream ID that hold the stream's hash. The low 16 bits hold the shard. Lines with equal
+/// timestamps therefore sort the same wherever they are merged, even if a high-volume stream is spread over
+/// several shards.
 pub(super) const HASH: u64 = !(u16::MAX as u64);
 
-/// That of a stream.
+/// Returns the hash bits of the stream ID.
 pub(super) fn hash(labels: &Labels) -> u64 {
     labels.fingerprint() as u64 & HASH
 }
 
-/// The key of the lines that share a timestamp, stream and shard.
+/// The key of a line group: the lines that share a timestamp, stream and shard.
 type LineGroupKey = (i64, u64);
 
 /// A retained line. The greatest entry is evicted first.
@@ -37,7 +38,7 @@ impl HeapEntry {
         (self.place.0, self.place.1)
     }
 
-    /// About what it takes: at the worst all labels are its own.
+    /// Estimates the memory usage, assuming that the labels are not shared with other lines.
     fn bytes(&self) -> u64 {
         let LineLabels { stream, metadata, parsed } = &*self.labels;
         let pairs = stream.iter().chain(metadata).chain(parsed);
@@ -67,24 +68,26 @@ impl PartialEq for HeapEntry {
 
 impl Eq for HeapEntry {}
 
-/// Collects the first lines that come through a pipeline.
+/// Collects the first `limit` lines that pass a pipeline, in query direction.
 pub(super) struct Lines {
     pipeline: Pipeline,
     limit: usize,
     forward: bool,
     from: Option<LogPlace>,
-    /// While the moment of the place is visited alone: how many of its lines have passed.
+    /// The number of lines in the cursor's group that have passed the pipeline. `None` unless that group is
+    /// being scanned.
     passed: Option<u64>,
-    /// Backward from a place: how many lines of the last one's moment are left for the next page.
+    /// For a backward query with a cursor, the number of lines in the last retained line's group that are
+    /// left for the next page.
     left: u64,
     max_bytes: u64,
-    /// Behind this time other batches have enough lines.
+    /// The timestamp at which other batches filled the limit. Lines beyond it are not needed.
     reached_ns: Option<i64>,
     stream: u64,
     kept: BinaryHeap<HeapEntry>,
-    /// Bytes of their texts and labels.
+    /// The estimated size of the retained lines and their labels.
     bytes: u64,
-    /// The labels of the last line: the next one mostly has the same.
+    /// The labels of the previous line, which the next line can usually share.
     labels: Arc<LineLabels>,
     read: u64,
 }
@@ -112,28 +115,30 @@ impl Lines {
         }
     }
 
-    /// Whether the lines that come are all those of the place's moment, as they arrived, or those of all others.
+    /// Selects the lines that the next scan collects: only the cursor's group, in arrival order, if `enabled`
+    /// is set, and all other groups otherwise.
     pub(super) fn visits_moment(&mut self, alone: bool) {
         self.passed = alone.then_some(0);
     }
 
-    /// Whether a moment is looked for in this visit.
+    /// Returns whether the current scan collects the lines of `group`.
     fn wants_moment(&self, moment: LineGroupKey) -> bool {
         let Some(LogPlace { time_ns, stream, before }) = self.from else { return true };
         match moment.cmp(&(time_ns, stream)) {
-            // It has no visit of its own where none of its lines stands before the place.
+            // The cursor's group has no separate scan if none of its lines precede the cursor.
             Ordering::Equal => self.passed.is_some() || (self.forward && before == 0),
             order => self.passed.is_none() && order.is_gt() == self.forward,
         }
     }
 
-    /// Whether a line comes before the last one that is kept, or there is room behind it.
+    /// Returns whether the limit has not been reached, or `position` sorts before the last retained line.
     fn has_room(&self, place: LinePosition) -> bool {
         let is_before = |last: &HeapEntry| if self.forward { place < last.place } else { place > last.place };
         self.kept.len() < self.limit || self.kept.peek().is_some_and(is_before)
     }
 
-    /// Whether a line is counted though there is no room for it: backward, the place of the last line depends on it.
+    /// Returns whether lines of `group` must be counted even beyond the limit. In a backward query, the
+    /// cursor of the last retained line depends on that count.
     fn counts(&self, moment: LineGroupKey) -> bool {
         self.from.is_some() && !self.forward && self.kept.peek().is_some_and(|last| last.moment() == moment)
     }
@@ -142,7 +147,7 @@ impl Lines {
         (time_ns, self.stream | u64::from(shard_of(order)), order)
     }
 
-    /// The lines in their order, and how many were read for them.
+    /// Returns the lines in query order, and the number of lines that were read.
     pub(super) fn finish(self) -> (LogLines, u64) {
         let (mut found, mut numbers) = (LogLines::default(), HashMap::new());
         for line in self.kept.into_sorted_vec() {
@@ -215,7 +220,7 @@ impl LogsVisitor for Lines {
         self.kept.push(line);
         if is_full && let Some(last) = self.kept.pop() {
             self.bytes -= last.bytes();
-            // Of a moment that is now the last one nothing was left out before.
+            // If another group is now the last one, none of its lines have been evicted yet.
             self.left = if self.counts(last.moment()) { self.left + 1 } else { 0 };
         }
         if self.bytes > self.max_bytes {
@@ -225,7 +230,8 @@ impl LogsVisitor for Lines {
     }
 }
 
-/// Numbers lines, which come as they arrived, within their moments; those of the first one from `next` on.
+/// Numbers the lines within each group. `lines` must be in arrival order. Numbering starts at `next_number`
+/// for `group`, and at 0 for later groups.
 fn number<'l>(lines: impl Iterator<Item = &'l mut LogLine>, mut moment: LineGroupKey, mut next: u64) {
     for line in lines {
         if (line.time_ns, line.stream) != moment {

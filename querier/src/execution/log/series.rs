@@ -10,34 +10,36 @@ use tricord_storage::logs::{Alike, Beside, LogsVisitor};
 
 use crate::execution::{Error, invalid, too_many_bytes};
 
-/// How often a bound is looked at, in lines.
+/// The number of lines between checks of the result size limit.
 const CHECK_EVERY: u64 = 1 << 10;
-/// Of so many kinds of a stream's lines it is remembered what became of them.
+/// The maximum number of line classes that are cached per stream.
 const MAX_KINDS: usize = 4096;
 
-/// Folds the lines that pass a pipeline.
+/// Aggregates the lines that pass a pipeline into series.
 pub(super) struct Series {
     pipeline: Pipeline,
     folder: Folder,
     max_bytes: u64,
     lines: u64,
-    /// After so many lines the bound is looked at again.
+    /// The value of `lines_read` at which the size limit is checked next.
     next_check: u64,
     failure: Option<Error>,
-    /// Whether the length of a line is all that is looked at of its text.
+    /// Whether the query uses only the length of a line, not its text.
     reads_length: bool,
-    /// The labels of streams that tell their lines' series; none where more does.
+    /// The stream labels that determine a line's series. `None` if the series depends on more than stream
+    /// labels.
     told_by: Option<Vec<String>>,
-    /// What the last stream had of these.
+    /// The values of those labels in the current stream.
     told: Vec<Option<String>>,
     kinds: HashMap<u64, Kind, foldhash::fast::RandomState>,
 }
 
-/// Lines of a stream that belong to one series.
+/// The cached pipeline result for lines of a stream that storage reports as equivalent. They all belong to
+/// one series.
 struct Kind {
-    /// None where they are dropped.
+    /// The series of the lines, or `None` if the pipeline drops them.
     place: Option<Place>,
-    /// Lines that are not counted yet: their time, how many there are of it, and their bytes.
+    /// Runs of lines that have not been aggregated yet, as (timestamp, line count, bytes).
     lines: Vec<(i64, u64, u64)>,
 }
 
@@ -63,9 +65,9 @@ impl Series {
         }
     }
 
-    /// The states of all series, and how many lines were read for them.
+    /// Returns the aggregation states of all series, and the number of lines that were read.
     pub(super) fn finish(mut self, scanned: Result<(), Error>) -> Result<(Folded, u64), Error> {
-        // It is what has ended the scan.
+        // This error is the cause of the scan's cancellation, so it takes precedence.
         if let Some(failure) = self.failure {
             return Err(failure);
         }
@@ -74,7 +76,7 @@ impl Series {
         Ok((self.folder.finish(), self.lines))
     }
 
-    /// Counts the lines of the last stream.
+    /// Aggregates the pending runs of the current stream, and clears its line classes.
     fn count(&mut self) {
         for (_, kind) in self.kinds.drain() {
             if let Some(place) = kind.place {
@@ -137,7 +139,7 @@ impl LogsVisitor for Series {
         });
         let place = match folded.transpose() {
             Err(error) => return self.fail(invalid(error.to_string())),
-            // Its time counts for no step: that says nothing of others.
+            // The line's timestamp is in no step's range. Other lines of its class may be, so cache nothing.
             Ok(Some(None)) => None,
             Ok(place) => Some(place.flatten()),
         };

@@ -9,9 +9,9 @@ use crate::execution::limit::LimitCutoff;
 /// Growth factor for the number of series to read if too few had a value.
 const MORE: u64 = 8;
 
-/// Evaluates over as few series as are needed to find the `first` results. `run` receives the last series to read and
-/// returns its result count. If the count is too low, `run` is repeated over more series. A `cutoff` from earlier batches is
-/// used directly.
+/// Evaluates as few series as are needed to find the first `limit` results. `run` receives the last series to
+/// read, and returns its result and the number of result series. If there are too few, `run` is repeated over
+/// more series. A `cutoff` from earlier batches is used directly.
 pub(super) fn run_over_first<T>(
     reader: &Reader,
     (matchers, range): (&Vec<Matcher>, (i64, i64)),

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// A clock that was started on this thread, and is read on it.
+/// A stopwatch for wall-clock and CPU time. It must be read on the thread that started it.
 pub(super) struct Clock {
     started: Instant,
     cpu: Duration,
@@ -15,13 +15,13 @@ impl Clock {
         Self { started: Instant::now(), cpu: cpu() }
     }
 
-    /// The time since the start, and the processor time of this thread in it.
+    /// Returns the wall-clock time and this thread's CPU time since the start.
     pub(super) fn read(&self) -> (Duration, Duration) {
         (self.started.elapsed(), cpu().saturating_sub(self.cpu))
     }
 }
 
-/// Processor time of this thread so far.
+/// Returns the total CPU time that this thread has used.
 fn cpu() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))

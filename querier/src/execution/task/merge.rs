@@ -40,7 +40,7 @@ impl PartialMerger {
     pub(super) fn with(mut self, partial: Partial) -> Result<Self, Error> {
         self.notes.merge(partial.notes);
         self.stats.add(&partial.stats);
-        // All batches lie on the fragment's own grid.
+        // All batches use the fragment's step grid, so their per-step statistics can be added.
         if let Some(more) = partial.stats.steps {
             match &mut self.stats.steps {
                 Some(steps) => steps.add(&more),
@@ -67,7 +67,7 @@ impl PartialMerger {
         self.with(Partial { notes, stats, truncated, body })
     }
 
-    /// What is not folded into groups.
+    /// Returns the merged body, unless it consists of aggregation groups.
     pub(super) fn list(&mut self) -> Option<&mut PartialBody> {
         match &mut self.body {
             Body::Groups(_) => None,
@@ -105,7 +105,7 @@ fn extend(body: &mut PartialBody, more: PartialBody) -> Result<(), Error> {
     Ok(())
 }
 
-/// The lists of all batches, sorted as one; names and label sets once each.
+/// Sorts the concatenated lists of all batches. Removes duplicate names, label sets and operations.
 fn sorted(mut body: PartialBody) -> PartialBody {
     match &mut body {
         PartialBody::Columns(all) => fair_scheduler::sort_by(all, |a, b| a.labels.cmp(&b.labels)),

@@ -1,4 +1,4 @@
-//! Whether values satisfy one condition.
+//! Evaluation of one search condition against the values of a field.
 
 use tricord_fragment::trace::{Comparison, Condition, Field, Operand};
 use tricord_model::{MatchOp, Matcher};
@@ -6,11 +6,11 @@ use tricord_model::{MatchOp, Matcher};
 use super::super::{Error, invalid};
 use super::view::{Scalar, is_json};
 
-/// A condition that is ready for evaluation.
+/// A search condition with its regular expression or JSON operand already parsed.
 pub(super) struct CompiledCondition {
     pub(super) condition: Condition,
     regex: Option<Matcher>,
-    /// The list or map that the value is the text of.
+    /// The operand parsed as JSON, if it is a tag value that contains an array or object.
     json: Option<serde_json::Value>,
 }
 
@@ -18,7 +18,7 @@ impl CompiledCondition {
     /// Compiles a condition.
     ///
     /// # Errors
-    /// `Invalid` where an expression is malformed or a text is missing.
+    /// Returns `Invalid` if a regular expression is malformed or is not a string.
     pub(super) fn new(condition: &Condition) -> Result<Self, Error> {
         let regex = match (condition.op, &condition.value) {
             (Comparison::Regex | Comparison::NotRegex, Operand::Text(pattern)) => Some(compile(pattern)?),
@@ -37,7 +37,8 @@ impl CompiledCondition {
         Ok(Self { condition: condition.clone(), regex, json })
     }
 
-    /// Whether the condition holds for one of the values.
+    /// Returns whether any of `values` satisfies the condition. `Exists` and `NotExists` only check whether
+    /// there is a value.
     pub(super) fn holds(&self, values: &[Scalar<'_>]) -> bool {
         match self.condition.op {
             Comparison::Exists => !values.is_empty(),
@@ -64,7 +65,7 @@ impl CompiledCondition {
         let order = match (value, &self.condition.value) {
             (Scalar::Other(_), _) | (_, Operand::Nil) => return false,
             (Scalar::Text(a), Operand::Text(b)) => (*a).cmp(b.as_str()),
-            // Ids are told without their leading zeros as often as with them.
+            // Clients send IDs both with and without leading zeros.
             (Scalar::Id(_), Operand::Text(b)) => {
                 let (a, b) = (value.to_string(), b.to_ascii_lowercase());
                 a.trim_start_matches('0').cmp(b.trim_start_matches('0'))
@@ -80,7 +81,8 @@ impl CompiledCondition {
         satisfies(Some(order), op)
     }
 
-    /// Whether a value is the one that the text of a tag names: its type is read into the text, as Jaeger's storages do.
+    /// Returns whether `value` equals the tag in the condition. Tags are strings, so the tag is parsed as the
+    /// type of `value`, as in Jaeger's storage backends.
     fn is_tag(&self, value: &Scalar<'_>) -> bool {
         let Operand::Text(text) = &self.condition.value else { return false };
         match value {
@@ -100,7 +102,7 @@ fn compile(pattern: &str) -> Result<Matcher, Error> {
     Matcher::new("", MatchOp::Regex, pattern).map_err(|error| invalid(error.to_string()))
 }
 
-/// An expression for texts that hold another one, in any case.
+/// Returns a regular expression that matches strings containing `substring`, ignoring case.
 fn holding(part: &str) -> String {
     let literal = part.chars().map(|c| match c.is_ascii() && !c.is_ascii_alphanumeric() {
         true => format!("\\x{{{:x}}}", u32::from(c)),

@@ -1,5 +1,4 @@
-//! Whether a span satisfies conditions, and what its fields are. Comparing values is for `compare`, reading and ordering
-//! spans for `search`.
+//! Matches spans and traces against search conditions, and extracts the fields that the conditions refer to.
 
 use tricord_fragment::trace::{Condition, Field, TraceSummary};
 use tricord_model::{SpanRecord, with_regex_budget};
@@ -12,24 +11,24 @@ use super::view::{
     Scalars, span,
 };
 
-/// Conditions, ready to be asked; all must hold.
+/// A conjunction of compiled search conditions.
 pub(super) struct Filter {
     of_span: Vec<CompiledCondition>,
     of_trace: Vec<CompiledCondition>,
-    /// What is shown of a matched span.
+    /// The fields to return with each matching span.
     shown: Vec<Field>,
 }
 
-/// Whether a field belongs to the whole trace rather than to one span.
+/// Returns whether a field describes the entire trace instead of one span.
 fn is_of_trace(field: &Field) -> bool {
     matches!(field, Field::RootName | Field::RootServiceName | Field::TraceDuration)
 }
 
 impl Filter {
-    /// Compiles conditions; `select` names fields that are shown beside those of the conditions.
+    /// Compiles `conditions`. `select` lists fields to return in addition to the fields in the conditions.
     ///
     /// # Errors
-    /// `Invalid` where an expression is malformed or a text is missing.
+    /// Returns `Invalid` if a regular expression is malformed, is not a string, or exceeds the regex budget.
     pub(super) fn new(conditions: &[Condition], select: &[Field]) -> Result<Self, Error> {
         let tests = with_regex_budget(|| {
             conditions.iter().map(CompiledCondition::new).collect::<Result<Vec<_>, Error>>()
@@ -45,12 +44,12 @@ impl Filter {
         Ok(Self { of_span, of_trace, shown })
     }
 
-    /// Whether the conditions that concern one span hold for it.
+    /// Returns whether the span satisfies all span-level conditions.
     pub(super) fn span_matches(&self, record: &SpanRecord) -> bool {
         self.of_span.iter().all(|test| test.holds(&values(&test.condition.field, record)))
     }
 
-    /// Whether the conditions that concern the whole trace hold for it.
+    /// Returns whether the trace satisfies all trace-level conditions.
     pub(super) fn trace_matches(&self, trace: &TraceSummary) -> bool {
         self.of_trace.iter().all(|test| {
             let mut values = Scalars::new();
@@ -66,7 +65,8 @@ impl Filter {
         })
     }
 
-    /// The fields that conditions look at, as encoded `KeyValue`s. The name and duration have their own place.
+    /// Returns the selected fields of a span as encoded `KeyValue`s. The name and duration are omitted
+    /// because `MatchedSpan` has dedicated fields for them.
     pub(super) fn shown(&self, record: &SpanRecord) -> Vec<Vec<u8>> {
         let mut out: Vec<Vec<u8>> = Vec::new();
         for field in &self.shown {
@@ -94,7 +94,8 @@ impl Filter {
         out
     }
 
-    /// Of the values that a span's links or events have, the first one for which the conditions on them hold.
+    /// Returns the first value of an event or link field that satisfies all conditions on that field. Falls
+    /// back to the first value.
     fn first_match(&self, field: &Field, record: &SpanRecord) -> Option<String> {
         let values = values(field, record);
         let tests: Vec<&CompiledCondition> =
@@ -112,7 +113,7 @@ fn to_int(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// The kind as TraceQL names it.
+/// Returns the TraceQL name of the span's kind.
 fn kind_name(bytes: &[u8]) -> &'static str {
     match span::kind(bytes) {
         "" => "unspecified",
@@ -127,7 +128,7 @@ fn text_attribute(key: &str, value: &str) -> Vec<u8> {
     KeyValue { key: key.to_owned(), value: Some(value), ..KeyValue::default() }.encode_to_vec()
 }
 
-/// The first attribute that a field names.
+/// Returns the first attribute that `field` refers to.
 fn first_attribute<'a>(field: &'a Field, record: &'a SpanRecord) -> Option<Attribute<'a>> {
     let mut found = None;
     each_attribute(field, record, &mut |attribute| {
@@ -136,7 +137,8 @@ fn first_attribute<'a>(field: &'a Field, record: &'a SpanRecord) -> Option<Attri
     found
 }
 
-/// Visits the attributes that a field names; of an unscoped one, those of the span hide those of the resource.
+/// Visits the attributes that `field` refers to. For an unscoped field, span attributes shadow resource
+/// attributes.
 fn each_attribute<'a>(field: &'a Field, record: &'a SpanRecord, visit: &mut dyn FnMut(Attribute<'a>)) {
     let span = &record.span;
     let nested = |lists: u32, number: u32, key: &'a str, visit: &mut dyn FnMut(Attribute<'a>)| {
@@ -173,7 +175,7 @@ fn each_attribute<'a>(field: &'a Field, record: &'a SpanRecord, visit: &mut dyn 
     }
 }
 
-/// The values of a field on one span; those of the whole trace are not known here.
+/// Returns the values of a field in one span. Trace-level fields have no values here.
 pub(super) fn values<'a>(field: &'a Field, record: &'a SpanRecord) -> Scalars<'a> {
     let mut out = Scalars::new();
     let bytes: &'a [u8] = &record.span;
@@ -211,7 +213,7 @@ pub(super) fn values<'a>(field: &'a Field, record: &'a SpanRecord) -> Scalars<'a
             derived(key, record, &mut out);
             each_attribute(field, record, &mut |attribute| {
                 view::scalars(attribute.value, &mut out);
-                // Jaeger shows a list as one text, and people search for what they see.
+                // Jaeger displays an array as one string, and users search for that string.
                 out.extend(view::is_list(attribute.value).then_some(Scalar::Other(attribute.value)));
             });
         }
@@ -220,7 +222,7 @@ pub(super) fn values<'a>(field: &'a Field, record: &'a SpanRecord) -> Scalars<'a
     out
 }
 
-/// What Jaeger shows as tags although OTLP has fields for it.
+/// Appends the values of a tag that Jaeger derives from OTLP fields, such as `span.kind`.
 fn derived<'a>(key: &str, record: &'a SpanRecord, out: &mut Scalars<'a>) {
     let span = &record.span;
     match key {
@@ -247,8 +249,8 @@ fn derived<'a>(key: &str, record: &'a SpanRecord, out: &mut Scalars<'a>) {
     }
 }
 
-/// Whether a span failed, by its status or by the attribute that OpenTracing has for it. Only a span that did not is found
-/// by `error=false`, and for that it need not say so.
+/// Returns whether a span failed, according to its status or OpenTracing's `error` attribute. `error=false`
+/// matches every other span, even if it does not have that attribute.
 fn is_failed(record: &SpanRecord) -> bool {
     let mut values = Scalars::new();
     view::attributes_of(&record.span, span::ATTRIBUTES, "error")

@@ -1,5 +1,5 @@
-//! Assembles traces whose spans are stored in several locations. For a trace that is too large to hold, only the columns
-//! that the query needs are kept, which takes a tenth of the memory or less.
+//! Assembles traces whose spans are stored in several locations. For a trace that is too large to hold, only
+//! the columns that the query needs are kept, which takes a tenth of the memory or less.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::BuildHasher;
@@ -14,18 +14,18 @@ use tricord_traceql::spans::{Head, Spans as Known, Values};
 use super::records::{Records, beside_heads, told_by_head};
 use super::span_source::Spans;
 
-/// From so many bytes of messages on a trace counts as large.
+/// A trace whose encoded spans exceed this size is projected to the columns that the query needs.
 const LARGE_BYTES: usize = 16 << 20;
 
 /// A trace assembled from several locations.
 pub(super) enum AssembledTrace {
-    /// Its spans, as they were received.
+    /// The complete spans, as they were received.
     Whole(Vec<SpanRecord>),
     Large(ProjectedTrace),
 }
 
 impl AssembledTrace {
-    /// Hands the spans to whoever looks at their values.
+    /// Calls `visit` with the spans of the trace.
     pub(super) fn read<T>(&self, read: impl FnOnce(&dyn Known) -> T) -> T {
         match self {
             Self::Whole(spans) => read(&Records(spans)),
@@ -34,11 +34,13 @@ impl AssembledTrace {
     }
 }
 
-/// Puts a trace together of all its spans that start in a range, without exact repetitions. `asked` are the attributes that
-/// will be looked at; without these the spans are kept as they are. `see` is shown each span once while it is whole.
+/// Assembles a trace from all its spans that start in `range`, and drops exact duplicates.
+///
+/// A large trace is projected to `attributes`. If `attributes` is `None`, the complete spans are always kept.
+/// `on_span` is called once for each span, before it is projected.
 ///
 /// # Errors
-/// [`storage::Error::Limit`] where spans that must be kept as they are have more than `max_bytes`.
+/// Returns [`storage::Error::Limit`] if `attributes` is `None` and the spans exceed `max_bytes`.
 pub(super) fn join(
     source: &dyn Spans,
     id: &TraceId,
@@ -75,13 +77,13 @@ pub(super) fn join(
     Ok(AssembledTrace::Whole(whole))
 }
 
-/// An attribute of all spans, each value once.
+/// The dictionary-encoded values of one attribute.
 #[derive(Default)]
 struct Column {
-    /// For each span, or for each event or link, the place of its value.
+    /// An index into `values` for each span, or for each event or link.
     codes: Vec<u32>,
     values: Vec<Values<'static>>,
-    /// The places of values by their hashes.
+    /// Maps the hash of a value to its index in `values`.
     places: HashMap<u64, u32, RandomState>,
 }
 
@@ -109,18 +111,18 @@ impl Column {
 pub(super) struct ProjectedTrace {
     id: TraceId,
     heads: Vec<Head>,
-    /// How many spans each stands for.
+    /// The sampling weight of each span: the number of spans that it represents.
     weights: Vec<u64>,
-    /// The spans by start; everything else is as they came.
+    /// Span indexes sorted by start time. All other vectors are in insertion order.
     order: Vec<u32>,
     columns: Vec<(Attribute, Column)>,
-    /// Where the events and links of each span end in their columns.
+    /// For events and for links, the end offset of each span's entries in the columns.
     members: Vec<(Scope, Vec<u32>)>,
     seen: HashSet<u64, RandomState>,
 }
 
 impl ProjectedTrace {
-    /// One without spans yet, of which so much will be asked, beside what every answer tells.
+    /// Creates an empty trace with columns for `attributes` and for the fields that every result includes.
     pub(super) fn new(id: TraceId, asked: &BTreeSet<Attribute>) -> Self {
         let all = beside_heads(asked);
         let scopes: BTreeSet<Scope> = all.iter().filter_map(|attribute| attribute.of_many()).collect();
@@ -135,7 +137,7 @@ impl ProjectedTrace {
         }
     }
 
-    /// Adds a span, unless it is there already.
+    /// Adds a span. Returns `false` if it is a duplicate.
     pub(super) fn add(&mut self, record: &SpanRecord) -> bool {
         let key = (record.span_id, record.start_ns, &record.span, &record.resource, &record.scope);
         let hash = self.seen.hasher().hash_one(key);
@@ -156,7 +158,8 @@ impl ProjectedTrace {
         true
     }
 
-    /// The same with its spans by start, once all are there.
+    /// Sorts the spans by start time and frees the deduplication state. Call this after the last span was
+    /// added.
     pub(super) fn sorted(mut self) -> Self {
         self.order = (0..self.heads.len() as u32).collect();
         self.order.sort_by_key(|at| {
@@ -168,7 +171,7 @@ impl ProjectedTrace {
         self
     }
 
-    /// Where the events or links of a span are in their columns.
+    /// Returns the column range that holds a span's events or links.
     fn range(&self, at: usize, of: Scope) -> std::ops::Range<usize> {
         let ends = self.members.iter().find(|(scope, _)| *scope == of).map(|(_, ends)| ends);
         let end = |at: Option<usize>| at.and_then(|at| ends?.get(at)).map_or(0, |end| *end as usize);
@@ -205,7 +208,7 @@ impl Known for ProjectedTrace {
         self.weights[self.order[span] as usize]
     }
 
-    /// Only comparisons ask for these, of spans that are kept whole.
+    /// Only `compare()` queries list attribute names, and they run on complete spans.
     fn names(&self, _: usize, _: Scope) -> Vec<&str> {
         Vec::new()
     }

@@ -1,4 +1,4 @@
-//! Lists of what spans have: operations, names of attributes, and values.
+//! Lists the distinct operations, attribute names and attribute values of spans.
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::ControlFlow;
@@ -27,17 +27,19 @@ use super::span_source::{Columnar, SpanSource, Spans, wanted};
 use super::traceql::stages;
 use super::view::{self, span};
 
-/// Spans looked at for lists of names: recent data names what there is.
+/// A list request stops after scanning this many spans. The newest spans are a good enough sample.
 const MAX_LISTED_SPANS: u64 = 10_000_000;
-/// Names that one list has at most, and the bytes of one value.
+/// Maximum number of items in a list.
 const MAX_NAMES: usize = 10_000;
+/// Longer values are not listed.
 const MAX_VALUE_BYTES: usize = 512;
 
-/// Adds what some rows of a part have.
+/// Callback that adds the list items from the given rows of a batch.
 type Add<'a, T> =
     &'a mut dyn FnMut(&mut SpanSource<'_>, &Rows, &mut BTreeSet<T>) -> Result<(), storage::Error>;
 
-/// Visits the newest spans that pass a filter for a list, a bounded number of them.
+/// Collects distinct items from the spans that pass `filter`, newest first. Stops at `max_names` items or
+/// [`MAX_SCANNED_SPANS`] spans.
 fn list<T: Ord>(
     source: &dyn Spans,
     (start_ns, end_ns): (u64, u64),
@@ -61,7 +63,7 @@ fn list<T: Ord>(
     Ok(ScanResult { items: names.into_iter().take(max_names).collect(), spans, truncated })
 }
 
-/// Calls back for each of some rows, as whole spans.
+/// Decodes each of `rows` into a complete span and visits it.
 fn each(
     part: &mut SpanSource<'_>,
     rows: impl Iterator<Item = usize>,
@@ -73,7 +75,7 @@ fn each(
     Ok(())
 }
 
-/// Services and their operations, of one service or (empty) of all.
+/// Lists the operations of `service`, or of all services if `service` is empty.
 pub(super) fn operations(
     source: &dyn Spans,
     service: &str,
@@ -119,7 +121,7 @@ pub(super) fn operations(
     })
 }
 
-/// The places of the contexts that some rows of a block have.
+/// Returns the indexes of the contexts (resource and scope) that `rows` refer to.
 fn contexts_of(block: &SpanBlock<'_>, rows: &Rows) -> Vec<usize> {
     let mut is_used = vec![false; block.contexts().len()];
     rows.iter().for_each(|row| is_used[block.heads()[row].context as usize] = true);
@@ -132,7 +134,6 @@ fn add_names(scope: &str, message: &[u8], number: u32, names: &mut BTreeSet<Stri
     }
 }
 
-/// Names of the attributes of events and links.
 fn add_names_of_many(message: &[u8], names: &mut BTreeSet<String>) {
     view::messages(message, span::EVENTS)
         .for_each(|event| add_names("event", event, view::EVENT_ATTRIBUTES, names));
@@ -140,7 +141,7 @@ fn add_names_of_many(message: &[u8], names: &mut BTreeSet<String>) {
         .for_each(|link| add_names("link", link, view::LINK_ATTRIBUTES, names));
 }
 
-/// Attribute names as `scope NUL name`, of spans that pass a filter.
+/// Lists the attribute names of the spans that pass `filter`, as `scope NUL name`.
 pub(super) fn tags(
     source: &dyn Spans,
     range: (u64, u64),
@@ -167,7 +168,7 @@ pub(super) fn tags(
         for row in rows.iter() {
             add_names_of_many(block.rest(row)?, names);
         }
-        // Of messages that are kept whole this is all.
+        // A span that is stored verbatim has its attributes in the remainder instead of the columns.
         let whole = block.whole()?.into_iter().filter(|row| rows.has(*row));
         for row in whole {
             add_names("span", block.rest(row)?, span::ATTRIBUTES, names);
@@ -176,7 +177,7 @@ pub(super) fn tags(
     })
 }
 
-/// How many names a list has at most.
+/// Caps a requested list size at [`MAX_NAMES`]. 0 selects the maximum.
 pub(super) fn limited(limit: u64) -> usize {
     match usize::try_from(limit).unwrap_or(MAX_NAMES).min(MAX_NAMES) {
         0 => MAX_NAMES,
@@ -184,7 +185,7 @@ pub(super) fn limited(limit: u64) -> usize {
     }
 }
 
-/// Values of a field as `type NUL value`, of spans that match.
+/// Lists the values of `field` in the spans that match `filter`, as `type NUL value`.
 pub(super) fn tag_values(
     source: &dyn Spans,
     field: &Field,
@@ -193,7 +194,7 @@ pub(super) fn tag_values(
     limit: u64,
     cancelled: &AtomicBool,
 ) -> Result<ScanResult<String>, Error> {
-    // Of the root's fields, the values are those of root spans.
+    // The root name and root service are listed from root spans only.
     let (field, roots_only) = match field {
         Field::RootName => (Field::Name, true),
         Field::RootServiceName => (Field::Resource(SERVICE_NAME.to_owned()), true),
@@ -216,7 +217,8 @@ pub(super) fn tag_values(
     })
 }
 
-/// Names of attributes as `scope NUL name`, or values of one as `type NUL value`, of spans that a query may find.
+/// Lists attribute names as `scope NUL name`, or the values of `query.attribute` as `type NUL value` if it is
+/// set. Considers only the spans that pass the query's span filter.
 pub(super) fn traceql_values(
     source: &dyn Spans,
     query: &TraceqlValues,
@@ -228,7 +230,7 @@ pub(super) fn traceql_values(
         return tags(source, range, filter, cancelled);
     }
     let attribute = tricord_traceql::parse_attribute(&query.attribute);
-    // Of what a trace takes from its root, the values are those of root spans.
+    // The root name and root service are listed from root spans only.
     let (attribute, of_roots) = match attribute.map_err(|error| invalid(error.to_string()))? {
         Attribute::Intrinsic(Intrinsic::RootName) => (Attribute::Intrinsic(Intrinsic::Name), true),
         Attribute::Intrinsic(Intrinsic::RootService) => (service_name(), true),
@@ -236,7 +238,7 @@ pub(super) fn traceql_values(
         Attribute::OfParent(of) => (*of, false),
         attribute => (attribute, false),
     };
-    // Nobody chooses an id or a duration from a list.
+    // IDs, timestamps and durations are not useful as suggestions.
     let is_chosen = !matches!(
         attribute,
         Attribute::Intrinsic(
@@ -280,7 +282,7 @@ pub(super) fn traceql_values(
             rows.and(&columns.roots());
         }
         let Some(column) = columns.column(&attribute)? else {
-            // Events and links are in what is left of messages.
+            // Events and links have no columns. They are stored in the remainder of each span.
             let mut with_rest = Vec::new();
             for row in rows.iter() {
                 if !columns.0.rest(row)?.is_empty() {
@@ -296,7 +298,7 @@ pub(super) fn traceql_values(
             names.extend(values.items.iter().filter_map(typed));
         }
         if attribute == service_name() && !of_roots {
-            // In any type, as it was sent.
+            // Also list service names that were not sent as strings.
             for context in contexts_of(columns.0, &rows) {
                 let resource = &columns.0.contexts()[context].resource;
                 names.extend(of_context(Scope::Any, SERVICE_NAME, resource).items.iter().filter_map(typed));
@@ -307,7 +309,7 @@ pub(super) fn traceql_values(
     })
 }
 
-/// Whether resources and scopes alone tell an attribute.
+/// Returns whether an attribute is determined by the resource or instrumentation scope.
 fn is_of_context(attribute: &Attribute) -> bool {
     matches!(
         attribute,
@@ -316,7 +318,7 @@ fn is_of_context(attribute: &Attribute) -> bool {
     )
 }
 
-/// Values of such an attribute.
+/// Lists the values of a resource or scope attribute without reading any spans.
 fn of_contexts(
     source: &dyn Spans,
     range: (u64, u64),
@@ -330,7 +332,7 @@ fn of_contexts(
             Attribute::Named(Scope::Resource, _) => (resource, true),
             _ => (scope, false),
         };
-        // Most spans come from few.
+        // Most spans share a few contexts, so skip the contexts that were already seen.
         if names.len() > max_names || seen.contains(&message.hash) {
             return;
         }
@@ -339,7 +341,7 @@ fn of_contexts(
         }
         let message = message.bytes;
         let mut add = |values: &Values<'_>| {
-            // Many pods are of one service.
+            // Many resources share a value, for example the pods of one service.
             let is_new = |value: &&Value<'_>| match value {
                 Value::Text(text) => texts.insert(xxh3_128(text.as_bytes())),
                 _ => true,
@@ -351,11 +353,11 @@ fn of_contexts(
             Attribute::Named(scope, key) => {
                 add(&of_context(*scope, key, message));
                 if is_resource && key == SERVICE_NAME && view::service(message).is_empty() {
-                    // In any type, as it was sent.
+                    // Also list a service name that was not sent as a string.
                     add(&of_context(Scope::Any, key, message));
                 }
             }
-            // Not told by contexts.
+            // Not a resource or scope attribute.
             Attribute::OfParent(_) => {}
         }
     })?;
@@ -363,7 +365,7 @@ fn of_contexts(
     Ok(ScanResult { items: names.into_iter().take(max_names).collect(), spans: 0, truncated })
 }
 
-/// With the sign of the exponent, as Go writes it.
+/// Formats a float with an explicit exponent sign, as Go does.
 fn float(number: f64) -> String {
     let text = format!("{number:?}");
     match text.split_once('e') {
@@ -372,7 +374,8 @@ fn float(number: f64) -> String {
     }
 }
 
-/// `type NUL value`; nothing of what nobody chooses from a list.
+/// Formats a value as `type NUL value`. Returns `None` for nil, durations and values longer than
+/// [`MAX_VALUE_BYTES`].
 fn typed(value: &Value<'_>) -> Option<String> {
     let (kind, text) = match value {
         Value::Nil | Value::Duration(_) => return None,

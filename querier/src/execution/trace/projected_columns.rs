@@ -1,5 +1,5 @@
-//! Reads the traces of one block from only the columns that a query needs. Decompressing all columns would dominate a
-//! search.
+//! Reads the traces of one block from only the columns that a query needs. Decompressing all columns would
+//! dominate a search.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -21,13 +21,14 @@ pub(super) struct ProjectedColumns {
 }
 
 impl ProjectedColumns {
-    /// Reads what is asked, and what every answer tells; nothing where columns do not tell all of it.
+    /// Reads the columns for `attributes` and for the fields that every result includes. Returns `None` if
+    /// the columns cannot supply all of them.
     pub(super) fn read(
         part: &mut SpanSource<'_>,
         asked: &BTreeSet<Attribute>,
     ) -> Result<Option<Self>, storage::Error> {
         let SpanSource::Block(block) = part else { return Ok(None) };
-        // Of messages that are kept whole no column tells anything.
+        // Spans that are stored verbatim have no values in the columns.
         if !block.whole()?.is_empty() {
             return Ok(None);
         }
@@ -53,7 +54,7 @@ impl ProjectedColumns {
         Ok(Some(Self { heads, columns }))
     }
 
-    /// The trace in some rows.
+    /// Returns a view of the trace that occupies `rows`.
     pub(super) fn trace(&self, id: TraceId, rows: Range<usize>) -> ProjectedBlockTrace<'_> {
         ProjectedBlockTrace { all: self, id, rows }
     }
@@ -75,7 +76,7 @@ impl Known for ProjectedBlockTrace<'_> {
         self.all.heads[self.rows.start + span]
     }
 
-    /// Queries that ask for events and links are not answered by columns.
+    /// Queries on events and links never use projected columns.
     fn members(&self, _: usize, _: Scope) -> usize {
         0
     }
@@ -92,7 +93,7 @@ impl Known for ProjectedBlockTrace<'_> {
         })
     }
 
-    /// Only comparisons ask for these, which are no searches.
+    /// Only `compare()` queries list attribute names, and they are not searches.
     fn names(&self, _: usize, _: Scope) -> Vec<&str> {
         Vec::new()
     }

@@ -1,4 +1,4 @@
-//! Stored spans as TraceQL sees them.
+//! Exposes stored span records to the TraceQL evaluator.
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
@@ -13,7 +13,7 @@ use tricord_traceql::value::{Kind, Status, Value, duration_text};
 
 use super::view::{self, Scalar, Scalars, span};
 
-/// Spans of one trace, or one span alone.
+/// The span records of one trace, or a single span.
 pub(super) struct Records<'a>(pub(super) &'a [SpanRecord]);
 
 fn to_int(number: u64) -> i64 {
@@ -24,12 +24,12 @@ fn id(bytes: &[u8]) -> Value<'static> {
     Value::Text(hex::encode(bytes).into())
 }
 
-/// Ids of traces are written without the zeros that they begin with.
+/// Formats a trace ID as hex without leading zeros.
 fn trace_id(bytes: &[u8]) -> Value<'static> {
     Value::Text(hex::encode(bytes).trim_start_matches('0').to_owned().into())
 }
 
-/// The fields that a span's place tells already.
+/// Returns the value of an intrinsic if the trace ID and the span header determine it.
 pub(super) fn told_by_head(of: &TraceId, head: &Head, field: Intrinsic) -> Option<Value<'static>> {
     Some(match field {
         Intrinsic::Duration => Value::Duration(to_int(head.end_ns.saturating_sub(head.start_ns))),
@@ -42,7 +42,8 @@ pub(super) fn told_by_head(of: &TraceId, head: &Head, field: Intrinsic) -> Optio
     })
 }
 
-/// What must be known of spans beside their places, where so much is asked: every answer tells some of it.
+/// Returns the columns that a projection needs: `attributes` plus the name, status and service, which every
+/// result includes. Intrinsics that the span header supplies are excluded.
 pub(super) fn beside_heads(asked: &BTreeSet<Attribute>) -> BTreeSet<Attribute> {
     let told = [Intrinsic::Name, Intrinsic::Status].map(Attribute::Intrinsic);
     let mut all: BTreeSet<Attribute> = asked.iter().cloned().chain(told).chain([service_name()]).collect();
@@ -53,7 +54,7 @@ pub(super) fn beside_heads(asked: &BTreeSet<Attribute>) -> BTreeSet<Attribute> {
     all
 }
 
-/// What an `AnyValue` is; nothing for maps and bytes, which nothing compares with.
+/// Decodes an `AnyValue`. Maps and byte strings yield no values because TraceQL cannot compare them.
 pub(super) fn any_values(any_value: &[u8]) -> Values<'_> {
     let mut scalars = Scalars::new();
     view::scalars(any_value, &mut scalars);
@@ -65,15 +66,15 @@ pub(super) fn any_values(any_value: &[u8]) -> Values<'_> {
         Scalar::Id(_) | Scalar::Other(_) => None,
     };
     let items: SmallVec<[Value<'_>; 1]> = scalars.into_iter().filter_map(value).collect();
-    // OTLP has lists of one type; others compare with nothing.
+    // OTLP arrays must be homogeneous. A mixed array matches nothing.
     if items.windows(2).any(|pair| discriminant(&pair[0]) != discriminant(&pair[1])) {
         return Values::default();
     }
-    // A list of one element is as good as that.
+    // An array with one element is treated as a scalar.
     Values { is_list: items.len() > 1, items }
 }
 
-/// The attribute with a key, if it is there.
+/// Returns the values of the attribute `key` in a protobuf message, if it is present.
 fn attribute<'a>(message: &'a [u8], number: u32, key: &str) -> Option<Values<'a>> {
     view::attributes(message, number)
         .find(|attribute| attribute.key == key)
@@ -81,7 +82,7 @@ fn attribute<'a>(message: &'a [u8], number: u32, key: &str) -> Option<Values<'a>
 }
 
 impl Records<'_> {
-    /// What a resource says of itself, in any type.
+    /// Returns a resource attribute in its original type.
     pub(super) fn of_resource(&self, at: usize, key: &str) -> Values<'_> {
         attribute(&self.0[at].resource, view::RESOURCE_ATTRIBUTES, key).unwrap_or_default()
     }
@@ -121,7 +122,7 @@ impl Records<'_> {
             Intrinsic::ResourceSchema => Value::text(&record.resource_schema_url),
             Intrinsic::ScopeSchema => Value::text(&record.scope_schema_url),
             Intrinsic::ScopeName | Intrinsic::ScopeVersion => scope_field(field, &record.scope),
-            // These are for the tree.
+            // These intrinsics are computed from the trace tree.
             Intrinsic::ChildCount
             | Intrinsic::TraceDuration
             | Intrinsic::RootName
@@ -163,7 +164,7 @@ impl Spans for Records<'_> {
         let (scope, key) = match asked {
             Attribute::Intrinsic(field) => return self.field(at, *field, member).into(),
             Attribute::Named(scope, key) => (*scope, key.as_str()),
-            // That is for the tree.
+            // Parent attributes are resolved through the trace tree.
             Attribute::OfParent(_) => return Values::default(),
         };
         let found = match scope {
@@ -196,10 +197,10 @@ impl Spans for Records<'_> {
     }
 }
 
-/// An attribute of a resource or of an instrumentation scope.
+/// Returns an attribute of a resource or instrumentation scope.
 fn context_values<'a>(scope: Scope, key: &str, message: &'a [u8]) -> Values<'a> {
     match scope {
-        // Every resource belongs to a service, if to one without a name.
+        // Every resource has a service name, which may be empty.
         Scope::Resource if key == SERVICE_NAME => Value::text(view::service(message)).into(),
         Scope::Resource | Scope::Any => {
             attribute(message, view::RESOURCE_ATTRIBUTES, key).unwrap_or_default()
@@ -208,17 +209,17 @@ fn context_values<'a>(scope: Scope, key: &str, message: &'a [u8]) -> Values<'a> 
     }
 }
 
-/// The same, on its own.
+/// Like [`context_values`], but returns owned values.
 pub(super) fn of_context(scope: Scope, key: &str, message: &[u8]) -> Values<'static> {
     context_values(scope, key, message).into_owned()
 }
 
-/// Name or version of an instrumentation scope.
+/// Returns the name or version of an instrumentation scope.
 fn scope_field(field: Intrinsic, scope: &[u8]) -> Value<'_> {
     Value::text(view::text(scope, if field == Intrinsic::ScopeName { 1 } else { 2 }))
 }
 
-/// The same, on its own.
+/// Like [`scope_field`], but returns an owned value.
 pub(super) fn field_of_context(field: Intrinsic, scope: &[u8]) -> Values<'static> {
     scope_field(field, scope).into_owned().into()
 }
@@ -237,7 +238,7 @@ fn any_value(value: &Value<'_>) -> AnyValue {
     AnyValue { value: Some(value) }
 }
 
-/// An attribute as answers have it: a `KeyValue`, encoded.
+/// Encodes an attribute as an OTLP `KeyValue` for a query result.
 pub(super) fn key_value(key: &str, values: &Values<'_>) -> Vec<u8> {
     let value = match values.items.as_slice() {
         [value] => any_value(value),

@@ -18,7 +18,7 @@ impl Spans for RollupSpan<'_> {
     }
 
     fn head(&self, _: usize) -> Head {
-        // Whoever has a parent has some id there.
+        // Any nonzero parent ID marks the span as a non-root span.
         let parent = if self.of.is_root { [0; 8] } else { [u8::MAX; 8] };
         Head { parent, ..Head::default() }
     }
@@ -44,12 +44,12 @@ impl Spans for RollupSpan<'_> {
     }
 }
 
-/// What roll-ups must tell for a metric; nothing where only spans do.
+/// Returns the rollup resolution that a metrics query needs, or `None` if the query must read spans.
 pub(super) fn detail(fold: &Fold) -> Option<Detail> {
     fold.by_counts().map(|Counted { unit_ns, names, service }| Detail { unit_ns, names, service })
 }
 
-/// Adds what a roll-up has.
+/// Adds the span counts of a rollup to `aggregator`.
 pub(super) fn add(fold: &mut Fold, rollup: &Rollup) {
     for Group { of, power, cells } in &rollup.groups {
         let time_ns = |end_s: u64| i64::try_from(end_s.saturating_mul(1_000_000_000)).unwrap_or(i64::MAX);

@@ -1,4 +1,4 @@
-//! What rules leave of the traces of some time.
+//! Evaluates trace sampling rules to decide which traces of a time range to keep.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
@@ -18,9 +18,10 @@ use super::search::TRACE_REACH_NS;
 use super::span_source::{LookupRange, Spans};
 use super::view::span;
 
-/// Traces that one entry names at most; beside them it says a share.
+/// Maximum number of trace IDs that one sampling entry lists explicitly. The entry's default threshold
+/// decides all other traces.
 const MAX_NAMED: usize = 1 << 20;
-/// A trace with more bytes than this stays where rules ask for more than what is kept of such ones.
+/// Byte limit passed to trace assembly. Sampling always projects large traces, so they do not reach it.
 const MAX_BYTES: u64 = 64 << 20;
 
 /// The traces and bytes that a sampling rule matched and kept.
@@ -28,16 +29,16 @@ const MAX_BYTES: u64 = 64 << 20;
 pub(crate) struct RuleStats {
     pub(crate) traces: u64,
     pub(crate) kept_traces: u64,
-    /// Of their spans, as these were received.
+    /// Size of the traces' spans, as they were received.
     pub(crate) bytes: u64,
     pub(crate) kept_bytes: u64,
 }
 
 /// The sampling decisions for the traces of a time range.
 pub(crate) struct SamplingResult {
-    /// Nothing where there are too many to name.
+    /// `None` if the decision would list more than [`MAX_EXPLICIT_TRACES`] traces.
     pub(crate) sampled: Option<Sampled>,
-    /// By rule; without a name for traces that none has found.
+    /// Statistics by rule name. The empty name counts the traces that match no rule.
     pub(crate) tallies: BTreeMap<String, RuleStats>,
 }
 
@@ -45,7 +46,7 @@ struct TraceSampler<'r> {
     reader: &'r Reader,
     rules: &'r Rules,
     rest: Threshold,
-    /// The first nanosecond.
+    /// Start of the sampled time range, inclusive.
     begin_ns: u64,
     named: Vec<(TraceId, u32)>,
     leaves_out_any: bool,
@@ -80,14 +81,15 @@ impl TraceSampler<'_> {
         Ok(())
     }
 
-    /// How many traces one stands for, itself included. Whoever sampled before has left out a part of that already.
+    /// Returns the number of traces that this trace represents, including itself, or 0 if it is dropped. The
+    /// weight excludes the traces that head sampling has already dropped.
     fn count(&self, id: &TraceId, keep: Threshold, spans: &dyn Known, state: &str) -> u32 {
         let head = HeadSampling::read(state);
         if !head.is_of_all() || !self.rules.are_sampled_by_senders() {
             let share = keep.max(head.threshold).share() / head.threshold.share();
             return if keep.keeps(head.randomness(id)) { stands_for(id, share) } else { 0 };
         }
-        // These have chosen by the id as well, each in its own way.
+        // The clients also sampled by trace ID, but each with its own algorithm.
         let is_root = |span: &usize| spans.head(*span).parent == [0; 8];
         let root = (0..spans.count()).find(is_root).unwrap_or_default();
         let service = spans.values(root, &service_name(), 0);
@@ -96,7 +98,8 @@ impl TraceSampler<'_> {
         if is_chosen(id, share) { stands_for(id, share) } else { 0 }
     }
 
-    /// Whether the time before has had the beginning of a trace, and sampling has left that out.
+    /// Returns whether the trace starts before this time range and was dropped when that earlier range was
+    /// sampled.
     fn went_before(&self, id: &TraceId, spans: &dyn Known) -> Result<bool, storage::Error> {
         let heads = || (0..spans.count()).map(|span| spans.head(span));
         let first_ns = heads().map(|head| head.start_ns).min().unwrap_or_default();
@@ -117,10 +120,12 @@ fn state(span: &SpanRecord) -> &str {
     span::trace_state(&span.span)
 }
 
-/// Judges the traces that have spans between two times, both included, in nanoseconds. Each is judged as a whole.
+/// Evaluates `rules` on every trace that has spans in `range` (inclusive, in nanoseconds). Each trace is kept
+/// or dropped entirely.
 ///
 /// # Errors
-/// [`storage::Error`] where stored data is damaged, and [`storage::Error::Cancelled`].
+/// Returns [`storage::Error`] if stored data is corrupt, or [`storage::Error::Cancelled`] if `cancelled` is
+/// set.
 pub(crate) fn judge(
     reader: &Reader,
     rules: &Rules,

@@ -1,4 +1,4 @@
-//! Searching spans for traces, newest first. Over anything that has spans, so that the rules can be checked without storage.
+//! Trace search, newest first. It runs on any [`SpanReader`], so that it can be tested without storage.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -28,28 +28,28 @@ use super::records::Records;
 use super::span_source::{self, LookupRange, Spans};
 use super::view::span;
 
-/// Traces that one search returns at most.
+/// Maximum number of traces that one search returns.
 const MAX_TRACES: usize = 10_000;
-/// Matched spans returned per trace at most.
+/// Maximum number of matching spans returned per trace.
 pub(super) const MAX_SPANS_PER_TRACE: u32 = 1000;
 
 /// The result of a scan.
 #[derive(Debug, Default)]
 pub(super) struct ScanResult<T> {
     pub(super) items: Vec<T>,
-    /// Spans looked at.
+    /// Number of spans scanned.
     pub(super) spans: u64,
-    /// Whether a bound has ended the scan or cut the list.
+    /// Whether a limit stopped the scan or truncated the list.
     pub(super) truncated: bool,
 }
 
-/// The end of a range, where 0 stands for none.
+/// Maps an end time of 0, which means unlimited, to `u64::MAX`.
 pub(super) fn end_or_open(end_ns: u64) -> u64 {
     if end_ns == 0 { u64::MAX } else { end_ns }
 }
 
-/// Returns the start times to read when assembling a trace that a scan of `range` found. `extent` is the time range of
-/// the trace's long spans, if it has any.
+/// Returns the start times to read when assembling a trace that a scan of `range` found. `extent` is the time
+/// range of the trace's long spans, if it has any.
 pub(super) fn join_range(range: (u64, u64), extent: Option<(u64, u64)>) -> (u64, u64) {
     let (start_ns, end_ns) = extent.unwrap_or(range);
     (start_ns.min(range.0).saturating_sub(TRACE_REACH_NS), end_ns.max(range.1).saturating_add(TRACE_REACH_NS))
@@ -57,16 +57,18 @@ pub(super) fn join_range(range: (u64, u64), extent: Option<(u64, u64)>) -> (u64,
 
 /// The criteria of a trace search.
 pub(super) trait TraceMatcher {
-    /// What some span of each trace that is found must satisfy; nothing where that may be any.
+    /// Returns a filter that at least one span of every matching trace passes, or `None` if there is no such
+    /// filter.
     fn required(&self) -> Option<&Required>;
 
-    /// The attributes that are looked at to judge a trace.
+    /// Returns the attributes that [`TraceMatcher::evaluate`] reads.
     fn asked(&self) -> &BTreeSet<Attribute>;
 
-    /// Looks at a span of a trace that is about to be judged.
+    /// Called for each span of a trace before the trace is evaluated.
     fn see(&self, span: &SpanRecord, matches: &mut Matches);
 
-    /// Whether [`TraceMatcher::see`] matters, so that spans are needed as they were received.
+    /// Returns whether [`TraceMatcher::observe_span`] must be called, which requires complete spans instead
+    /// of projected columns.
     fn sees_spans(&self) -> bool {
         true
     }
@@ -76,20 +78,20 @@ pub(super) trait TraceMatcher {
         false
     }
 
-    /// What is told of a trace, by its spans; nothing where it is not found.
+    /// Returns the summary of a trace, or `None` if the trace does not match.
     fn judge(&self, id: &TraceId, spans: &dyn Known, matches: Matches) -> Option<TraceSummary>;
 }
 
-/// The spans of a trace that match by themselves.
+/// The spans of a trace that satisfy the span-level conditions.
 #[derive(Default)]
 pub(super) struct Matches {
     total: u32,
-    /// The first ones, by start and id.
+    /// The earliest matching spans, ordered by start time and ID.
     first: Vec<MatchedSpan>,
 }
 
 impl Matches {
-    /// Adds a span, of which `shown` is told where it is among the first so many.
+    /// Counts a matching span. If it is among the `max_spans` earliest, stores the result of `build`.
     fn add(&mut self, span: &SpanRecord, wanted: usize, shown: impl FnOnce() -> MatchedSpan) {
         self.total = self.total.saturating_add(1);
         let key = (span.start_ns, span.span_id);
@@ -104,20 +106,20 @@ impl Matches {
 /// The time range and limits of a search.
 #[derive(Clone, Copy)]
 pub(super) struct SearchLimits<'a> {
-    /// Spans that start between these times, both included, are looked at.
+    /// Inclusive range of span start times to scan.
     pub(super) range: (u64, u64),
-    /// How many traces are wanted.
+    /// Maximum number of traces to return.
     pub(super) wanted: usize,
     pub(super) limits: &'a QueryLimits,
     pub(super) cancelled: &'a AtomicBool,
 }
 
-/// Traces with a span for which all conditions hold.
+/// Matches traces that have a span satisfying all conditions.
 struct Conditions<'a> {
     query: &'a SearchQuery,
     filter: Filter,
     required: Option<Required>,
-    /// Nothing: spans match while they are whole.
+    /// Always empty, because spans are matched before they are projected.
     asked: BTreeSet<Attribute>,
 }
 
@@ -141,7 +143,7 @@ impl TraceMatcher for Conditions<'_> {
     fn judge(&self, id: &TraceId, spans: &dyn Known, matches: Matches) -> Option<TraceSummary> {
         let Self { query, filter, .. } = self;
         let Matches { total: matched_total, first: matched } = matches;
-        // It may have gone away since.
+        // The trace may have been deleted since the scan found it.
         let trace = if matched_total > 0 { overview(id, spans)? } else { return None };
         let trace = TraceSummary { matched, matched_total, ..trace };
         let fits = query.max_trace_ns == 0 || trace.duration_ns <= query.max_trace_ns;
@@ -149,7 +151,8 @@ impl TraceMatcher for Conditions<'_> {
     }
 }
 
-/// What of some conditions columns can tell: narrowing the search to a service spares most of the work.
+/// Builds a filter from the conditions that can be evaluated on columns. Narrowing the search to one service
+/// avoids most of the work.
 fn required(conditions: &[Condition]) -> Option<Required> {
     let expr = |condition: &Condition| {
         let attribute = match &condition.field {
@@ -176,7 +179,7 @@ fn required(conditions: &[Condition]) -> Option<Required> {
     all.as_ref().map(Required::new)
 }
 
-/// Traces with a span for which all conditions hold, newest first; traces of one start by their ids.
+/// Returns the traces that have a span satisfying all conditions, newest first. Ties are ordered by trace ID.
 pub(super) fn search(
     source: &dyn Spans,
     query: &SearchQuery,
@@ -198,12 +201,12 @@ struct NewestTraces {
 }
 
 impl NewestTraces {
-    /// Whether a trace that started no later than this would be among them.
+    /// Returns whether a trace that starts at or before `start_ns` could still enter the result.
     fn takes(&self, start_ns: u64) -> bool {
         self.traces.len() < self.wanted || self.traces.last().is_some_and(|last| last.start_ns <= start_ns)
     }
 
-    /// What starts earlier is none of them, whatever follows.
+    /// Returns the start time below which no trace can enter the result.
     fn since_ns(&self) -> u64 {
         let last = self.traces.last().filter(|_| self.traces.len() >= self.wanted);
         last.map_or(0, |last| last.start_ns)
@@ -221,7 +224,7 @@ impl NewestTraces {
     }
 }
 
-/// The newest traces that a question finds; traces of one start by their ids.
+/// Returns the newest traces that `matcher` accepts. Ties are ordered by trace ID.
 pub(super) fn find(
     source: &dyn Spans,
     question: &dyn TraceMatcher,
@@ -229,13 +232,13 @@ pub(super) fn find(
 ) -> Result<ScanResult<TraceSummary>, Error> {
     let mut newest = NewestTraces { wanted: wanted.min(MAX_TRACES), traces: Vec::new(), bytes: 0 };
     let mut found = ScanResult::default();
-    // Those that lie in several parts are put together once.
+    // A trace that spans several batches is assembled only once.
     let mut done: HashSet<TraceId> = HashSet::new();
     let asked_for = span_source::wanted(question.required());
     let long_traces = source.long_traces(range)?;
     let evaluate = |id: &TraceId, within: (u64, u64)| join_and_judge(source, question, id, within, limits);
     source.parts(range, TRACE_REACH_NS, &asked_for, &mut |mut part, window, is_alone| {
-        // Whatever follows started before this window ended.
+        // All remaining spans start before the end of this window.
         if !newest.takes(window.end) || newest.wanted == 0 {
             return Ok(ControlFlow::Break(()));
         }
@@ -344,7 +347,7 @@ impl Evaluation {
     }
 }
 
-/// About how many bytes a trace takes in an answer.
+/// Estimates the size of a trace summary in a response, in bytes.
 fn size(trace: &TraceSummary) -> u64 {
     let span =
         |span: &MatchedSpan| 100 + span.name.len() + span.attributes.iter().map(Vec::len).sum::<usize>();
@@ -352,7 +355,8 @@ fn size(trace: &TraceSummary) -> u64 {
     (200 + trace.matched.iter().chain(sets).map(span).sum::<usize>()) as u64
 }
 
-/// What is told of a trace whatever was looked for; nothing where it has no spans, as they went away since.
+/// Builds the query-independent fields of a trace summary. Returns `None` if the trace has no spans because
+/// they were deleted since the scan.
 pub(super) fn overview(id: &TraceId, spans: &dyn Known) -> Option<TraceSummary> {
     let heads: Vec<Head> = (0..spans.count()).map(|at| spans.head(at)).collect();
     let start_ns = heads.iter().map(|head| head.start_ns).min()?;
@@ -375,7 +379,7 @@ pub(super) fn overview(id: &TraceId, spans: &dyn Known) -> Option<TraceSummary> 
     let ids: HashSet<[u8; 8], RandomState> = heads.iter().map(|head| head.id).collect();
     let is_root = |head: &Head| head.parent == [0; 8];
     let orphans = heads.iter().filter(|head| !is_root(head) && !ids.contains(&head.parent)).count();
-    // As a query sees it.
+    // Select the same root as TraceQL does.
     let roots = heads.iter().enumerate().filter(|(_, head)| is_root(head));
     let root = roots.max_by_key(|(_, head)| head.as_root()).map(|(at, _)| at);
     let name = Attribute::Intrinsic(Intrinsic::Name);
@@ -407,7 +411,7 @@ fn matched_span(record: &SpanRecord, filter: &Filter) -> MatchedSpan {
     }
 }
 
-/// Fails once the asker is gone.
+/// Returns an error if the query was canceled.
 pub(super) fn check(cancelled: &AtomicBool) -> Result<(), Error> {
     match cancelled.load(Ordering::Relaxed) {
         true => Err(Error::new(ErrorKind::Cancelled, "the query was cancelled")),

@@ -18,30 +18,32 @@ use tricord_traceql::value::{Kind, Status, Value};
 
 use super::records::{Records, any_values, field_of_context, of_context};
 
-/// Where to look for other spans of a trace.
+/// The range in which to search for other spans of a trace.
 #[derive(Clone, Copy)]
 pub(super) enum LookupRange {
-    /// The window of the current part.
+    /// The window of the current batch.
     SameWindow,
-    /// The scanned time range, extended by its reach.
+    /// The scanned time range, extended by `reach_ns` on both sides.
     Nearby,
     /// All retained data before `Nearby`.
     Older,
 }
 
-/// Returns whether a trace has no spans outside the current part in the given range.
+/// Returns whether a trace has no spans outside the current batch in the given range.
 pub(super) type IsTraceCompleteFn<'a> = &'a dyn Fn(&TraceId, LookupRange) -> Result<bool, storage::Error>;
 
-/// Takes a part, with its window in nanoseconds, and says whether to go on.
+/// Callback that receives a batch and the time range of its window in nanoseconds, and returns whether to
+/// continue the scan.
 pub(super) type Visitor<'v> = &'v mut dyn FnMut(
     SpanSource<'_>,
     Range<u64>,
     IsTraceCompleteFn<'_>,
 ) -> Result<ControlFlow<()>, storage::Error>;
 
-/// Where spans come from.
+/// Read access to stored spans. Tests implement it in memory.
 pub(super) trait Spans {
-    /// Visits the spans of one trace that start in the range, some megabytes at a time. Some may come twice.
+    /// Visits the spans of one trace that start in `range`, a few megabytes at a time. A span may be visited
+    /// twice.
     fn trace_parts(
         &self,
         id: &TraceId,
@@ -49,8 +51,8 @@ pub(super) trait Spans {
         visit: &mut dyn FnMut(Vec<SpanRecord>) -> Result<(), storage::Error>,
     ) -> Result<(), storage::Error>;
 
-    /// Visits what may have spans that start in the range and have what is wanted, newest window first. Other parts of traces
-    /// are looked for so much further.
+    /// Visits the batches that may contain spans that start in `range` and satisfy `predicate`, newest window
+    /// first. `reach_ns` extends the range for [`LookupRange::Nearby`].
     fn parts(
         &self,
         range: (u64, u64),
@@ -62,7 +64,8 @@ pub(super) trait Spans {
     /// Returns the traces with a long span that crosses the start or the end of the range.
     fn long_traces(&self, range: (u64, u64)) -> Result<LongTraces, storage::Error>;
 
-    /// Visits who the spans come from that start in the range, some more than once.
+    /// Visits the resource and scope of the spans that start in `range`. A context may be visited more than
+    /// once.
     fn contexts(&self, range: (u64, u64), visit: ContextVisitor<'_>) -> Result<(), storage::Error>;
 }
 
@@ -106,22 +109,22 @@ impl Spans for Reader {
     }
 }
 
-/// What blocks must have for a filter to hold.
+/// Returns the predicate that a block must satisfy to contain a span that passes `filter`.
 pub(super) fn wanted(filter: Option<&Filter>) -> Wanted {
     Wanted::new(filter.map(Filter::texts).unwrap_or_default())
 }
 
-/// Spans that are stored together.
+/// A batch of spans that are stored together.
 pub(super) enum SpanSource<'a> {
-    /// Sorted by trace.
+    /// Sorted by trace ID.
     Records(&'a [SpanRecord]),
     Block(Box<SpanBlock<'a>>),
-    /// Only counted, where that was wanted: there are no rows.
+    /// Span counts without rows. Returned only if the predicate permits rollups.
     Rollup(&'a Rollup),
 }
 
 impl SpanSource<'_> {
-    /// How many spans there are; what was counted is as much to read as its cells.
+    /// Returns the number of spans. For a rollup, returns the number of cells, which is its read cost.
     pub(super) fn count(&self) -> usize {
         match self {
             Self::Records(spans) => spans.len(),
@@ -130,7 +133,7 @@ impl SpanSource<'_> {
         }
     }
 
-    /// The traces, each with its rows.
+    /// Returns each trace ID with its row range.
     pub(super) fn traces(&self) -> Vec<(TraceId, Range<usize>)> {
         match self {
             Self::Records(spans) => {
@@ -147,12 +150,13 @@ impl SpanSource<'_> {
         }
     }
 
-    /// How many traces each one stands for, itself included, where sampling has left others out; else nothing.
+    /// Returns the number of traces that each trace represents, including itself. Returns `None` if the batch
+    /// was not sampled.
     pub(super) fn counts(&self) -> Option<&[u32]> {
         if let Self::Block(block) = self { block.counts() } else { None }
     }
 
-    /// When a span began.
+    /// Returns the start time of the span in `row`.
     pub(super) fn start_ns(&self, row: usize) -> u64 {
         match self {
             Self::Records(spans) => spans[row].start_ns,
@@ -161,7 +165,7 @@ impl SpanSource<'_> {
         }
     }
 
-    /// The spans of some rows.
+    /// Returns the complete spans in `rows`.
     pub(super) fn spans(&mut self, rows: Range<usize>) -> Result<Cow<'_, [SpanRecord]>, storage::Error> {
         match self {
             Self::Records(spans) => Ok(Cow::Borrowed(&spans[rows])),
@@ -174,7 +178,8 @@ impl SpanSource<'_> {
         }
     }
 
-    /// The rows that start in a range and pass a filter, which must ask for nothing but what spans alone tell.
+    /// Returns the rows that start in the range and pass `filter`. The filter must not depend on other spans
+    /// of the trace.
     pub(super) fn matching(
         &mut self,
         filter: Option<&Filter>,
@@ -203,10 +208,10 @@ impl SpanSource<'_> {
     }
 }
 
-/// The rows of a block that pass a filter.
+/// Returns the rows of a block that pass `filter`.
 fn passing(block: &mut SpanBlock<'_>, filter: &Filter) -> Result<Rows, storage::Error> {
     let (mut rows, is_sure) = filter.rows(&mut Columnar(block))?;
-    // Columns do not tell all of it, and of some rows nothing.
+    // Decode the rows that the columns could not decide, and the rows that are stored verbatim.
     let unsure: Vec<usize> = if is_sure { Vec::new() } else { rows.iter().collect() };
     let mut span = Vec::new();
     for row in unsure.into_iter().chain(block.whole()?) {
@@ -217,11 +222,12 @@ fn passing(block: &mut SpanBlock<'_>, filter: &Filter) -> Result<Rows, storage::
     Ok(rows)
 }
 
-/// A block of spans as columns of TraceQL.
+/// Exposes a span block to the TraceQL evaluator as columns.
 pub(super) struct Columnar<'b, 'a>(pub(super) &'b mut SpanBlock<'a>);
 
 impl Columnar<'_, '_> {
-    /// A column of texts; rows without one have the value of an empty one.
+    /// Reads a string column and converts each distinct string with `value`. Rows without a value use the
+    /// empty string.
     fn texts(
         &mut self,
         name: &str,
@@ -234,7 +240,7 @@ impl Columnar<'_, '_> {
         Ok(Column { codes: texts.codes, values: values.map(|text| value(text).into()).collect() })
     }
 
-    /// An attribute of the spans, whose first value stands for none.
+    /// Merges the per-type columns of a span attribute. Code 0 means that the attribute is absent.
     fn attribute(&mut self, key: &str) -> Result<Column, storage::Error> {
         let mut all = Column { codes: vec![0; self.0.rows()], values: vec![Values::default()] };
         for kind in [column::TEXT, column::INT, column::FLOAT, column::BOOL, column::OTHER] {
@@ -248,21 +254,21 @@ impl Columnar<'_, '_> {
         Ok(all)
     }
 
-    /// What is told by resources and scopes.
+    /// Builds a column from each row's resource and scope.
     fn of_contexts(&self, value: impl Fn(&[u8], &[u8]) -> Values<'static>) -> Column {
         let codes = self.0.heads().iter().map(|head| head.context).collect();
         let contexts = self.0.contexts().iter();
         Column { codes, values: contexts.map(|of| value(&of.resource, &of.scope)).collect() }
     }
 
-    /// The schemas of resources or scopes.
+    /// Builds a column of resource or scope schema URLs.
     fn schemas(&self, url: impl Fn(&SpanContext) -> &str) -> Column {
         let codes = self.0.heads().iter().map(|head| head.context).collect();
         let value = |context| Value::Text(url(context).to_owned().into()).into();
         Column { codes, values: self.0.contexts().iter().map(value).collect() }
     }
 
-    /// A value for each row.
+    /// Builds a column with a separate value for each row.
     fn each(&self, value: impl Fn(usize) -> Value<'static>) -> Column {
         let rows = 0..self.0.rows();
         Column {
@@ -377,7 +383,7 @@ impl Columns for Columnar<'_, '_> {
         }
         let rows = self.0.traces().iter().flat_map(|(id, rows)| rows.clone().map(move |row| (id, row)));
         let weight = |(id, row): (&TraceId, usize)| {
-            // The first one stands for spans without a state.
+            // Code 0 means that the span has no trace state.
             let code = states.codes[row].checked_sub(1);
             code.map_or(1, |code| sampling[code as usize].weight(id))
         };

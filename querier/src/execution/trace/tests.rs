@@ -1,4 +1,4 @@
-//! The rules of search over spans in memory, and Jaeger's own storage queries where their data is at hand.
+//! Tests for trace search on in-memory spans, including the queries of Jaeger's storage suite.
 
 mod large_traces;
 mod rollup;
@@ -87,7 +87,7 @@ fn record(resource: &Resource, scope: Vec<u8>, span: &Span) -> SpanRecord {
     }
 }
 
-/// A span of 100 ns per unit of `trace`, by the service `service`.
+/// Creates a span that lasts `100 * trace` nanoseconds. A `parent` of 0 makes it a root.
 fn span(trace: u8, id: u8, parent: u8, start_ns: u64) -> Span {
     Span {
         trace_id: vec![trace; 16],
@@ -175,7 +175,7 @@ fn conditions_look_where_they_say() {
     check(Field::ParentId, C::NotExists, Operand::Nil, false);
     check(named(Field::Resource, "service.name"), C::Equal, t("shop"), true);
     check(named(Field::Span, "service.name"), C::Equal, t("shop"), false);
-    // The span's own attribute hides the resource's.
+    // The span attribute shadows the resource attribute.
     check(named(Field::Any, "zone"), C::Equal, t("us"), true);
     check(named(Field::Any, "zone"), C::Equal, t("eu"), false);
     check(named(Field::Resource, "zone"), C::Equal, t("eu"), true);
@@ -294,7 +294,6 @@ fn the_newest_traces_come_first_and_ids_break_ties() {
     assert_eq!(find(&source, &asked), []);
 }
 
-/// A long scan may end early, but not before a trace that starts late in an older window was seen.
 #[test]
 fn a_scan_that_ends_early_finds_the_same() {
     const MINUTE: u64 = 60_000_000_000;
@@ -366,7 +365,8 @@ fn fixture(path: &Path) -> Vec<SpanRecord> {
     records
 }
 
-/// `2017-01-26T15:46:31.639875Z` in nanoseconds; all fixtures are of 25 and 26 January 2017.
+/// Converts a timestamp such as `2017-01-26T15:46:31.639875Z` to nanoseconds. All fixtures are from January
+/// 25 and 26, 2017.
 fn fixture_time(text: &str) -> u64 {
     let number = |range: std::ops::Range<usize>| text[range].parse::<u64>().unwrap();
     assert_eq!(&text[..8], "2017-01-");
@@ -375,7 +375,7 @@ fn fixture_time(text: &str) -> u64 {
     seconds * 1_000_000_000 + number(20..26) * 1000
 }
 
-/// The queries of Jaeger's storage suite, where their data lies beside the checkout.
+/// Runs the queries of Jaeger's storage suite. The fixtures must be located next to the checkout.
 #[test]
 #[cfg_attr(
     not(jaeger_fixtures),

@@ -1,4 +1,4 @@
-//! Queries of TraceQL over spans.
+//! Evaluates TraceQL searches and metrics queries on stored spans.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -58,7 +58,7 @@ impl TraceMatcher for CompiledQuery<'_> {
         &self.asked
     }
 
-    /// Spans match in their traces.
+    /// TraceQL matches spans in the context of their trace, in `evaluate`.
     fn see(&self, _: &SpanRecord, _: &mut Matches) {}
 
     fn sees_spans(&self) -> bool {
@@ -114,7 +114,7 @@ impl CompiledQuery<'_> {
     }
 }
 
-/// The newest traces that a query finds.
+/// Returns the newest traces that match a TraceQL query.
 pub(super) fn search(
     source: &dyn Spans,
     query: &TraceqlSearch,
@@ -124,21 +124,21 @@ pub(super) fn search(
     let stages = stages(&query.query)?;
     let (pipeline, shown) = (Pipeline::new(&stages), Shown::new(&stages));
     let question = CompiledQuery { query, pipeline, shown, asked: of_stages(&stages) };
-    // A trace that lasts into the range began before it.
+    // A trace that overlaps the range may have started before it.
     let range = (query.start_ns.saturating_sub(TRACE_REACH_NS), end_or_open(query.end_ns));
     find(source, &question, SearchLimits { range, wanted: query.limit as usize, limits, cancelled })
 }
 
-/// The aggregation states of a metric's series, with the span counts behind them.
+/// The aggregation states of a metrics query's series, with scan statistics.
 pub(super) struct MetricAccumulator {
     pub(super) folded: Folded,
-    /// How many spans were looked at.
+    /// Number of spans scanned.
     pub(super) spans: u64,
-    /// How many of them stand for others that sampling has left out.
+    /// Number of scanned spans that also represent spans that sampling dropped.
     pub(super) standing: u64,
 }
 
-/// The states of a metric's series.
+/// Evaluates a TraceQL metrics query and returns the aggregation states of its series.
 pub(super) fn series(
     source: &dyn Spans,
     query: &TraceqlSeries,
@@ -154,7 +154,7 @@ pub(super) fn series(
     let mut fold = Fold::new(&metric, grid, query.exemplars as usize).weighed(is_weighed);
     let time = |ns: i64| u64::try_from(ns).unwrap_or(0);
     let range = (time(grid.after_ns().saturating_add(1)), time(grid.until_ns()));
-    // Where traces count as a whole, what makes them count may lie outside.
+    // If the query depends on entire traces, the spans that make a trace match may be outside the range.
     let reach = if fold.is_local() { 0 } else { TRACE_REACH_NS };
     let around = (range.0.saturating_sub(reach), range.1.saturating_add(reach));
     let (mut done, mut spans, mut standing) = (HashSet::new(), 0, 0);
@@ -206,10 +206,10 @@ pub(super) fn series(
                 }
                 continue;
             }
-            // Its spans are put together, so that none counts twice.
+            // Assemble the trace, so that no span is counted twice.
             drop(found);
             of.for_each(|row| rows.set(row, false));
-            // Those of other windows count there, where spans count by themselves.
+            // If spans match independently, each span is counted in its own window.
             let (of_window, within) = match is_local {
                 true => (window.start, (around.0.max(window.start), around.1.min(window.end - 1))),
                 false => (0, join_range(around, extent)),
@@ -256,7 +256,7 @@ fn check_bounds(metric: &Metric, spans: u64, bytes: usize, limits: &QueryLimits)
     Ok(())
 }
 
-/// Fails where series of a query are made of too many spans, or take too much memory.
+/// Returns an error if a merged result read too many spans or uses too much memory.
 pub(super) fn bound(query: &str, folded: &Folded, spans: u64, limits: &QueryLimits) -> Result<(), Error> {
     match parse(query)? {
         Body::Series(Series::Of(metric)) => check_bounds(&metric, spans, folded.bytes(), limits),
@@ -264,7 +264,7 @@ pub(super) fn bound(query: &str, folded: &Folded, spans: u64, limits: &QueryLimi
     }
 }
 
-/// Adds spans that count by themselves.
+/// Aggregates rows for a query in which spans match independently of their trace.
 fn add_rows(fold: &mut Fold, part: &mut SpanSource<'_>, mut rows: Rows) -> Result<(), storage::Error> {
     if rows.iter().next().is_none() {
         return Ok(());
@@ -272,7 +272,8 @@ fn add_rows(fold: &mut Fold, part: &mut SpanSource<'_>, mut rows: Rows) -> Resul
     if let SpanSource::Block(block) = part {
         let whole: Vec<usize> = block.whole()?.into_iter().filter(|row| rows.has(*row)).collect();
         whole.iter().for_each(|row| rows.set(*row, false));
-        // Rows are visited in ascending order, so each trace is hashed once. Holds the trace's end row and its hash.
+        // Rows are visited in ascending order, so each trace is hashed once. Holds the trace's end row and
+        // its hash.
         let current_trace = Cell::new((0, 0));
         let trace = |columns: &Columnar<'_, '_>, row: usize| {
             let (end, hash) = current_trace.get();

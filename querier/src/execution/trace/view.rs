@@ -1,4 +1,5 @@
-//! Looks into the protobuf of a span without decoding all of it: a scan touches most spans for one or two fields.
+//! Reads individual fields of an encoded span without decoding all of it. A scan needs only one or two fields
+//! of most spans.
 
 use serde_json::Value;
 use smallvec::SmallVec;
@@ -33,12 +34,12 @@ pub(super) mod span {
         number(bytes(span, STATUS), 3)
     }
 
-    /// The kind in Jaeger's words, empty where it is not given.
+    /// Returns Jaeger's name for the span kind, or an empty string if it is unspecified.
     pub(in super::super) fn kind(span: &[u8]) -> &'static str {
         kind_name(kind_number(span))
     }
 
-    /// The same by its number.
+    /// Like [`kind`], but takes the OTLP enum value.
     pub(in super::super) fn kind_name(number: u64) -> &'static str {
         match number {
             1 => "internal",
@@ -62,7 +63,7 @@ pub(super) mod span {
         text(bytes(span, STATUS), 2)
     }
 
-    /// The parent's id; `None` for a root span.
+    /// Returns the parent span ID, or `None` for a root span.
     pub(in super::super) fn parent(span: &[u8]) -> Option<&[u8]> {
         Some(bytes(span, PARENT)).filter(|id| id.iter().any(|byte| *byte != 0))
     }
@@ -70,14 +71,14 @@ pub(super) mod span {
 
 /// Field number of the attributes of a resource.
 pub(super) const RESOURCE_ATTRIBUTES: u32 = 1;
-/// Field number of the attributes of a scope or an event.
+/// Field number of the attributes of an instrumentation scope.
 pub(super) const SCOPE_ATTRIBUTES: u32 = 3;
 /// Field number of the attributes of an event.
 pub(super) const EVENT_ATTRIBUTES: u32 = 3;
 /// Field number of the attributes of a link.
 pub(super) const LINK_ATTRIBUTES: u32 = 4;
 
-/// An attribute: the whole `KeyValue`, and its parts.
+/// An encoded `KeyValue` with its key and its encoded value.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attribute<'a> {
     pub(super) key_value: &'a [u8],
@@ -85,7 +86,7 @@ pub(super) struct Attribute<'a> {
     pub(super) value: &'a [u8],
 }
 
-/// The attributes of a message.
+/// Iterates over the attributes in the given field of a protobuf message.
 pub(super) fn attributes(message: &[u8], number: u32) -> impl Iterator<Item = Attribute<'_>> {
     messages(message, number).map(|key_value| Attribute {
         key_value,
@@ -94,7 +95,7 @@ pub(super) fn attributes(message: &[u8], number: u32) -> impl Iterator<Item = At
     })
 }
 
-/// The attributes with one key.
+/// Like [`attributes`], but yields only the attributes named `key`.
 pub(super) fn attributes_of<'a>(
     message: &'a [u8],
     number: u32,
@@ -103,7 +104,7 @@ pub(super) fn attributes_of<'a>(
     attributes(message, number).filter(move |attribute| attribute.key == key)
 }
 
-/// The `service.name` of a resource; empty where it has none.
+/// Returns the `service.name` of a resource, or an empty string if it has none.
 pub(super) fn service(resource: &[u8]) -> &str {
     attributes_of(resource, RESOURCE_ATTRIBUTES, "service.name")
         .next()
@@ -118,12 +119,13 @@ pub(super) enum Scalar<'a> {
     Int(i64),
     Float(f64),
     Bool(bool),
-    /// A map, bytes or a list as a whole, as `AnyValue`: it is there, and equal to nothing but its JSON.
+    /// An encoded `AnyValue` that holds a map, bytes or an entire array. It counts as present, but equals
+    /// only its JSON representation.
     Other(&'a [u8]),
 }
 
 impl Scalar<'_> {
-    /// The name of its type, as tag searches show it.
+    /// Returns the type name that tag value lists report.
     pub(super) fn type_name(&self) -> &'static str {
         match self {
             Self::Text(_) | Self::Id(_) | Self::Other(_) => "string",
@@ -147,15 +149,15 @@ impl std::fmt::Display for Scalar<'_> {
     }
 }
 
-/// Values of a field on one span.
+/// The values of a field in one span.
 pub(super) type Scalars<'a> = SmallVec<[Scalar<'a>; 2]>;
 
-/// Whether an `AnyValue` is a list.
+/// Returns whether an `AnyValue` is an array.
 pub(super) fn is_list(any_value: &[u8]) -> bool {
     Fields(any_value).last().is_some_and(|(number, _)| number == 5)
 }
 
-/// Whether an `AnyValue` is what a JSON text says.
+/// Returns whether an `AnyValue` equals a JSON value.
 pub(super) fn is_json(any_value: &[u8], json: &Value) -> bool {
     let Some((number, wire)) = Fields(any_value).last() else {
         return json.is_null();
@@ -180,7 +182,7 @@ pub(super) fn is_json(any_value: &[u8], json: &Value) -> bool {
     }
 }
 
-/// Adds an `AnyValue`; of an array, its elements.
+/// Appends an `AnyValue` to `out`. For an array, appends its elements.
 pub(super) fn scalars<'a>(any_value: &'a [u8], out: &mut Scalars<'a>) {
     let Some((number, wire)) = Fields(any_value).last() else {
         return;
@@ -191,7 +193,7 @@ pub(super) fn scalars<'a>(any_value: &'a [u8], out: &mut Scalars<'a>) {
         3 => Scalar::Int(wire.number() as i64),
         4 => Scalar::Float(f64::from_bits(wire.number())),
         5 => {
-            // One level: an array within an array is equal to nothing.
+            // Flatten only one level. Nested arrays stay opaque.
             for element in messages(wire.bytes(), 1) {
                 let mut inner = Scalars::new();
                 if Fields(element).last().is_some_and(|(number, _)| number < 5) {

@@ -1,4 +1,4 @@
-//! Copies for backups from primaries and followers, and empty shards that are filled with them.
+//! Tests for backing up shards from primaries and followers, and restoring them into empty shards.
 
 use super::*;
 
@@ -16,7 +16,7 @@ async fn try_copy(cluster: &Cluster, node: u64, shard: u32, epoch: u64) -> Resul
     Ok(chunks)
 }
 
-/// Tries again until the replica may answer.
+/// Retries until the replica serves the backup.
 async fn copy(cluster: &Cluster, node: u64, shard: u32) -> Chunks {
     let started = Instant::now();
     loop {
@@ -29,7 +29,7 @@ async fn copy(cluster: &Cluster, node: u64, shard: u32) -> Chunks {
     }
 }
 
-/// A copy as it is sent to a node of another cluster.
+/// Rewrites the header of a backup for a node of another cluster.
 fn addressed(cluster: &Cluster, mut chunks: Chunks, node: u64) -> Chunks {
     let map = cluster.map();
     let header = chunks[0].header.as_mut().unwrap();
@@ -64,7 +64,8 @@ async fn an_empty_shard_is_filled_at_its_primary_and_copied_to_the_others() {
     }
     let stale = try_copy(&cluster, 1, 0, 6).await.unwrap_err();
     assert_eq!(stale.kind, ErrorKind::StaleEpoch, "{stale}");
-    // A follower's copy has what was acknowledged, though it learns late what is committed.
+    // A follower's backup includes all acknowledged writes, although the follower learns the commit position
+    // late.
     let mut copies = Vec::new();
     for shard in 0..SHARDS {
         let node = u64::from(shard % 3) + 1;
@@ -74,13 +75,13 @@ async fn an_empty_shard_is_filled_at_its_primary_and_copied_to_the_others() {
 
     let other = Cluster::fixed(map(1, &[1, 2, 3], &[], 3, 2));
     let others = three(&other, other_dir.path()).await;
-    // Shard 0 has an entry: it is left as it is.
+    // Shard 0 has an entry, so it must not be replaced.
     must_write(&other, 0, 5).await;
     let refused = restore(&other, 1, addressed(&other, copies[0].clone(), 1)).await.unwrap_err();
     assert!(refused.kind == ErrorKind::Invalid && refused.message.contains("shard 0 has data"), "{refused}");
     let follower = restore(&other, 2, addressed(&other, copies[1].clone(), 2)).await.unwrap_err();
     assert_eq!(follower.kind, ErrorKind::NotServing, "{follower}");
-    // Settings and builds that do not fit are found before anything changes.
+    // Incompatible settings and versions are rejected before anything changes.
     type Spoil = fn(&mut pb::SnapshotHeader);
     let spoils: [Spoil; 4] = [
         |header| header.format = u32::MAX,
@@ -96,7 +97,7 @@ async fn an_empty_shard_is_filled_at_its_primary_and_copied_to_the_others() {
     }
     assert_eq!(other.map().shard(ShardId(1)).unwrap().epoch, Epoch(1), "nothing was changed");
 
-    // One that breaks off leaves an empty shard, which takes writes again.
+    // An interrupted restore leaves an empty shard that accepts writes.
     let mut cut = addressed(&other, copies[3].clone(), 1);
     cut.last_mut().unwrap().last = false;
     restore(&other, 1, cut).await.unwrap_err();
@@ -135,7 +136,7 @@ async fn a_replica_that_may_not_answer_gives_no_copy() {
     assert_eq!(elsewhere.kind, ErrorKind::NotServing, "{elsewhere}");
     let held = copy(&cluster, 2, 0).await;
     assert_eq!(held[0].header.as_ref().unwrap().last_seq, 1);
-    // Without its primary a follower soon cannot know what was acknowledged elsewhere.
+    // Without its primary, the follower's read lease expires.
     kill(&cluster, nodes.next().unwrap(), 1).await;
     let started = Instant::now();
     while let Ok(copy) = try_copy(&cluster, 2, 0, 1).await {
@@ -167,7 +168,7 @@ async fn a_primary_that_is_alone_takes_a_new_epoch_while_another_may_be_added() 
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         must_write(&cluster, 0, 1).await;
-        // One for the restore, and one since the replica starts over with what it has been given.
+        // The restore takes one epoch, and the restarted replica takes another.
         let epoch = cluster.map().shard(ShardId(0)).unwrap().epoch;
         assert!(epoch >= Epoch(least), "epoch {epoch} with {joining:?} joining");
         node.stop().await.unwrap();

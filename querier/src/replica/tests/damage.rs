@@ -1,14 +1,14 @@
-//! Sorted files of a replica that are gone or not what they were: it leaves the in-sync set by itself and is copied again,
-//! from the log where that is whole, else by a snapshot.
+//! Tests that a replica with missing or corrupt SST files leaves the in-sync set and resyncs. It resyncs from
+//! the WAL if the WAL is complete, and otherwise from a snapshot.
 
 use std::path::PathBuf;
 
 use super::*;
 
-/// RocksDB's family of rows.
+/// The column family that holds the state rows.
 const ROWS: &str = "state";
 
-/// What becomes of a sorted file.
+/// Corrupts or removes an SST file.
 type Harm = fn(&PathBuf);
 
 fn remove(path: &PathBuf) {
@@ -22,20 +22,20 @@ fn flip(path: &PathBuf) {
     std::fs::write(path, bytes).unwrap();
 }
 
-/// Flips a bit of the first block alone.
+/// Flips a bit in the first block only.
 fn flip_first(path: &PathBuf) {
     let mut bytes = std::fs::read(path).unwrap();
     bytes[7] ^= 0x10;
     std::fs::write(path, bytes).unwrap();
 }
 
-/// Waits until all copies are whole and in sync again, and looks whether each has everything up to `serial`.
+/// Waits until all replicas are intact and in sync, then asserts that each has all samples up to `serial`.
 async fn must_be_copied_again(cluster: &Cluster, third: &Querier, serial: u64) {
     let store = third.replicas.store.clone();
     let started = Instant::now();
     while store.stats().damaged_shards > 0 {
         assert!(started.elapsed() < DEADLINE, "it is not copied again: {:?}", cluster.map().shards);
-        // Writes go on without it.
+        // Writes continue without the corrupt replica.
         must_write(cluster, 0, serial).await;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -50,19 +50,20 @@ async fn must_be_copied_again(cluster: &Cluster, third: &Querier, serial: u64) {
     }
 }
 
-/// The files that are harmed.
+/// The SST files to corrupt.
 #[derive(Clone, Copy, PartialEq)]
 enum Harmed {
-    /// All, which are those of windows alone.
+    /// All files, while only windows have been flushed.
     Windows,
-    /// All, those of rows among them.
+    /// All files, including those of the state column family.
     All,
-    /// Those of rows.
+    /// Only the files of the state column family.
     Rows,
 }
 
-/// Three replicas, of which the third finds sorted files harmed when it starts again. Where it `joins` already when its
-/// process ends, it asks for another epoch first: it may be about to be let in.
+/// Starts three replicas, corrupts the SST files of the third and restarts it. With `is_joining`, the third
+/// replica is already joining when it crashes. It must then request a new epoch first, because it may be
+/// about to enter the in-sync set.
 async fn a_harmed_copy_is_copied_again(is_trimmed: bool, joins: bool, harmed: Harmed, harm: Harm) {
     let dir = TempDir::new().unwrap();
     let cluster = Cluster::fixed(map(1, &[1, 2, 3], &[], 3, 2));
@@ -111,7 +112,7 @@ async fn a_harmed_copy_is_copied_again(is_trimmed: bool, joins: bool, harmed: Ha
     queriers.push(start_with(&cluster, dir.path(), 3, small.clone()).await);
     assert_eq!(queriers[2].replicas.store.stats().damaged_shards, u64::from(SHARDS));
     must_be_copied_again(&cluster, &queriers[2], 50).await;
-    // What it has by now is whole, and stays so.
+    // The resynced data is still intact after another restart.
     kill(&cluster, queriers.remove(2), 3).await;
     queriers.push(start_with(&cluster, dir.path(), 3, small).await);
     assert_eq!(queriers[2].replicas.store.stats().damage_found, 0);

@@ -1,11 +1,11 @@
-//! A follower of a build that has no log records.
+//! Tests with a follower whose version does not support log records.
 
 use tricord_model::logs::LogsWriter;
 use tricord_model::{BatchWriter, LogRow};
 
 use super::*;
 
-/// Says that it stores an older format.
+/// Wraps a node and reports an older storage format.
 struct Older(Arc<dyn DataNode>);
 
 #[async_trait::async_trait]
@@ -65,7 +65,7 @@ async fn log_records_wait_until_all_replicas_can_read_them() {
     let started = Instant::now();
     let refused = loop {
         let error = send_batch(&cluster, 0, record(), 3_000).await.expect_err("the follower cannot read it");
-        // At first it has not said what it stores.
+        // Initially the follower has not reported its format.
         if error.kind == ErrorKind::Overloaded {
             break error;
         }

@@ -1,3 +1,5 @@
+//! Tests for counting spans and service graph edges.
+
 use bytes::Bytes;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
@@ -18,7 +20,7 @@ fn attributes(all: &[(&str, &str)]) -> Vec<KeyValue> {
     all.iter().map(pair).collect()
 }
 
-/// A span that takes as many milliseconds as its id says.
+/// Creates a span that lasts `id` milliseconds.
 fn span(service: &str, kind: u8, id: u8, parent: u8, of: &[(&str, &str)]) -> SpanRecord {
     let sent = Sent {
         name: format!("work {kind}"),
@@ -63,11 +65,11 @@ impl Shard {
         self.0.add(&self.1, &encode_spans_with_note(spans, b"x")).unwrap();
     }
 
-    /// Takes what the log has of spans in other traces.
+    /// Adds the receipts that the WAL holds for consumer spans in other traces.
     fn add_receipts(&mut self, spans: &[SpanRecord]) {
         let mut receipts = ReceiptsWriter::default();
         spans.iter().flat_map(Receipt::of).for_each(|receipt| receipts.push(&receipt));
-        // As in entries that are to be counted, behind their hash.
+        // In a real entry, the receipts follow the entry's hash.
         let note = [&[1; 9], receipts.bytes()].concat();
         self.0.add(&self.1, &encode_spans_with_note(&[], &note)).unwrap();
     }
@@ -76,7 +78,7 @@ impl Shard {
         self.0.end().pop().map(|(_, counted)| counted).unwrap_or_default()
     }
 
-    /// Ends a period; answers its edges with their counts and failures.
+    /// Ends a period and returns its edges with their request and failure counts.
     fn edges(&mut self) -> Vec<(String, u64, u64)> {
         let text = |key: &Key| values(key).collect::<Vec<_>>().join(" ");
         let edges = self.end().edges;
@@ -121,9 +123,9 @@ fn halves_find_each_other_in_any_order() {
     for pair in [[client.clone(), server.clone()], [server.clone(), client.clone()]] {
         shard.add(&pair);
         assert_eq!(shard.edges(), [edge("web shop ", 1, 1)]);
-        // So that the next round is not a repetition.
+        // Expire the deduplication state before the spans are added again.
         (0..2).for_each(|_| drop(shard.end()));
-        // The later half may come in the next period; then it counts there.
+        // If the second span arrives in the next period, the edge is counted in that period.
         shard.add(&pair[..1]);
         assert_eq!(shard.edges(), []);
         shard.add(&pair[1..]);
@@ -173,7 +175,7 @@ fn messages_are_taken_in_other_traces_too() {
             shard.add_receipts(&taken);
         }
         shard.add(&sent);
-        // Senders repeat what was not answered.
+        // Clients retry unacknowledged writes.
         (0..2).for_each(|_| shard.add_receipts(&taken));
         assert_eq!(shard.edges(), [edge("shop mail messaging_system", 3, 1)]);
         (0..2).for_each(|_| drop(shard.end()));
@@ -186,7 +188,7 @@ fn each_message_counts_whoever_comes_first() {
     let mut shard = Shard::new(&SpanMetricsConfig::default());
     let sent = [span("shop", PRODUCER, 6, 1, &[]), span("shop", PRODUCER, 7, 1, &[])];
     let taken = [
-        // Who fetches messages from a queue is no sender of them.
+        // A span that fetches messages from a queue is not their producer.
         span("mail", CLIENT, 8, 1, &[]),
         span("mail", CONSUMER, 9, 8, &[("link", "6"), ("link", "7"), ("link", "6")]),
     ];
@@ -200,7 +202,7 @@ fn each_message_counts_whoever_comes_first() {
 #[test]
 fn spans_count_for_those_that_samplers_left_out() {
     let mut shard = Shard::new(&SpanMetricsConfig::default());
-    // The trace's number is not among the lowest, which would count once more.
+    // The trace's randomness value is high enough that weights are not rounded up.
     let (quarter, eighth) = (("state", "ot=th:c;rv:ffffffffffffff"), ("state", "ot=th:e;rv:ffffffffffffff"));
     let taken = span("mail", CONSUMER, 5, 0, &[("link", "4"), quarter]);
     shard.add(&[
@@ -215,7 +217,8 @@ fn spans_count_for_those_that_samplers_left_out() {
     calls.sort_by(|a, b| a.partial_cmp(b).unwrap());
     assert_eq!(calls, [(4, 0.008), (8, 0.024), (8, 0.032)]);
     let edges: Vec<_> = counted.edges.values().map(|of| (of.count, of.failed)).collect();
-    // Both halves of a call are let through by one number, those of a message in two traces by two.
+    // Both spans of a call are sampled by one randomness value. The spans of a message in two traces are
+    // sampled independently.
     assert!(edges.len() == 2 && edges.contains(&(8, 8)) && edges.contains(&(32, 0)), "{edges:?}");
     for edge in counted.edges.values() {
         assert_eq!((edge.client.count, edge.server.count), (edge.count, edge.count));
@@ -237,7 +240,7 @@ fn calls_are_told_apart_by_the_entry_point_of_their_trace() {
     assert!(shard.0.tenants.is_empty() || shard.end().calls.is_empty());
 }
 
-/// Whoever leads the shard next begins with the two periods before.
+/// A new primary starts counting two periods earlier and must get the same result.
 #[test]
 fn a_period_is_a_function_of_its_entries_and_of_those_of_two_before() {
     let periods: Vec<Vec<SpanRecord>> = (0..12u8)

@@ -1,33 +1,33 @@
-//! Numbers of any width in bytes, lowest bits first.
+//! Bit packing of unsigned integers, least significant bit first.
 
-/// Reads bits; behind the end there are zeros.
+/// Reads bit-packed integers. Reads past the end of the input return zeros.
 pub(crate) struct BitReader<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
-/// So many bits can be looked at at once.
+/// The number of bits that [`BitReader::peek`] is guaranteed to return.
 pub(crate) const PEEK_BITS: u32 = 56;
 
-/// The lowest bits set, at most 63 of them.
+/// Returns a mask of the lowest `count` bits. `count` must be at most 63.
 #[inline]
 pub(crate) fn mask(count: u32) -> u64 {
     (1 << count) - 1
 }
 
-/// How many bits a number takes.
+/// Returns the number of bits needed to represent `number`.
 #[inline]
 pub(crate) fn width(number: u64) -> u32 {
     u64::BITS - number.leading_zeros()
 }
 
 impl<'a> BitReader<'a> {
-    /// Begins at a bit.
+    /// Creates a reader that starts at `bit_offset`.
     pub(crate) fn at(bytes: &'a [u8], at: usize) -> Self {
         Self { bytes, at }
     }
 
-    /// The next [`PEEK_BITS`] bits, and perhaps more.
+    /// Returns at least the next [`PEEK_BITS`] bits without consuming them.
     #[inline]
     pub(crate) fn peek(&self) -> u64 {
         let rest = self.bytes.get(self.at / 8..).unwrap_or_default();
@@ -39,7 +39,7 @@ impl<'a> BitReader<'a> {
         self.at += count as usize;
     }
 
-    /// Reads at most 64 bits.
+    /// Reads `count` bits, at most 64.
     #[inline]
     pub(crate) fn take(&mut self, count: u32) -> u64 {
         let low = count.min(PEEK_BITS);
@@ -58,7 +58,7 @@ fn last_bytes(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |all, byte| all << 8 | u64::from(*byte))
 }
 
-/// Numbers of one width, at most [`PEEK_BITS`]; zeros fill the last byte.
+/// Packs integers of `width` bits each, at most [`PEEK_BITS`]. The last byte is padded with zeros.
 pub(crate) fn write(numbers: impl Iterator<Item = u64>, width: u32) -> Vec<u8> {
     let (mut bytes, mut pending, mut fill) = (Vec::new(), 0u64, 0);
     for number in numbers {

@@ -1,8 +1,9 @@
-//! A column of floats, to the bit: NaN payloads, stale markers and the sign of zero come back as they were.
+//! Lossless codec for float columns. NaN payloads, stale markers and the sign of zero are preserved.
 //!
-//! Most metrics are decimal numbers with few digits: such a column is kept as integers under a common power of ten,
-//! as differences or differences of differences. What does not fit that exactly is kept as XORs of neighbours, byte
-//! planes apart, which zstd shrinks. The number of values is the caller's to know.
+//! Most metric values are decimals with few digits. Such a column is scaled to integers by a common power of
+//! ten and then delta or delta-of-delta encoded. If scaling would lose precision, each value is XORed with
+//! its predecessor and the results are stored as byte planes, which zstd compresses well. The column does not
+//! store its length, so the caller must know it.
 
 use std::borrow::Cow;
 
@@ -14,35 +15,37 @@ use crate::Error;
 
 /// All values have the same bits.
 const CONSTANT: u8 = 0;
-/// Integers under a power of ten, as differences of any length.
+/// Scaled integers, as varint deltas.
 const DELTA: u8 = 1;
-/// The same, as differences of differences.
+/// Scaled integers, as varint deltas of deltas.
 const DELTA2: u8 = 2;
-/// XORs of neighbours in eight byte planes.
+/// The XOR of each value with its predecessor, in eight byte planes.
 const XOR: u8 = 3;
-/// Integers under a power of ten, as differences of one width.
+/// Scaled integers, as fixed-width deltas in byte planes.
 const PLANES: u8 = 4;
-/// The same, as differences of differences.
+/// Scaled integers, as fixed-width deltas of deltas in byte planes.
 const PLANES2: u8 = 5;
-/// The codecs of integers.
+/// The codec ID of each integer layout.
 const CODECS: [(Layout, u8); 4] = [
     (Layout { double: false, planes: false }, DELTA),
     (Layout { double: true, planes: false }, DELTA2),
     (Layout { double: false, planes: true }, PLANES),
     (Layout { double: true, planes: true }, PLANES2),
 ];
-/// Set beside a codec of integers: they are kept as multiples of a common factor, counted from the first one.
+/// Flag for integer codecs: each integer is stored as its offset from the first integer, divided by a common
+/// factor.
 const FACTOR: u8 = 0x40;
-/// Set beside a codec: stale markers lie apart, and each place repeats the value before it.
+/// Flag for any codec: the indexes of stale markers follow the column, which repeats the previous value at
+/// those indexes.
 const STALES: u8 = 0x80;
 
-/// Decimal digits tried behind the point.
+/// The maximum number of decimal places for scaled integers.
 const MAX_SCALE: usize = 9;
 pub(crate) const POWERS: [f64; MAX_SCALE + 1] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
-/// Integers up to this are exact as floats.
+/// 2^53. An `f64` represents every integer up to this value exactly.
 const MAX_EXACT: f64 = 9_007_199_254_740_992.0;
 
-/// Appends a column.
+/// Appends the encoded column to `out`.
 pub fn encode(values: &[f64], out: &mut Vec<u8>) {
     let (plain, stales) = without_stales(values);
     if stales.is_empty() {
@@ -52,7 +55,8 @@ pub fn encode(values: &[f64], out: &mut Vec<u8>) {
     write_stales(&stales, &mut Writer::new(out));
 }
 
-/// The values with the one before in the place of each stale marker, and these places; as they are where all are markers.
+/// Replaces each stale marker with the previous value, and returns the resulting values and the indexes of
+/// the markers. A column of only stale markers is returned unchanged.
 pub(crate) fn without_stales(values: &[f64]) -> (Cow<'_, [f64]>, Vec<usize>) {
     let stale_bits = STALE_NAN.to_bits();
     let stales: Vec<usize> = (0..values.len()).filter(|at| values[*at].to_bits() == stale_bits).collect();
@@ -60,7 +64,7 @@ pub(crate) fn without_stales(values: &[f64]) -> (Cow<'_, [f64]>, Vec<usize>) {
         return (values.into(), Vec::new());
     }
     let mut plain = values.to_vec();
-    // A marker at the start repeats the first value behind it.
+    // Leading markers are replaced with the first value that is not a marker.
     let mut previous = values.iter().copied().find(|value| value.to_bits() != stale_bits).unwrap_or(0.0);
     for value in &mut plain {
         if value.to_bits() == stale_bits {
@@ -71,7 +75,7 @@ pub(crate) fn without_stales(values: &[f64]) -> (Cow<'_, [f64]>, Vec<usize>) {
     (plain.into(), stales)
 }
 
-/// Appends the places of stale markers.
+/// Appends the number of stale markers and their delta-encoded indexes.
 pub(crate) fn write_stales(stales: &[usize], out: &mut Writer<'_>) {
     out.u64(stales.len() as u64);
     let mut before = 0;
@@ -81,7 +85,7 @@ pub(crate) fn write_stales(stales: &[usize], out: &mut Writer<'_>) {
     }
 }
 
-/// Reads what [`write_stales`] wrote of a column of so many values.
+/// Reads the output of [`write_stale_indexes`] for a column of `count` values.
 pub(crate) fn read_stales(input: &mut Reader<'_>, count: usize) -> Result<Vec<usize>, Error> {
     let (mut stales, mut at) = (Vec::new(), 0usize);
     for _ in 0..input.count(1)? {
@@ -106,7 +110,8 @@ fn encode_plain(values: &[f64], flags: u8, out: &mut Vec<u8>) {
     }
 }
 
-/// The values as integers under a power of ten, where that is exact to the bit.
+/// Returns the smallest number of decimal places that represents all values exactly, and the values scaled to
+/// integers. Returns `None` if scaling would change any bit.
 pub(crate) fn decimals(values: &[f64]) -> Option<(u8, Vec<i64>)> {
     let mut scale = 0;
     for value in values {
@@ -138,7 +143,7 @@ fn encode_integers(scale: u8, integers: &[i64], flags: u8, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0, scale]);
     encode_column(integers, start, flags, out);
-    // Sizes in bytes are mostly whole pages or blocks.
+    // Byte sizes are usually multiples of a page or block size, so try dividing by a common factor.
     let (first, factor) = (integers.first().copied().unwrap_or(0), common_factor(integers));
     if factor < 2 {
         return;
@@ -149,21 +154,23 @@ fn encode_integers(scale: u8, integers: &[i64], flags: u8, out: &mut Vec<u8>) {
     writer.i64(factor);
     writer.i64(first);
     encode_column(&multiples, 0, flags | FACTOR, &mut bytes);
-    // Reading costs a multiplication for each: some bytes at the head are not worth it.
+    // A factor costs one multiplication per decoded value, so use it only if it saves more than a byte per 16
+    // values.
     if bytes.len() + integers.len() / 16 < out.len() - start {
         out.truncate(start);
         out.extend(bytes);
     }
 }
 
-/// Appends integers and sets the codec, which stands at `start`.
+/// Appends the integers and writes the chosen codec ID to `out[start]`.
 fn encode_column(integers: &[i64], start: usize, flags: u8, out: &mut Vec<u8>) {
     let layout = integers::encode(integers, out);
     let (_, codec) = CODECS.iter().find(|(known, _)| *known == layout).unwrap_or(&CODECS[0]);
     out[start] = codec | flags;
 }
 
-/// The greatest common factor of the distances from the first of some integers, of at most 56 bits.
+/// Returns the greatest common divisor of the offsets from the first integer. The integers must fit in 56
+/// bits.
 pub(super) fn common_factor(integers: &[i64]) -> i64 {
     let first = integers.first().copied().unwrap_or(0);
     let mut factor = 0i64;
@@ -195,8 +202,8 @@ fn encode_xor(values: &[f64], flags: u8, out: &mut Vec<u8>) {
     }
 }
 
-/// Reads the first `wanted` of a column's `count` values and appends them to `out`; the input is left behind the whole
-/// column.
+/// Decodes the first `limit` values of a column of `count` values and appends them to `out`. Always consumes
+/// the entire column from `input`.
 pub fn decode(input: &mut Reader<'_>, count: usize, wanted: usize, out: &mut Vec<f64>) -> Result<(), Error> {
     let codec = input.u8()?;
     let first = out.len();

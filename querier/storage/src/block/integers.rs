@@ -1,28 +1,30 @@
-//! Columns of integers as differences between neighbours, or as differences of those, each folded so that small ones of
-//! either sign are small.
+//! Delta and delta-of-delta codec for integer columns. Deltas are zigzag encoded, so that small values of
+//! either sign stay small.
 //!
-//! Mostly all differences of a column take as many bytes: then their lowest bytes come first, then the next ones and so
-//! on, which is read in a loop without branches. Where a few are much longer than the others each has its own length.
+//! Usually all deltas of a column need the same number of bytes. They are then stored as byte planes, least
+//! significant first, which decode in a loop without branches. If a few deltas are much larger than the rest,
+//! all are stored as varints.
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 
 use crate::Error;
 
-/// How a column's differences are kept.
+/// The encoding of a column's deltas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Layout {
-    /// Differences of differences.
+    /// Whether the column stores deltas of deltas instead of plain deltas.
     pub(super) double: bool,
-    /// All of the same width, in planes of bytes.
+    /// Whether the deltas are stored as fixed-width byte planes instead of varints.
     pub(super) planes: bool,
 }
 
-/// Wider differences are written one by one.
+/// The maximum delta width in bytes for byte planes. Wider deltas are stored as varints.
 const MAX_WIDTH: u32 = 4;
-/// Integers read at once: they fit the stack.
+/// The number of integers decoded per batch. The batch buffers are small enough for the stack.
 const CHUNK: usize = 128;
 
-/// Differences of a column: the first ones, which are large, and all others.
+/// The zigzag-encoded deltas of a column. The leading one or two are large, so they are stored apart from the
+/// rest.
 struct Differences {
     heads: Vec<u64>,
     others: Vec<u64>,
@@ -41,34 +43,35 @@ impl Differences {
         Self { heads, others: all.collect() }
     }
 
-    /// The width that all but the first are written with; `None` where each is better off with its own length.
+    /// Returns the number of byte planes for `rest`, or `None` if varints are preferable.
     fn planes(&self) -> Option<u32> {
         let (width, len) = (self.width(), len(&self.others));
-        // Planes are read without a branch for each value, which is worth some bytes; zstd takes most of them away again.
+        // Planes decode without a branch per value, which justifies up to 50% more bytes. zstd removes most
+        // of that overhead.
         let is_worth_it = width as usize * self.others.len() <= len + len / 2;
         (width <= MAX_WIDTH && is_worth_it).then_some(width)
     }
 
-    /// Bytes of all.
+    /// Returns the encoded size in bytes.
     fn size(&self) -> usize {
         let others =
             self.planes().map_or_else(|| len(&self.others), |width| width as usize * self.others.len());
         len(&self.heads) + others
     }
 
-    /// Bytes that the widest of all but the first takes.
+    /// Returns the width in bytes of the largest delta in `rest`.
     fn width(&self) -> u32 {
         let all = self.others.iter().fold(0, |all, difference| all | difference);
         (64 - all.leading_zeros()).div_ceil(8)
     }
 }
 
-/// How many differences stand before those that are alike.
+/// Returns the number of leading deltas, which are always stored as varints.
 fn heads(double: bool) -> usize {
     if double { 2 } else { 1 }
 }
 
-/// Small integers of either sign as small ones without a sign.
+/// Maps signed to unsigned integers so that small magnitudes give small results.
 #[inline]
 pub(crate) fn fold(integer: i64) -> u64 {
     ((integer << 1) ^ (integer >> 63)) as u64
@@ -79,12 +82,12 @@ pub(crate) fn unfold(folded: u64) -> i64 {
     (folded >> 1) as i64 ^ -((folded & 1) as i64)
 }
 
-/// Bytes of differences that are written one by one.
+/// Returns the total size in bytes of `differences` as varints.
 fn len(differences: &[u64]) -> usize {
     differences.iter().map(|difference| (64 - (difference | 1).leading_zeros()).div_ceil(7) as usize).sum()
 }
 
-/// Appends a column in the layout that is answered.
+/// Appends a column in the most suitable layout and returns that layout.
 pub(super) fn encode(integers: &[i64], out: &mut Vec<u8>) -> Layout {
     let (single, double) = (Differences::of(integers, false), Differences::of(integers, true));
     let is_double = double.size() < single.size();
@@ -104,8 +107,8 @@ pub(super) fn encode(integers: &[i64], out: &mut Vec<u8>) -> Layout {
     Layout { double: is_double, planes: planes.is_some() }
 }
 
-/// Reads a column of `count` integers and hands the first `wanted` of them on, many at once; the input is left behind
-/// the whole column.
+/// Decodes the first `limit` integers of a column of `count` integers and passes them to `emit` in batches.
+/// Always consumes the entire column from `input`.
 pub(super) fn decode(
     input: &mut Reader<'_>,
     layout: Layout,
@@ -122,17 +125,17 @@ pub(super) fn decode(
     }
 }
 
-/// Adds differences up again.
+/// Reconstructs integers from their deltas by keeping running sums.
 struct Sum<F> {
     previous: i64,
     delta: i64,
-    /// Room for what is handed on.
+    /// The output buffer for one batch.
     sums: [i64; CHUNK],
     take: F,
 }
 
 impl<F: FnMut(&[i64])> Sum<F> {
-    /// At most [`CHUNK`] differences.
+    /// Decodes at most [`CHUNK_LEN`] deltas and emits the integers.
     #[inline]
     fn add<const DOUBLE: bool>(&mut self, differences: &[i64]) {
         let (mut previous, mut delta) = (self.previous, self.delta);
@@ -213,7 +216,7 @@ fn decode_planes<const DOUBLE: bool>(
     Ok(())
 }
 
-/// As [`unfold`], in half as many bits.
+/// Like [`zigzag_decode`], but with 32-bit arithmetic.
 #[inline]
 fn unfold_narrow(folded: u32) -> i64 {
     i64::from((folded >> 1) as i32 ^ -((folded & 1) as i32))

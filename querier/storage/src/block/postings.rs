@@ -1,4 +1,5 @@
-//! Sets of series of one window: short ones as differences, long ones as roaring bitmaps.
+//! Codec for postings, which are sets of series IDs within one window. Small sets are stored as delta-encoded
+//! lists and large sets as roaring bitmaps.
 
 use roaring::RoaringBitmap;
 use smallvec::SmallVec;
@@ -8,10 +9,10 @@ use crate::Error;
 
 const LIST: u8 = 1;
 const ROARING: u8 = 2;
-/// Up to so many series a list of differences is smaller than a bitmap with its header.
+/// Up to this number of series, a delta-encoded list is smaller than a bitmap with its header.
 const LIST_UP_TO: u64 = 64;
 
-/// A set as bytes.
+/// Encodes a set of series IDs.
 pub fn encode(ids: &RoaringBitmap) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     if ids.len() <= LIST_UP_TO {
@@ -28,7 +29,7 @@ pub fn encode(ids: &RoaringBitmap) -> Result<Vec<u8>, Error> {
     Ok(bytes)
 }
 
-/// Reads what [`encode`] wrote.
+/// Decodes the output of [`encode`].
 pub fn decode(bytes: &[u8]) -> Result<RoaringBitmap, Error> {
     match bytes.split_first() {
         Some((&LIST, list)) => {
@@ -48,7 +49,7 @@ pub fn decode(bytes: &[u8]) -> Result<RoaringBitmap, Error> {
     }
 }
 
-/// Whether what [`encode`] wrote has any of some series; a short list is not read further than to the first.
+/// Returns whether the encoded postings contain any of `ids`. A list is decoded only up to the first match.
 pub fn intersects(bytes: &[u8], ids: &RoaringBitmap) -> Result<bool, Error> {
     let Some((&LIST, list)) = bytes.split_first() else { return Ok(!decode(bytes)?.is_disjoint(ids)) };
     let mut input = Reader::new(list);

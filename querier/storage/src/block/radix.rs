@@ -1,8 +1,10 @@
-//! A long column of integers whose steps are noise within a range, as those of most counters and gauges are.
+//! Codec for dense columns: long integer columns whose deltas are noise within a range, as in most counters
+//! and gauges.
 //!
-//! Each step is a digit, with the size of the range for a radix, so that it takes a fraction of bits where that is enough.
-//! Several digits make a binary fraction, out of which one multiplication each brings them. Any part is read alone: every
-//! 256th integer is written down. The few steps outside of the range, such as a counter's reset, stand apart.
+//! Each delta is a digit whose radix is the size of the range, so a delta can use a fractional number of
+//! bits. A group of digits is stored as a binary fraction, and each multiplication by the radix extracts the
+//! next digit. The header has a checkpoint for every 256th integer, so any range can be decoded
+//! independently. It also holds the few deltas outside the range (outliers), such as counter resets.
 
 use std::ops::Range;
 
@@ -12,18 +14,18 @@ use super::bits::{self, BitReader, PEEK_BITS, width};
 use super::floats::common_factor;
 use crate::Error;
 
-/// Integers from one that is written down to the next.
+/// The number of integers between checkpoints.
 const STRIDE: usize = 256;
-/// Of so many steps one may lie far above the others, and one far below.
+/// One in this many deltas may be an outlier above the range, and one an outlier below it.
 const OUTLIER_IN: usize = 50;
 const MAX_RADIX: u64 = 1 << 48;
 
-/// How digits are put together.
+/// Describes how digits are packed into fixed-width groups.
 #[derive(Clone, Copy)]
 struct Groups {
     radix: u64,
     digits: usize,
-    /// The radix to the power of the digits, and the bits of numbers below that.
+    /// `radix` to the power of `digits`. A number below it fits in `bits` bits.
     power: u64,
     bits: u32,
 }
@@ -39,18 +41,18 @@ impl Groups {
         })
     }
 
-    /// The bytes of so many digits.
+    /// Returns the number of bytes that `count` digits occupy.
     fn bytes(self, count: usize) -> usize {
         (count.div_ceil(self.digits) * self.bits as usize).div_ceil(8)
     }
 
-    /// The least fraction that begins with these digits.
+    /// Returns the smallest binary fraction whose expansion in the radix starts with `digits`.
     fn fraction(self, digits: &[u64]) -> u64 {
         let number = (0..self.digits).fold(0, |all, at| all * self.radix + digits.get(at).unwrap_or(&0));
         (u128::from(number) << self.bits).div_ceil(u128::from(self.power)) as u64
     }
 
-    /// Reads whole groups, which have so many digits.
+    /// Fills `out` with complete groups of `digits` digits each.
     #[inline(always)]
     fn split(self, digits: usize, mut input: BitReader<'_>, into: &mut [i64]) {
         let to_top = 1u64.unbounded_shl(u64::BITS - self.bits);
@@ -65,7 +67,7 @@ impl Groups {
     }
 }
 
-/// The least and the greatest of the steps that are no outliers.
+/// Returns the minimum and maximum of the deltas that are not outliers.
 fn usual_range(steps: &[i64]) -> Option<(i64, i64)> {
     let (mut sorted, outliers) = (steps.to_vec(), steps.len() / OUTLIER_IN);
     let high = *sorted.select_nth_unstable(steps.len().checked_sub(outliers + 1)?).1;
@@ -75,7 +77,7 @@ fn usual_range(steps: &[i64]) -> Option<(i64, i64)> {
     Some(usual.fold((low, high), |(low, high), step| (low.min(*step), high.max(*step))))
 }
 
-/// A column as bytes. Compression may shorten its head, but not its digits.
+/// An encoded column. `head` may benefit from compression, but `digits` does not.
 pub(crate) struct Encoded {
     pub(crate) head: Vec<u8>,
     pub(crate) digits: Vec<u8>,
@@ -87,7 +89,8 @@ impl Encoded {
     }
 }
 
-/// Writes integers of at most 56 bits; `None` where there is no step, or their steps lie too far apart.
+/// Encodes integers of at most 56 bits. Returns `None` if there are fewer than two integers or the range of
+/// their deltas is too wide.
 pub(crate) fn encode(integers: &[i64]) -> Option<Encoded> {
     let (first, factor) = (*integers.first()?, common_factor(integers).max(1));
     let mut steps: Vec<i64> = integers.windows(2).map(|pair| pair[1] - pair[0]).collect();
@@ -122,12 +125,13 @@ pub(crate) fn encode(integers: &[i64]) -> Option<Encoded> {
     Some(Encoded { head, digits: bits::write(fractions, groups.bits) })
 }
 
-/// What the steps of a stride come to where all lie in the middle.
+/// Returns the sum of a stride's deltas if all of them are in the middle of the range. Checkpoints are stored
+/// relative to this value.
 fn usual_stride(least: i64, radix: u64) -> i64 {
     least.wrapping_add_unsigned(radix / 2).wrapping_mul(STRIDE as i64)
 }
 
-/// Reads some of a column's `count` integers, at least one; `room` is for their digits.
+/// Decodes a non-empty `range` of a column of `count` integers. `buffer` is scratch space for the digits.
 pub(crate) fn decode<'r>(
     (head, digits): (&[u8], &[u8]),
     count: usize,
@@ -178,7 +182,8 @@ fn read_digits<'r>(
     let count = (skipped + places.len()).next_multiple_of(groups.digits);
     room.resize(room.len().max(count), 0);
     let (input, all) = (BitReader::at(bytes, first * groups.bits as usize), &mut room[..count]);
-    // A loop over few digits takes longer than they do, unless it is unrolled.
+    // Constant arguments let the compiler unroll the inner loop, whose overhead would dominate for small
+    // groups.
     match groups.digits {
         1 => groups.split(1, input, all),
         2 => groups.split(2, input, all),
@@ -200,7 +205,7 @@ mod tests {
 
     use super::*;
 
-    /// A counter whose steps are noise below a radix.
+    /// Returns the values of a counter whose increments are pseudorandom and less than `radix`.
     fn counter(count: u64, radix: u64) -> Vec<i64> {
         let mut total = 1_000_000;
         let next = |n: u64| {

@@ -1,4 +1,5 @@
-//! Columns of timestamps, stored once for all series that share them: those of one scrape do.
+//! Codec for timestamp columns. Series with identical timestamps, such as those of one scrape target, share a
+//! column.
 
 use std::collections::HashMap;
 
@@ -8,12 +9,12 @@ use super::{pack, unpack};
 use crate::Error;
 
 const VERSION: u8 = 1;
-/// Columns in a block: about as many as a block of values has series.
+/// The number of columns per block, which is about the number of series in a value block.
 pub const COLUMNS_PER_BLOCK: usize = 64;
-/// The same in merged windows, where columns are long.
+/// The number of columns per block in compacted windows, whose columns are longer.
 pub const LONG_COLUMNS_PER_BLOCK: usize = 8;
 
-/// The distinct columns of a window, numbered in the order of first use.
+/// Collects the distinct timestamp columns of a window and assigns IDs in order of first use.
 #[derive(Default)]
 pub struct TimesBuilder {
     numbers: HashMap<Vec<i64>, u32>,
@@ -21,7 +22,7 @@ pub struct TimesBuilder {
 }
 
 impl TimesBuilder {
-    /// The number of a column.
+    /// Returns the ID of the column with these timestamps, adding the column if it is new.
     pub fn number(&mut self, times: &[i64]) -> u32 {
         if let Some(number) = self.numbers.get(times) {
             return *number;
@@ -32,13 +33,13 @@ impl TimesBuilder {
         number
     }
 
-    /// The blocks in order.
+    /// Encodes all columns and returns the blocks in ID order.
     pub fn finish(&self) -> Result<Vec<Vec<u8>>, Error> {
         self.columns.chunks(COLUMNS_PER_BLOCK).map(encode).collect()
     }
 }
 
-/// A block of columns.
+/// Encodes columns as one compressed block, using delta-of-delta encoding.
 pub fn encode(columns: &[Vec<i64>]) -> Result<Vec<u8>, Error> {
     let mut body = Vec::new();
     let out = &mut Writer::new(&mut body);
@@ -55,7 +56,7 @@ pub fn encode(columns: &[Vec<i64>]) -> Result<Vec<u8>, Error> {
     pack(VERSION, &body)
 }
 
-/// The columns of a block.
+/// Decodes all columns of a block.
 pub fn decode(block: &[u8]) -> Result<Vec<Vec<i64>>, Error> {
     let body = unpack(VERSION, block, "timestamp")?;
     let input = &mut Reader::new(&body);

@@ -18,7 +18,7 @@ pub(crate) const CLASSES: [u8; 256] = {
     classes
 };
 
-/// Whether a byte belongs to a word.
+/// Returns whether a byte is an ASCII letter, digit or underscore.
 pub(crate) fn is_word(byte: u8) -> bool {
     CLASSES[usize::from(byte)] != OTHER
 }
@@ -27,7 +27,7 @@ pub(crate) fn is_word(byte: u8) -> bool {
 pub(crate) const UUID: usize = 36;
 pub(crate) const UUID_DASHES: [usize; 4] = [8, 13, 18, 23];
 
-/// Whether `bytes` starts with a lowercase UUID that ends at a word boundary.
+/// Returns whether `bytes` starts with a lowercase UUID that ends at a word boundary.
 pub(crate) fn is_uuid(bytes: &[u8]) -> bool {
     let Some(uuid) = bytes.first_chunk::<UUID>() else { return false };
     let is_right = |(at, byte): (usize, &u8)| match UUID_DASHES.contains(&at) {

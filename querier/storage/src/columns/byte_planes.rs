@@ -1,4 +1,5 @@
-//! Fixed-width integers stored as byte planes: all least significant bytes first, then the next bytes, and so on.
+//! Fixed-width integers stored as byte planes: all least significant bytes first, then the next bytes, and so
+//! on.
 
 use crate::Error;
 
@@ -11,12 +12,13 @@ pub(crate) struct Planes {
 }
 
 impl Planes {
-    /// Locates `count` integers of `bytes` bytes each at `start` in `part`, and advances `start` past them.
+    /// Locates `count` integers of `width` bytes each at `start` in `section`, and advances `start` past
+    /// them.
     pub(crate) fn take(start: &mut usize, part: &[u8], count: usize, bytes: u8) -> Result<Self, Error> {
         Self::after(start, part.len(), count, bytes)
     }
 
-    /// Like [`Planes::take`], but needs only the section's size.
+    /// Like [`BytePlanes::locate`], but needs only the section's size.
     pub(crate) fn after(start: &mut usize, size: usize, count: usize, bytes: u8) -> Result<Self, Error> {
         let planes = Self { start: *start, count, bytes: usize::from(bytes) };
         let end = count.checked_mul(planes.bytes).and_then(|len| start.checked_add(len));
@@ -45,7 +47,7 @@ impl Planes {
         }
     }
 
-    /// Calls `take` for each integer in order.
+    /// Calls `emit` for each integer in order.
     pub(crate) fn each(self, part: &[u8], mut take: impl FnMut(u64)) {
         let planes = &part[self.start..self.start + self.count * self.bytes];
         match self.bytes {

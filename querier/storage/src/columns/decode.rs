@@ -155,7 +155,7 @@ impl<'a> Columns<'a> {
         Ok((parts, &column.values, place))
     }
 
-    /// Appends the value at position `place` of a column to `out`. Timestamp columns need the row's `time_ns`.
+    /// Appends the value at `position` in a column to `out`. Timestamp columns need the row's `time_ns`.
     #[inline]
     pub(crate) fn write(
         &mut self,
@@ -282,7 +282,8 @@ impl ColumnSections<'_> {
     }
 }
 
-/// Decodes dictionary indexes. A stored index counts back from the entries seen so far, and 0 means the next new entry.
+/// Decodes dictionary indexes. A stored index counts back from the entries seen so far, and 0 means the next
+/// new entry.
 fn look_up(planes: Planes, part: &[u8], distinct: usize) -> Result<Vec<u16>, Error> {
     let (mut known, mut is_right, mut places) = (0usize, distinct <= 1 << u16::BITS, Vec::new());
     places.reserve_exact(planes.count());

@@ -1,7 +1,8 @@
-//! Encodes columns of short strings. Each column uses the encoding that suits its values: a constant, a dictionary,
-//! integers, hex digits packed into bytes, or plain strings.
+//! Encodes columns of short strings. Each column uses the encoding that suits its values: a constant, a
+//! dictionary, integers, hex digits packed into bytes, or plain strings.
 //!
-//! All columns of a [`Sink`] share six sections, because zstd compresses similar bytes best when they are adjacent:
+//! All columns of a [`ColumnEncoder`] share six sections, because zstd compresses similar bytes best when
+//! they are adjacent:
 //!
 //! 1. kinds: for each column, its value count, its kind (one byte) and the kind's header;
 //! 2. dictionary indexes, as byte planes;
@@ -18,11 +19,11 @@
 //! | 3 lowercase hex, 4 uppercase hex | bytes per value |
 //! | 5 dictionary | entry count, the entries as a column, bytes per index |
 //! | 6 lowercase UUIDs | none |
-//! | 7 timestamps | `middle`, `point` and `digits` (one byte each), time zone, minimum offset (zigzag), bytes per value |
+//! | 7 timestamps | `separator`, `decimal_mark` and `digits` (one byte each), time zone, minimum offset (zigzag), bytes per value |
 //! | + `0x80` | for kinds 2 to 4: the common prefix and suffix precede the header |
 //!
-//! A dictionary index counts back from the entries seen so far, and 0 means the next new entry. A timestamp is stored as its
-//! offset from the row's time, in units of its last digit.
+//! A dictionary index counts back from the entries seen so far, and 0 means the next new entry. A timestamp
+//! is stored as its offset from the row's time, in units of its last digit.
 
 use std::collections::HashMap;
 
@@ -41,7 +42,7 @@ pub(super) const UUIDS: u8 = 6;
 pub(super) const TIMES: u8 = 7;
 pub(super) const AFFIXES: u8 = 0x80;
 
-/// The number of sections in a [`Sink`].
+/// The number of sections in a [`ColumnEncoder`].
 pub(crate) const PARTS: usize = 6;
 /// Decimal digits of `u64::MAX`.
 pub(super) const MAX_DIGITS: usize = 20;
@@ -92,7 +93,8 @@ impl Sink {
         None
     }
 
-    /// Appends a column of timestamp strings as offsets from the row times. Returns `false` if they have no common format.
+    /// Appends a column of timestamp strings as offsets from the row times. Returns `false` if they have no
+    /// common format.
     pub(crate) fn push_times(&mut self, values: &[&str], times: &[i64]) -> bool {
         let Some(form) = TimestampFormat::common(values) else { return false };
         let difference = |(value, time): (&&str, &i64)| {
@@ -182,7 +184,8 @@ impl Sink {
     }
 }
 
-/// Returns the distinct values in order of first use and the encoded index of each value, or `None` if there are too many.
+/// Returns the distinct values in order of first use and the encoded index of each value, or `None` if there
+/// are too many.
 fn dictionary<'a>(values: &[&'a str]) -> Option<(Vec<&'a str>, Vec<u64>)> {
     // Most dictionaries are small.
     let mut places: HashMap<&str, u64, foldhash::fast::RandomState> =
@@ -219,7 +222,8 @@ struct Numbers {
 }
 
 impl Numbers {
-    /// Returns `None` unless all values, without prefix and suffix, are decimal integers with consistent padding.
+    /// Returns `None` unless all values, without prefix and suffix, are decimal integers with consistent
+    /// padding.
     fn of(values: &[&str], before: usize, behind: usize) -> Option<Self> {
         let first = values[0].len() - before - behind;
         let (mut numbers, mut is_padded, mut is_even) = (Vec::new(), false, true);
@@ -272,7 +276,8 @@ impl Numbers {
     }
 }
 
-/// Returns the hex encoding if all values, without prefix and suffix, have the same even number of hex digits.
+/// Returns the hex encoding if all values, without prefix and suffix, have the same even number of hex
+/// digits.
 fn hex_kind(values: &[&str], before: usize, behind: usize) -> Option<u8> {
     let len = values[0].len();
     if len < before + behind + 8

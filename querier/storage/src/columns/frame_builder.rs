@@ -1,4 +1,5 @@
-//! Builder for a compressed frame. It records the offsets at which the kind of data changes, for the entropy coder.
+//! Builder for a compressed frame. It records the offsets at which the kind of data changes, for the entropy
+//! coder.
 
 use tricord_model::codec::Writer;
 use tricord_model::logs::frame;
@@ -20,7 +21,7 @@ impl FrameBuilder {
         Writer::new(&mut self.bytes)
     }
 
-    /// Appends the low `bytes` bytes of each number as byte planes, least significant first.
+    /// Appends the low `width` bytes of each number as byte planes, least significant first.
     pub(crate) fn planes(&mut self, numbers: &[u64], bytes: u8) {
         for plane in 0..bytes {
             self.cut(numbers.len());

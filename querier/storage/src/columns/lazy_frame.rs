@@ -22,7 +22,7 @@ impl<'a> LazyFrame<'a> {
         Self { frame: None, size: content.len(), content: OnceCell::from(content) }
     }
 
-    /// Reads the consecutive frames of a sink's sections.
+    /// Reads the consecutive frames that hold the sections of a `ColumnEncoder`.
     pub(crate) fn parts(input: &mut Reader<'a>) -> Result<[Self; PARTS], Error> {
         let mut parts = [const { None }; PARTS];
         for part in &mut parts {

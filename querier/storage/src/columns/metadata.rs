@@ -1,8 +1,10 @@
-//! Sparse name-value pairs, stored as one column per name: structured metadata of logs and attributes of spans.
+//! Sparse name-value pairs, stored as one column per name: structured metadata of logs and attributes of
+//! spans.
 //!
-//! Layout: the version `1`, a header frame, and one frame per name. The header has the names (count, strings), the shapes
-//! (count; for each, a count and name indexes) and the shape of each row (byte width, planes). A shape is the list of names
-//! that a row has. The frame of a name holds the six sections of [`encode`](super::encode), each with a length prefix.
+//! Layout: the version `1`, a header frame, and one frame per name. The header has the names (count,
+//! strings), the shapes (count; for each, a count and name indexes) and the shape of each row (byte width,
+//! planes). A shape is the list of names that a row has. The frame of a name holds the six sections of
+//! [`encode`](super::encode), each with a length prefix.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -97,7 +99,8 @@ impl<'a> Metadata<'a> {
         }
     }
 
-    /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the first row.
+    /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the
+    /// first row.
     pub fn enter(&mut self, rows: Range<usize>) {
         self.places.enter(rows);
     }
@@ -128,7 +131,8 @@ impl<'a> Metadata<'a> {
                 columns.write(0, next, 0, &mut text)?;
                 let value =
                     std::str::from_utf8(&text).map_err(|_| Error::corrupt("a column is not UTF-8"))?;
-                // Integer columns may have no codes but usually have few distinct values, so deduplicate by hash.
+                // Integer columns may have no codes but usually have few distinct values, so deduplicate by
+                // hash.
                 let seen = &mut recent[xxh3_64(&text) as usize % RECENT];
                 if (*seen as usize).checked_sub(1).is_none_or(|seen| texts.values[seen] != value) {
                     texts.values.push(value.to_owned());
@@ -182,13 +186,13 @@ impl<'a> Metadata<'a> {
         Names(self.names.iter().map(|name| is_wanted(name)).collect())
     }
 
-    /// Loads a row's pairs with the given names into `to`.
+    /// Loads a row's pairs with the given names into `buffer`.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if a column is corrupt.
     ///
     /// # Panics
-    /// Panics if the row is outside the range passed to [`Metadata::enter`].
+    /// Panics if the row is outside the range passed to [`MetadataReader::seek`].
     pub fn load(&mut self, row: usize, names: &Names, to: &mut Values) -> Result<(), Error> {
         to.text.clear();
         to.ends.clear();
@@ -202,8 +206,8 @@ impl<'a> Metadata<'a> {
         Ok(())
     }
 
-    /// Returns a code for a row's values of `names`, if those columns have few distinct values. Rows with equal codes have
-    /// equal values.
+    /// Returns a code for a row's values of `names`, if those columns have few distinct values. Rows with
+    /// equal codes have equal values.
     ///
     /// # Errors
     /// Same as [`Metadata::load`].
@@ -229,7 +233,7 @@ impl<'a> Metadata<'a> {
         Ok(Some(kind))
     }
 
-    /// Returns the pairs that were loaded into `from`, sorted by name.
+    /// Returns the pairs that were loaded into `buffer`, sorted by name.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if a value is not UTF-8.
@@ -283,8 +287,8 @@ fn read_shapes(input: &mut Reader<'_>, names: usize) -> Result<(Vec<u32>, Vec<u3
     Ok((shapes, ends))
 }
 
-/// Appends the metadata of `rows`, each a list of name indexes and values. Calls `tell` with the values of each name, which
-/// may include duplicates.
+/// Appends the metadata of `rows`, each a list of name indexes and values. Calls `on_column` with the values
+/// of each name, which may include duplicates.
 pub(crate) fn write(
     names: &[String],
     rows: &[&[(u32, &str)]],

@@ -1,7 +1,7 @@
 //! Maps rows to positions in sparse columns.
 //!
-//! Each row has a kind and takes the next value of every column of that kind. Positions are computed on demand for a
-//! range of rows; earlier rows are only counted by kind.
+//! Each row has a shape, which is a list of columns, and uses the next value of each of those columns.
+//! Positions are computed on demand for a range of rows. Earlier rows are only counted by shape.
 
 use std::ops::Range;
 
@@ -11,28 +11,29 @@ use crate::Error;
 /// The position of each row's values in the sparse columns of a block.
 #[derive(Debug)]
 pub(crate) struct RowIndex {
-    /// The concatenated column lists of all row kinds. `ends` has the end offset of each list.
+    /// The concatenated column lists of all shapes. `ends` has the end offset of each list.
     columns: Vec<u32>,
     ends: Vec<u32>,
-    /// Whether all rows are of one kind without repeated columns, so that a position equals the row number.
+    /// Whether all rows have the same shape without repeated columns, so that a position equals the row
+    /// number.
     are_alike: bool,
-    /// The kind of each row, as byte planes.
+    /// The shape of each row, as byte planes.
     rows: Vec<u8>,
     planes: Planes,
-    /// The number of rows of each kind before `next`.
+    /// The number of rows of each shape before `next`.
     seen: Vec<u32>,
     next: usize,
-    /// The rows selected by [`RowIndex::enter`].
+    /// The rows selected by [`RowIndex::seek`].
     range: Range<usize>,
     is_ready: bool,
-    /// The offset in `places` of each row of the range.
+    /// The offset in `positions` of each row of the range.
     firsts: Vec<u32>,
     places: Vec<u32>,
 }
 
 impl RowIndex {
-    /// Creates an index from the concatenated column lists of all kinds and their end offsets. `rows` has the kinds of
-    /// `count` rows as `bytes` byte planes.
+    /// Creates an index from the concatenated column lists of all shapes and their end offsets. `rows` has
+    /// the shapes of `count` rows as `width` byte planes.
     pub(crate) fn new(
         (columns, ends): (Vec<u32>, Vec<u32>),
         rows: &[u8],
@@ -62,12 +63,12 @@ impl RowIndex {
         })
     }
 
-    /// Returns the number of row kinds.
+    /// Returns the number of shapes.
     pub(crate) fn kinds(&self) -> usize {
         self.ends.len()
     }
 
-    /// Returns the kind of a row.
+    /// Returns the shape of a row.
     #[inline]
     pub(crate) fn kind(&self, row: usize) -> usize {
         self.planes.get(&self.rows, row) as usize
@@ -79,7 +80,8 @@ impl RowIndex {
         &self.columns[start as usize..self.ends[kind] as usize]
     }
 
-    /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the first row.
+    /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the
+    /// first row.
     pub(crate) fn enter(&mut self, rows: Range<usize>) {
         if rows.start < self.next {
             self.seen.fill(0);

@@ -1,12 +1,12 @@
-//! Timestamps in text, such as `2025-11-24T10:00:00.123Z`. Most are at or shortly before the row's own time, so only the
-//! difference is stored.
+//! Parses and formats timestamps that appear in strings, such as `2025-11-24T10:00:00.123Z`. Most are equal
+//! to or slightly earlier than the row's timestamp, so a column stores only the difference.
 
 use super::ascii::is_word;
 
 /// The format that all timestamps of a column share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimestampFormat {
-    /// `T` or a space.
+    /// The byte between the date and the time: `T` or a space.
     pub(crate) middle: u8,
     /// The separator before the fractional seconds, or 0 if there are none.
     pub(crate) point: u8,
@@ -104,7 +104,8 @@ impl TimestampFormat {
         10i64.pow(9 - u32::from(self.digits.min(9)))
     }
 
-    /// Parses a timestamp into steps since 1970, or returns `None` if it does not have this format.
+    /// Parses a timestamp into ticks of the format's resolution since the Unix epoch, or returns `None` if it
+    /// does not have this format.
     pub(crate) fn read(&self, text: &str) -> Option<i64> {
         let form = TimestampFormat::of(text)?;
         let digits = usize::from(form.digits);
@@ -131,7 +132,7 @@ impl TimestampFormat {
         seconds.checked_mul(SECOND / self.step())?.checked_add(fraction)
     }
 
-    /// Appends the timestamp for `steps`, or returns `None` if its year does not have four digits.
+    /// Appends the timestamp for `ticks`, or returns `None` if its year does not have four digits.
     pub(crate) fn write(&self, steps: i64, out: &mut Vec<u8>) -> Option<()> {
         let step = self.step();
         let per_second = SECOND / step;
@@ -177,8 +178,8 @@ impl TimestampFormat {
     }
 }
 
-/// Converts a date to days since 1970. The calculation starts years in March, so that a leap day is the last day of its
-/// year.
+/// Converts a date to days since 1970. The calculation starts years in March, so that a leap day is the last
+/// day of its year.
 fn days(year: i64, month: i64, day: i64) -> i64 {
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));

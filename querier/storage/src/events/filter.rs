@@ -1,8 +1,11 @@
-//! Whether a text may be in a block: a Bloom filter over [grams](super::grams), with two bits for each.
+//! A Bloom filter over the [n-grams](super::ngrams) of a log block, with two bits per n-gram.
 //!
-//! Layout: version `1`, the power of two that is the count of bits, four bytes of XXH3 over them, the bits. A filter is as
-//! small as keeps 40 % of its bits set at most, or 20 % below 8 KiB. A bit's place is the same in a larger filter but for upper bits, so a
-//! filter that is repeated is a larger one of the same grams: filters of many blocks can be brought to one size.
+//! Layout: version `1`, the base-2 logarithm of the number of bits (`power`), four bytes of XXH3 over the
+//! bits, and the bits.
+//!
+//! The writer picks the smallest size at which at most 40% of the bits are set, or 20% below 8 KiB. A bit
+//! position is the low bits of a hash, so concatenating a filter with itself gives a valid larger filter for
+//! the same n-grams. Filters of different blocks can therefore be expanded to a common size.
 
 use tricord_model::codec::Reader;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -15,22 +18,24 @@ use crate::Error;
 use crate::columns::check_version;
 
 const VERSION: u8 = 1;
-/// The largest filter has 64 KiB, the smallest 32 bytes.
+/// The base-2 logarithm of the maximum number of bits. Filters have between 32 bytes and 64 KiB.
 const MAX_POWER: u8 = 19;
 const MIN_POWER: u8 = 8;
-/// Filters of fewer words take little room anyway, and are kept with fewer bits set: they err less then.
+/// Filters with fewer 64-bit words than this use little space, so they get a lower fill ratio, which reduces
+/// false positives.
 const SMALL_WORDS: usize = 1 << 10;
-/// Bits of a hash for each place.
+/// The right shift of a hash that yields its second bit position.
 const SHIFT: u32 = 32;
 
-/// A text that is looked for.
+/// The n-gram hashes of a search string, for testing against a [`BloomFilter`].
 #[derive(Clone, Debug)]
 pub struct Needle {
     hashes: Vec<u64>,
 }
 
 impl Needle {
-    /// A text that is looked for as it is, or in any case, as `(?i)` does.
+    /// Hashes a search string. With `ignore_case`, the probe is valid for a case-insensitive search, as with
+    /// `(?i)`.
     #[must_use]
     pub fn new(text: &str, ignore_case: bool) -> Self {
         let (mut hashes, whom) = (Vec::new(), if ignore_case { For::AnyCase } else { For::Text });
@@ -40,7 +45,8 @@ impl Needle {
         Self { hashes }
     }
 
-    /// Whether filters can say nothing of it, as it is too short.
+    /// Returns whether the string has no n-grams, for example because it is too short, so that no filter can
+    /// rule it out.
     #[must_use]
     pub fn is_everywhere(&self) -> bool {
         self.hashes.is_empty()
@@ -56,7 +62,7 @@ fn checksum(power: u8, bits: &[u8]) -> [u8; 4] {
     (xxh3_64_with_seed(bits, u64::from(power)) as u32).to_le_bytes()
 }
 
-/// A block's filter.
+/// The Bloom filter of a log block.
 #[derive(Clone, Copy, Debug)]
 pub struct Filter<'a> {
     power: u8,
@@ -64,10 +70,10 @@ pub struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    /// Reads a filter and checks it.
+    /// Parses a filter and verifies its checksum.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when it is damaged or of a newer build.
+    /// [`Error::Corrupt`] if the filter is corrupt or has an unknown version.
     pub fn read(bytes: &'a [u8]) -> Result<Self, Error> {
         let (filter, expected) = Self::parts(bytes)?;
         if checksum(filter.power, filter.bits) == expected {
@@ -77,10 +83,11 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// The same without a look at all of it: RocksDB has done that when it read the filter from disk.
+    /// Like [`BloomFilter::read`], but skips the checksum. RocksDB has already verified the bytes when it
+    /// read them from disk.
     ///
     /// # Errors
-    /// As [`Filter::read`], as far as it is met.
+    /// [`Error::Corrupt`] if the version or size is invalid.
     pub fn open(bytes: &'a [u8]) -> Result<Self, Error> {
         Self::parts(bytes).map(|(filter, _)| filter)
     }
@@ -96,7 +103,8 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// Whether the block may have a line or a value of metadata with this text in it. Where it says no there is none.
+    /// Returns whether a line or metadata value in the block may contain the search string. There are no
+    /// false negatives.
     #[must_use]
     pub fn may_have(&self, needle: &Needle) -> bool {
         let is_set = |place: usize| self.bits[place / 8] >> (place % 8) & 1 == 1;
@@ -104,7 +112,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Takes texts.
+/// Builds a filter at the maximum size, and then halves it while the fill ratio allows.
 pub(super) struct Builder<'a> {
     bits: Vec<u64>,
     grams: Grams<'a>,
@@ -141,7 +149,8 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// Appends the filter of rows, whose lines were taken apart. What lines have in common is looked at once.
+/// Appends the filter for `rows`, whose lines have been split into `templates`. The constant text of a
+/// template is hashed only once.
 pub(super) fn write(rows: &[Row<'_>], found: &Templates<'_>, out: &mut Vec<u8>) {
     let mut filter = Builder::new();
     let is_joined: Vec<bool> = found.templates.iter().map(|(text, _)| joins_words(text)).collect();
@@ -151,7 +160,8 @@ pub(super) fn write(rows: &[Row<'_>], found: &Templates<'_>, out: &mut Vec<u8>) 
         columns.iter().for_each(|column| has_words[*column as usize] = true);
     }
     for (column, _) in found.columns.iter().zip(has_words).filter(|(_, has_words)| *has_words) {
-        // Neighbours often have the same, as the lines of a request have its id.
+        // Skip consecutive duplicates, which are common: all lines of a request have the same ID, for
+        // example.
         let mut last = "";
         for word in column.words.iter().filter(|word| **word != std::mem::replace(&mut last, word)) {
             filter.add(word);
@@ -172,7 +182,8 @@ pub(super) fn write(rows: &[Row<'_>], found: &Templates<'_>, out: &mut Vec<u8>) 
     filter.finish(out);
 }
 
-/// Whether what a filter takes of a line may lie across a word of its template and what stands beside it.
+/// Returns whether an n-gram may span a placeholder and the adjacent text. If so, the template's lines must
+/// be hashed in full.
 fn joins_words(template: &str) -> bool {
     let bytes = template.as_bytes();
     let at = |at: usize| bytes.get(at).copied().unwrap_or_default();
@@ -181,7 +192,7 @@ fn joins_words(template: &str) -> bool {
     let mut marks = template.match_indices(MARK);
     marks.any(|(mark, _)| {
         let (before, earlier) = (at(mark.wrapping_sub(1)), at(mark.wrapping_sub(2)));
-        // An escape begins with a sign and goes on as a word.
+        // An escape sequence consists of a backslash and the start of the following token.
         joins(at(mark + 1), at(mark + 2)) || joins(before, earlier) || before == b'\\'
     })
 }

@@ -1,25 +1,30 @@
-//! The short pieces of a text by which a filter knows it.
+//! Extracts and hashes the n-grams that the Bloom filter of a log block indexes.
 //!
-//! A text is cut into runs of letters, digits, `_`, and points between digits; what is not ASCII counts as letters. Each
-//! five bytes of a run are a gram. Of those without a digit all are taken: there are few, as words repeat. Of the others,
-//! which numbers and ids have, one of four neighbours is taken, the one with the least hash. A run of a text's part is a
-//! part of a run of the text, so whatever is taken of the part is taken of the text as well.
+//! A string is split into runs of letters, digits, `_`, and periods between digits. Non-ASCII bytes count as
+//! letters. Every five consecutive bytes of a run form an n-gram. All n-grams that have only ASCII letters
+//! and `_` are indexed, because words repeat and so there are few of them. The other n-grams mostly come from
+//! numbers and IDs, and are sampled: of every four consecutive n-grams, only the minimizer (the n-gram with
+//! the smallest hash) is indexed.
 //!
-//! Signs that begin an escape or a colour are taken by themselves: where a block has none, texts are as they look.
+//! Each run of a substring is part of a run of the full string, so the hashes of a substring are a subset of
+//! the hashes of the string.
+//!
+//! The start of a JSON Unicode escape or an ANSI color code has its own hash. If a block has no such hash,
+//! its strings contain no such sequences.
 
 use std::hash::BuildHasher;
 
-/// Bytes of a gram.
+/// The length of an n-gram in bytes.
 const GRAM: usize = 5;
-/// Of so many neighbours one is taken.
+/// The number of consecutive n-grams from which one minimizer is selected.
 const WINDOW: usize = 4;
 
-/// Stands for `\u`, which begins an escape in JSON.
+/// The hash for `\u`, which starts a Unicode escape in JSON.
 const ESCAPE_HASH: u64 = mix(1);
-/// Stand for the two signs that begin a colour.
+/// The hashes for the two characters that start an ANSI color code: ESC and CSI (U+009B).
 const COLOUR_HASHES: [u64; 2] = [mix(2), mix(3)];
 
-/// What a byte is in a run: itself in lower case, or 0 where it ends the run.
+/// Maps each byte that can be part of a run to its lowercase form, and all other bytes to 0.
 const FOLDED: [u8; 256] = {
     let mut folded = [0u8; 256];
     let mut byte = 0usize;
@@ -32,22 +37,23 @@ const FOLDED: [u8; 256] = {
     folded
 };
 
-/// Whom the grams are for.
+/// Determines which n-grams of a string are hashed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum For {
-    /// A text that is stored, or one that is looked for as it is.
+    /// For stored strings and case-sensitive searches.
     Text,
-    /// One that is looked for in any case: letters beyond ASCII have other bytes then, and are left out.
+    /// For case-insensitive searches. N-grams with non-ASCII bytes are skipped, because those bytes differ
+    /// between cases.
     AnyCase,
 }
 
-/// So many runs are remembered.
+/// The number of slots in the cache of recent runs.
 const SEEN: usize = 4096;
-/// Longer runs hardly come again.
+/// Longer runs rarely repeat, so they are not cached.
 const MAX_SEEN: usize = 32;
 
-/// Hands on the hashes of texts' grams; some come more than once. Runs that came lately are passed over, as their grams were
-/// handed on then.
+/// Emits the n-gram hashes of strings, possibly with duplicates. Skips recently seen runs, whose hashes it
+/// has already emitted.
 pub(super) struct Grams<'a> {
     whom: For,
     seen: Vec<&'a [u8]>,
@@ -95,7 +101,7 @@ impl<'a> Grams<'a> {
             take(COLOUR_HASHES[1]);
         }
         self.run.clear();
-        // A point between digits stays one.
+        // A period between digits maps to 0 in the table, and `max` restores it.
         self.run.extend(bytes.iter().map(|byte| FOLDED[usize::from(*byte)].max(b'.')));
         if !is_ascii {
             fold_signs(&mut self.run);
@@ -111,7 +117,8 @@ fn is_between_digits(bytes: &[u8], at: usize) -> bool {
 
 fn each_of_folded(run: &[u8], whom: For, take: &mut impl FnMut(u64)) {
     let (mut gram, mut hashes) = (0u64, [u64::MAX; WINDOW]);
-    // How many bytes in a row are neither digits nor beyond ASCII, and how many are ASCII.
+    // The numbers of consecutive trailing bytes that are ASCII letters or `_`, and that are any ASCII
+    // character.
     let (mut plain, mut ascii) = (0usize, 0usize);
     let mut last = 0;
     for (at, byte) in run.iter().enumerate() {
@@ -137,7 +144,8 @@ fn each_of_folded(run: &[u8], whom: For, take: &mut impl FnMut(u64)) {
     }
 }
 
-/// Two signs beyond ASCII are letters of ASCII in another case: the long s and that of kelvin.
+/// Replaces the two non-ASCII characters that case-fold to ASCII letters: the long s (U+017F) and the Kelvin
+/// sign (U+212A).
 fn fold_signs(run: &mut Vec<u8>) {
     let (mut from, mut to) = (0, 0);
     while from < run.len() {
@@ -152,7 +160,7 @@ fn fold_signs(run: &mut Vec<u8>) {
     run.truncate(to);
 }
 
-/// Spreads 40 bits over 64.
+/// Hashes a 40-bit n-gram to 64 bits.
 #[inline]
 const fn mix(gram: u64) -> u64 {
     let mut hash = gram.wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -1,8 +1,13 @@
-//! What a block says of its streams, which is all that many queries need.
+//! The header of a log block, which summarizes its streams. Many queries need nothing else.
 //!
-//! Layout: version `1` and a frame of: count of rows; zigzag of the earliest time; count of levels, each a text; count of
-//! streams, each: labels, varints of rows and bytes, zigzag of its first time's difference to the earliest one, varint from
-//! there to its last, and count of levels, each the number of the level (from 1; 0 for none) and its rows.
+//! Layout: version `1` and one frame. The frame has the earliest timestamp (zigzag), the level names (count,
+//! strings) and the number of streams. For each stream, it then has:
+//!
+//! - the labels;
+//! - the number of rows and their size in bytes (varints);
+//! - the offset of the first timestamp from the earliest one (zigzag), and of the last timestamp from the
+//!   first (varint);
+//! - the number of levels, and for each level its ID (starting at 1, or 0 for no level) and row count.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,37 +22,37 @@ use crate::columns::{LEVEL, check_version};
 
 const VERSION: u8 = 1;
 
-/// A stream's part of a block.
+/// A summary of one stream's rows in a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamRows {
-    /// Its labels.
+    /// The stream's labels.
     pub labels: Labels,
-    /// Its rows.
+    /// The range of row indexes that belong to the stream.
     pub rows: Range<usize>,
-    /// Bytes of their texts and metadata.
+    /// The total size of the rows' lines and metadata, in bytes.
     pub bytes: u64,
-    /// The earliest time.
+    /// The earliest timestamp.
     pub min_ns: i64,
-    /// The latest time.
+    /// The latest timestamp.
     pub max_ns: i64,
-    /// How many rows each level has: its number for [`Header::level`] and a count.
+    /// Pairs of a level ID (see [`BlockHeader::level_name`]) and the number of rows with that level.
     pub levels: Vec<(u32, u64)>,
 }
 
-/// The streams of a block.
+/// The decoded header of a log block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// In the order of their rows.
+    /// The streams, in row order.
     pub streams: Vec<StreamRows>,
     levels: Vec<String>,
     rows: usize,
 }
 
 impl Header {
-    /// Reads a block's header.
+    /// Decodes a block header.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when it is damaged or of a newer build.
+    /// [`Error::Corrupt`] if the header is corrupt or has an unknown version.
     pub fn read(bytes: &[u8]) -> Result<Self, Error> {
         let content = read_part(bytes, VERSION)?;
         let input = &mut Reader::new(&content);
@@ -82,7 +87,7 @@ impl Header {
         }
     }
 
-    /// About how much memory it takes, in bytes.
+    /// Returns the approximate memory usage in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
         let stream = |stream: &StreamRows| {
@@ -92,27 +97,27 @@ impl Header {
         size_of::<Self>() + self.streams.iter().map(stream).sum::<usize>()
     }
 
-    /// How many rows the block has.
+    /// Returns the number of rows in the block.
     #[must_use]
     pub fn rows(&self) -> usize {
         self.rows
     }
 
-    /// The earliest and the latest time of all rows; `None` without rows.
+    /// Returns the earliest and latest timestamp in the block, or `None` if it has no rows.
     #[must_use]
     pub fn times(&self) -> Option<(i64, i64)> {
         let min = self.streams.iter().map(|stream| stream.min_ns).min();
         min.zip(self.streams.iter().map(|stream| stream.max_ns).max())
     }
 
-    /// The name of a level by its number; `None` for 0, which stands for rows without one.
+    /// Returns the name of a level, or `None` for ID 0, which represents rows without a level.
     #[must_use]
     pub fn level(&self, number: u32) -> Option<&str> {
         self.levels.get((number as usize).checked_sub(1)?).map(String::as_str)
     }
 }
 
-/// The frame of a part that has only one, behind its version.
+/// Decompresses a block part that consists of a version byte and one frame.
 pub(super) fn read_part(bytes: &[u8], version: u8) -> Result<Vec<u8>, Error> {
     let input = &mut Reader::new(bytes);
     check_version(input, version)?;
@@ -120,7 +125,7 @@ pub(super) fn read_part(bytes: &[u8], version: u8) -> Result<Vec<u8>, Error> {
     if input.is_empty() { Ok(content) } else { Err(Error::corrupt("a block of logs goes on behind its end")) }
 }
 
-/// Appends the header of sorted rows.
+/// Appends the header for `rows`, which must be sorted by stream and timestamp.
 pub(super) fn write(streams: &[Labels], levels: &[&str], rows: &[Row<'_>], out: &mut Vec<u8>) {
     let mut content = Vec::new();
     let to = &mut Writer::new(&mut content);

@@ -1,8 +1,10 @@
-//! The time of each row, and the length of its line.
+//! The timestamp and line length of each row of a log block.
 //!
-//! Layout: version `1` and two frames. The first has the power of 1,000 that all times are multiples of (a byte), the first
-//! time (zigzag), the width of differences in bytes (a byte), and zigzag differences of the times to the row before in planes
-//! from the lowest byte. The second has the width of lengths in bytes (a byte), and the lengths in planes.
+//! Layout: version `1` and two frames.
+//!
+//! 1. Timestamps: the unit as a power of 1,000 nanoseconds (one byte), the first timestamp (zigzag), the
+//!    delta width in bytes (one byte), and each row's zigzag delta from the previous row, as byte planes.
+//! 2. Line lengths: their width in bytes (one byte), and the lengths as byte planes.
 
 use tricord_model::codec::Reader;
 use tricord_model::logs::frame::{self, Frame};
@@ -17,14 +19,14 @@ use crate::columns::frame_builder::{FrameBuilder, byte_width};
 
 const VERSION: u8 = 1;
 
-/// Times of a block's rows.
+/// The timestamps of a block's rows.
 #[derive(Clone, Debug)]
 pub struct Heads {
-    /// In nanoseconds since 1970.
+    /// One timestamp per row, in nanoseconds since the Unix epoch.
     pub times: Vec<i64>,
 }
 
-/// How many bytes the lines of a block's rows have.
+/// The line lengths of a block's rows, in bytes.
 #[derive(Clone, Debug)]
 pub struct Lengths {
     content: Vec<u8>,
@@ -32,10 +34,10 @@ pub struct Lengths {
 }
 
 impl Lengths {
-    /// Reads them out of the heads of the block with this header.
+    /// Decodes the line lengths from the `row_times` part of the block with this header.
     ///
     /// # Errors
-    /// As [`Heads::read`].
+    /// Same as [`RowTimes::read`].
     pub fn read(header: &Header, bytes: &[u8]) -> Result<Self, Error> {
         let input = &mut Reader::new(bytes);
         check_version(input, VERSION)?;
@@ -50,10 +52,10 @@ impl Lengths {
         }
     }
 
-    /// That of a row.
+    /// Returns the length of a row's line in bytes.
     ///
     /// # Panics
-    /// When there are not so many rows.
+    /// Panics if `row` is out of range.
     #[must_use]
     pub fn get(&self, row: usize) -> usize {
         self.planes.get(&self.content, row) as usize
@@ -61,10 +63,10 @@ impl Lengths {
 }
 
 impl Heads {
-    /// Reads the heads of the block with this header.
+    /// Decodes the timestamps of the block with this header.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when they are damaged or of another block.
+    /// [`Error::Corrupt`] if the data is corrupt or belongs to another block.
     pub fn read(header: &Header, bytes: &[u8]) -> Result<Self, Error> {
         let packed = &mut Reader::new(bytes);
         check_version(packed, VERSION)?;
@@ -87,7 +89,7 @@ impl Heads {
     }
 }
 
-/// Appends the heads of sorted rows.
+/// Appends the timestamps and line lengths of sorted rows.
 pub(super) fn write(rows: &[Row<'_>], out: &mut Vec<u8>) {
     let mut content = FrameBuilder::default();
     let power = unit(rows);
@@ -114,7 +116,7 @@ pub(super) fn write(rows: &[Row<'_>], out: &mut Vec<u8>) {
     second.write(out);
 }
 
-/// The highest power of 1,000, up to seconds, that all times are multiples of.
+/// Returns the largest exponent, at most 3 (seconds), for which 1,000 to that power divides all timestamps.
 fn unit(rows: &[Row<'_>]) -> u32 {
     let mut power = 3;
     for row in rows {

@@ -1,12 +1,13 @@
-//! The lines of a block: what they have in common apart from what varies.
+//! The log lines of a block, stored as templates and columns of variable tokens.
 //!
-//! A template is a line in which a byte `1` stands for each word that varies; the words lie in columns, in the order of
-//! rows. Lines whose template is rare, or that have a byte `1` themselves, stay whole: they are words of template 0, which
-//! has nothing else.
+//! A template is a line in which the placeholder byte `1` replaces each variable token. The tokens are stored
+//! in columns, in row order. A line is stored verbatim if its template is rare or if it contains a byte `1`
+//! itself. Such a line is the only token of template 0, which has no constant text.
 //!
-//! Layout: version `1`, then a frame of: count of templates without template 0, each a text and for each mark the number of
-//! its column; then the number of each row's template (count of bytes, planes). It is followed by the six parts of
-//! [`columns`](crate::columns::encode), each a frame; the last column has the whole lines.
+//! Layout: version `1` and a frame with the index of the last column, the number of templates (excluding
+//! template 0), each template's text with the column index of each placeholder, and each row's template ID
+//! (byte width, planes). The six sections of [`columns`](crate::columns::encode) follow, one frame each. The
+//! last column holds the verbatim lines.
 
 use std::ops::Range;
 
@@ -28,15 +29,15 @@ use crate::columns::row_index::RowIndex;
 
 const VERSION: u8 = 1;
 
-/// The lines of a block. Each is put together when it is asked for, and words are inflated for the first one.
+/// Reconstructs the log lines of a block on demand. The token columns are decompressed on first use.
 #[derive(Debug)]
 pub struct Lines<'a> {
-    /// The first frame, and where the texts of templates are in it.
+    /// The content of the first frame. `templates` has the range of each template's text in it.
     content: Vec<u8>,
     templates: Vec<Range<usize>>,
     pub(super) places: RowIndex,
     packed: Reader<'a>,
-    /// None before the first word is asked for.
+    /// `None` until the first token is read.
     pub(super) columns: Option<Columns<'a>>,
 }
 
@@ -48,14 +49,14 @@ impl<'a> Lines<'a> {
     /// Opens the lines of the block with this header.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when they are damaged or of another block.
+    /// [`Error::Corrupt`] if the data is corrupt or belongs to another block.
     pub fn read(header: &Header, texts: &'a [u8]) -> Result<Self, Error> {
         let packed = &mut Reader::new(Reader::new(texts).bytes()?);
         check_version(packed, VERSION)?;
         let content = frame::read(packed)?;
         let input = &mut Reader::new(&content);
         let whole = input.u32()?;
-        // Template 0 has no text here.
+        // The text of template 0 is implicit and not stored.
         let mut templates: Vec<Range<usize>> = std::iter::once(0..0).collect();
         let (mut columns, mut ends) = (vec![whole], vec![1]);
         for _ in 0..input.count(1)? {
@@ -75,23 +76,24 @@ impl<'a> Lines<'a> {
         Ok(Self { templates, places, packed: packed.clone(), columns: None, content })
     }
 
-    /// How many templates there are, with the one of whole lines.
+    /// Returns the number of templates, including template 0.
     pub(super) fn templates(&self) -> usize {
         self.templates.len()
     }
 
-    /// The text of a template, with marks in it.
+    /// Returns the text of a template, including its placeholders.
     #[inline]
     pub(super) fn template(&self, number: usize) -> &[u8] {
         if number == 0 { &[MARK as u8] } else { &self.content[self.templates[number].clone()] }
     }
 
-    /// Rows of this range will be asked for; none before it will be again.
+    /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the
+    /// first row.
     pub fn enter(&mut self, rows: Range<usize>) {
         self.places.enter(rows);
     }
 
-    /// Inflates the words.
+    /// Opens the token columns if they are not open yet.
     pub(super) fn open(&mut self) -> Result<(), Error> {
         if self.columns.is_none() {
             let parts = LazyFrame::parts(&mut self.packed)?;
@@ -103,13 +105,13 @@ impl<'a> Lines<'a> {
         Ok(())
     }
 
-    /// Appends the line of a row, which has this time.
+    /// Appends a row's line to `out`. `time_ns` must be the row's timestamp.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when it is damaged.
+    /// [`Error::Corrupt`] if the data is corrupt.
     ///
     /// # Panics
-    /// When the row is not in the range.
+    /// Panics if the row is outside the range passed to [`LineReader::seek`].
     pub fn append(&mut self, row: usize, time_ns: i64, to: &mut Vec<u8>) -> Result<(), Error> {
         self.open()?;
         let number = self.places.kind(row);
@@ -127,7 +129,7 @@ impl<'a> Lines<'a> {
     }
 }
 
-/// Appends the lines of sorted rows.
+/// Appends the encoded lines of sorted rows.
 pub(super) fn write(rows: &[Row<'_>], found: &Templates<'_>, out: &mut Vec<u8>) {
     let (mut content, mut sink) = (FrameBuilder::default(), Sink::default());
     let to = &mut content.writer();

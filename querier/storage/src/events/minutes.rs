@@ -1,9 +1,13 @@
-//! How many records each stream has by minute and level, which is all that most volumes need.
+//! Record counts of a log block by stream, minute and level. Most log volume queries need nothing else.
 //!
-//! Layout: version `1` and a frame of: count of levels, each with the metadata that says it (count; pairs of texts); then for each stream the
-//! count of its minutes and levels, each with the zigzag difference of its minute to the one before, the number of its level
-//! and how many records there are; then the names of all other metadata (count; texts). There is nothing where the rows
-//! themselves are no more to read.
+//! Layout: version `1` and a frame with:
+//!
+//! 1. the number of levels, and for each level the metadata pairs that specify it (count, names and values);
+//! 2. for each stream, the number of entries, and for each entry the zigzag delta of its minute from the
+//!    previous entry, its level index and its record count;
+//! 3. the names of all other metadata (count, strings).
+//!
+//! The part is omitted if reading the rows would be just as fast.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -17,48 +21,49 @@ use crate::Error;
 use crate::columns::frame_builder::FrameBuilder;
 
 const VERSION: u8 = 1;
-/// A minute in nanoseconds. A record belongs to the one at whose end or before which it is.
+/// One minute in nanoseconds. A minute includes its end and excludes its start.
 pub const MINUTE_NS: i64 = 60_000_000_000;
-/// Where there are more kinds of levels, nobody counts by them.
+/// Blocks with more distinct levels get no counts, because such values are unlikely to be used for grouping.
 const MAX_LEVELS: usize = 64;
-/// Rows for each count, at least: else the rows are read as fast.
+/// The minimum average number of rows per count. With fewer, reading the rows is just as fast.
 const MIN_ROWS: usize = 3;
-/// So few bytes of counts are not compressed: a volume over a day inflates those of each block.
+/// Counts up to this size are stored uncompressed, because a volume query over a day reads the counts of
+/// every block.
 const PLAIN_BYTES: usize = 1 << 10;
 
-/// Whether metadata of a name says a level.
+/// Returns whether metadata with this name specifies a log level.
 fn is_level(name: &str) -> bool {
     name == DETECTED_LEVEL || LEVEL_NAMES.contains(&name)
 }
 
-/// Records of one stream, minute and level.
+/// The number of records for one stream, minute and level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Minute {
-    /// Where the minute ends, in nanoseconds since 1970.
+    /// The end of the minute, in nanoseconds since the Unix epoch.
     pub end_ns: i64,
-    /// Its place among [`Minutes::levels`].
+    /// The index into [`MinuteCounts::levels`].
     pub level: usize,
-    /// How many there are.
+    /// The number of records.
     pub records: u64,
 }
 
-/// Counts of a block.
+/// The record counts of a block by stream, minute and level.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Minutes {
-    /// Metadata that says a level, as records have it.
+    /// The distinct levels, each as the metadata pairs that specify it.
     pub levels: Vec<Vec<(String, String)>>,
-    /// Names of metadata that says no level.
+    /// The names of all metadata that does not specify a level.
     pub others: Vec<String>,
-    /// By stream, and where those of each end.
+    /// The counts of all streams, concatenated. `ends` has the end offset for each stream.
     minutes: Vec<Minute>,
     ends: Vec<usize>,
 }
 
 impl Minutes {
-    /// Reads those of the block with this header.
+    /// Decodes the counts of the block with this header.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when they are damaged or of another block.
+    /// [`Error::Corrupt`] if the data is corrupt or belongs to another block.
     pub fn read(header: &Header, bytes: &[u8]) -> Result<Self, Error> {
         let content = read_part(bytes, VERSION)?;
         let (input, mut minutes) = (&mut Reader::new(&content), Self::default());
@@ -86,7 +91,7 @@ impl Minutes {
         if input.is_empty() { Ok(minutes) } else { Err(Error::corrupt("a block's counts go on")) }
     }
 
-    /// About how much memory they take, in bytes.
+    /// Returns the approximate memory usage in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
         let levels = self.levels.iter().flatten().map(|(name, value)| name.len() + value.len());
@@ -94,16 +99,16 @@ impl Minutes {
         size_of::<Self>() + texts + size_of_val(&self.minutes[..]) + size_of_val(&self.ends[..])
     }
 
-    /// How many records there are.
+    /// Returns the sum of all counts.
     #[must_use]
     pub fn records(&self) -> u64 {
         self.minutes.iter().map(|minute| minute.records).sum()
     }
 
-    /// Those of a stream, by its place in the header.
+    /// Returns the counts of the stream with this index in the header.
     ///
     /// # Panics
-    /// When there are not so many streams.
+    /// Panics if `stream` is out of range.
     #[must_use]
     pub fn of(&self, stream: usize) -> &[Minute] {
         let start = stream.checked_sub(1).map_or(0, |before| self.ends[before]);
@@ -111,19 +116,19 @@ impl Minutes {
     }
 }
 
-/// The minute that a time belongs to, as the count of those since 1970 up to its end.
+/// Returns a timestamp in minutes since the Unix epoch, rounded up.
 fn minute(time_ns: i64) -> i64 {
     time_ns.div_euclid(MINUTE_NS) + i64::from(time_ns.rem_euclid(MINUTE_NS) != 0)
 }
 
-/// Appends the counts of sorted rows, if they are worth it.
+/// Appends the counts for sorted rows, or nothing if there are too many levels or too few rows per count.
 pub(super) fn write(names: &[String], rows: &[Row<'_>], out: &mut Vec<u8>) {
     let Some(counts) = count(names, rows) else { return };
     out.push(VERSION);
     if counts.bytes.len() <= PLAIN_BYTES { frame::write_plain(&counts.bytes, out) } else { counts.write(out) }
 }
 
-/// Numbers of names and values of metadata that says a level.
+/// The name indexes and values of the metadata that specifies a row's level.
 type Level<'a> = Vec<(u32, &'a str)>;
 
 fn count(names: &[String], rows: &[Row<'_>]) -> Option<FrameBuilder> {

@@ -1,4 +1,5 @@
-//! What lines have in common, as texts for people: `<_>` stands for what varies.
+//! Derives human-readable log patterns from lines and templates. The wildcard `<_>` replaces each variable
+//! token.
 
 use super::lines::Lines;
 use super::words::{MARK, split};
@@ -6,16 +7,18 @@ use crate::Error;
 use crate::columns::ascii::is_word;
 
 const ANY: &str = "<_>";
-/// Words that are kept of a line that is too long for a template.
+/// The number of leading tokens that are kept from a line that is too long for a template.
 const MAX_PREFIX_WORDS: usize = 200;
 
-/// The pattern of a line that is looked at alone: words with digits vary, and values behind a key.
+/// Returns the pattern of a single line. Tokens that contain a digit and values that follow a key become
+/// wildcards.
 pub(crate) fn pattern(line: &str) -> String {
     let mut template = String::new();
     if split(line, &mut Vec::new(), &mut template) {
         return template.replace(MARK, ANY);
     }
-    // A wildcard for the end of a long line lets similar lines share a series. `split` rejects a mark as well.
+    // A wildcard for the end of a long line lets similar lines share a series. `tokenize` also rejects lines
+    // that contain the placeholder byte.
     let bytes = line.as_bytes();
     let mut word_starts = (1..bytes.len()).filter(|at| is_word(bytes[*at]) && !is_word(bytes[at - 1]));
     match [word_starts.nth(MAX_PREFIX_WORDS), line.find(MARK)].into_iter().flatten().min() {
@@ -24,13 +27,13 @@ pub(crate) fn pattern(line: &str) -> String {
     }
 }
 
-/// Patterns of a block's templates: `None` until the first row of a template is read, then `Some(None)` if the template
-/// merges distinct statements.
+/// Patterns of a block's templates: `None` until the first row of a template is read, then `Some(None)` if
+/// the template merges distinct statements.
 #[derive(Default)]
 pub(crate) struct Patterns(Vec<Option<Option<String>>>);
 
 impl Patterns {
-    /// That of a row; none where it has to be found in its line.
+    /// Returns the pattern of a row's template, or `None` if the pattern must be derived from the row's line.
     pub(crate) fn of(
         &mut self,
         lines: &mut Lines<'_>,
@@ -52,7 +55,8 @@ impl Patterns {
         Ok(self.0[template].as_ref().and_then(|text| text.as_deref()))
     }
 
-    /// A number that rows share whose pattern is the same, and whose other metadata has this number.
+    /// Returns a key that rows share if they have the same template and the same `metadata_code`. Returns
+    /// `None` for verbatim lines and for codes wider than 32 bits.
     pub(crate) fn kind(lines: &Lines<'_>, row: usize, metadata: u64) -> Option<u64> {
         let template = lines.places.kind(row) as u64;
         let is_free = template > 0 && metadata.leading_zeros() >= u32::BITS;
@@ -60,8 +64,9 @@ impl Patterns {
     }
 }
 
-/// Returns whether a template is too general to be the pattern of `line`, one of its rows. Templates are chosen for
-/// compression, so they may merge distinct statements: then they have no text, or wildcards for two adjacent constant words.
+/// Returns whether a template is too general to be the pattern of `line`, one of its rows. Templates are
+/// chosen for compression, so they may merge distinct statements: then they have no text, or wildcards for
+/// two adjacent constant words.
 fn hides_statement(template: &str, line: &str) -> bool {
     let own = pattern(line);
     let is_hidden: Vec<bool> =

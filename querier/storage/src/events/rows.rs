@@ -1,4 +1,4 @@
-//! All records of a block, one after the other.
+//! Decodes all records of a log block sequentially.
 
 use tricord_model::LogRow;
 use tricord_model::codec::Reader;
@@ -19,10 +19,10 @@ impl<'a> Metadata<'a> {
     }
 }
 
-/// Hands on each record of a block, in the order of its rows, with the place of its stream in the header.
+/// Calls `visit` for each record of a block in row order, with the index of its stream in the header.
 ///
 /// # Errors
-/// [`Error::Corrupt`] when the block is damaged, and what `take` fails with.
+/// [`Error::Corrupt`] if the block is corrupt, or the error that `visit` returns.
 pub fn each_row(
     header: &Header,
     heads: &Heads,
@@ -45,7 +45,7 @@ pub fn each_row(
     Ok(())
 }
 
-/// A line that was put together.
+/// Validates that a reconstructed line is UTF-8.
 pub(crate) fn text(line: &[u8]) -> Result<&str, Error> {
     std::str::from_utf8(line).map_err(|_| Error::corrupt("a line of a block is not UTF-8"))
 }

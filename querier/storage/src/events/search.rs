@@ -1,10 +1,12 @@
-//! Which rows' lines pass tests for texts, told by their template where it can be told.
+//! Evaluates line filters against templates, so that most lines do not have to be reconstructed.
 //!
-//! All lines of a template have its text, and differ in the words of columns alone. So a text that is looked for is in all of
-//! them, or in none, or that depends on the words; then the line has to be put together.
+//! All lines of a template share its constant text and differ only in their tokens. A search literal
+//! therefore occurs in all of the lines, in none, or depending on the tokens. Only the last case requires
+//! reading tokens or reconstructing the line.
 //!
-//! A text is followed through a template by the set of its beginnings that may end at a place: a bit for each, as in the
-//! Shift-And algorithm. A word takes any number of bytes out of those that its column has.
+//! A literal is matched against a template with the Shift-And algorithm: the state has one bit for each
+//! prefix of the literal that can end at the current position. A placeholder matches any sequence of the
+//! bytes that occur in its column.
 
 use std::collections::HashMap;
 
@@ -17,16 +19,16 @@ use crate::Error;
 use crate::columns::ascii::is_word;
 use crate::columns::decode::Content;
 
-/// Of longer texts only the beginning is looked for.
+/// Longer literals are truncated to this length, because the match state is a `u128`.
 const MAX_BYTES: usize = u128::BITS as usize;
-/// Of columns with more text it is taken that they have all bytes that words can have.
+/// Larger columns are not scanned. They are assumed to contain every byte that a token can contain.
 const MAX_SCANNED: usize = 4 << 10;
-/// What UUIDs and times have beside letters and digits.
+/// The bytes other than letters and digits that occur in UUID and timestamp tokens.
 const SIGNS: &[u8] = b"-+:., ";
-/// Two signs that are letters of ASCII in another case: the long s and that of kelvin.
+/// The two non-ASCII characters that case-fold to ASCII letters: the long s and the Kelvin sign.
 const LETTERS: [&str; 2] = ["\u{17f}", "\u{212a}"];
 
-/// Tests that each line has to pass.
+/// The line filters of a query. A line matches if it passes all of them.
 #[derive(Clone, Debug, Default)]
 pub struct Search {
     tests: Vec<Test>,
@@ -35,41 +37,42 @@ pub struct Search {
 #[derive(Clone, Debug)]
 struct Test {
     test: LineTest,
-    /// One of these has to be in a line where the test finds something; none where that is not known.
+    /// The filter's pattern can match a line only if the line contains one of these literals. Empty if no
+    /// literals are known.
     texts: Vec<Text>,
 }
 
-/// A text that is looked for.
+/// A search string, prepared for Shift-And matching.
 #[derive(Clone, Debug)]
 struct Text {
     text: Vec<u8>,
     ignore_case: bool,
-    /// For each byte, where the text has it.
+    /// For each byte value, a bit mask of the positions at which it occurs in the literal.
     places: Vec<u128>,
-    /// Whether the test finds something in every line that has it.
+    /// Whether the filter's pattern matches every line that contains the literal.
     is_enough: bool,
 }
 
-/// What is known of the lines of a template.
+/// The result of matching the filters against a template.
 #[derive(Clone, Debug)]
 enum Known {
-    /// The same of all of them.
+    /// All lines of the template have this result.
     All(Passes),
-    /// They have the only text that is looked for where one of their words in these columns has it.
+    /// A line contains the query's only literal if and only if one of its tokens in these columns does.
     Words(Vec<u32>),
 }
 
-/// What is known of a line.
+/// Whether a line passes the filters, as far as its template and tokens determine it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Passes {
     Yes,
     No,
-    /// Only its text can tell.
+    /// The line must be reconstructed and tested.
     Perhaps,
 }
 
 impl Search {
-    /// Prepares tests.
+    /// Prepares the filters for matching against templates.
     #[must_use]
     pub fn new(tests: Vec<LineTest>) -> Self {
         let prepared = tests.into_iter().map(|test| {
@@ -82,13 +85,13 @@ impl Search {
         Self { tests: prepared.collect() }
     }
 
-    /// Whether every line passes.
+    /// Returns whether there are no filters, so that every line matches.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.tests.is_empty()
     }
 
-    /// Whether a line passes.
+    /// Returns whether a line passes all filters.
     #[must_use]
     pub fn passes(&self, line: &str) -> bool {
         self.tests.iter().all(|test| test.test.passes(line))
@@ -125,7 +128,8 @@ impl Text {
         })
     }
 
-    /// What a column can have of it; `is_any` where its values are whole lines.
+    /// Determines which parts of the literal a column can contain. `is_verbatim` is set if the column holds
+    /// entire lines.
     fn word(&self, content: &Content<'_>, is_any: bool) -> Word {
         let all = |bytes: &[u8]| bytes.iter().fold(0, |all, byte| all | self.places[usize::from(*byte)]);
         let [text, ..] = content.texts;
@@ -141,31 +145,32 @@ impl Text {
             places |= all(text);
         }
         places |= content.texts[1..].iter().fold(0, |places, text| places | all(text));
-        // Digits are not looked at one by one.
+        // Encoded numbers, IDs and timestamps are not inspected individually, so they may always contain the
+        // literal.
         let may_have = !content.other.is_empty() || content.texts.iter().any(|text| self.is_in(text));
         Word { places, may_have }
     }
 }
 
-/// What a column can have of a text.
+/// The parts of a literal that the tokens of a column can contain.
 #[derive(Clone, Copy, Debug)]
 struct Word {
-    /// Where the text has a byte that the column has.
+    /// A bit mask of the literal's positions whose byte occurs in the column.
     places: u128,
-    /// Whether one of its words may have the whole text.
+    /// Whether a single token may contain the entire literal.
     may_have: bool,
 }
 
 type Kinds = HashMap<(u32, u16), bool, foldhash::fast::RandomState>;
 
-/// Looks into the lines of a block.
+/// Matches line filters against the rows of one block, and caches intermediate results.
 pub(crate) struct Searcher<'s> {
     search: &'s Search,
-    /// By template.
+    /// Indexed by template.
     known: Vec<Option<Known>>,
-    /// By text and column.
+    /// Indexed by literal and then by column.
     words: Vec<Vec<Option<Word>>>,
-    /// Whether words have the only text, by column and kind.
+    /// Whether a token contains the query's only literal, keyed by column and value code.
     kinds: Kinds,
     word: Vec<u8>,
 }
@@ -176,7 +181,7 @@ impl<'s> Searcher<'s> {
         Self { search, known, words, kinds, word: Vec::new() }
     }
 
-    /// What is known of the line of a row, which has this time.
+    /// Matches a row without reconstructing its line. `time_ns` must be the row's timestamp.
     #[inline]
     pub(crate) fn passes(
         &mut self,
@@ -242,7 +247,8 @@ impl<'s> Searcher<'s> {
         Ok(Known::All(all))
     }
 
-    /// Whether the lines of a template have a text. Where that depends on single words alone, `in_words` gets their columns.
+    /// Determines whether the lines of a template contain a literal. If the literal can occur only within
+    /// single tokens, adds their columns to `token_columns`.
     fn find(
         &mut self,
         lines: &mut Lines<'_>,
@@ -252,7 +258,7 @@ impl<'s> Searcher<'s> {
         in_words: &mut Vec<u32>,
     ) -> Result<Passes, Error> {
         let is_there = |template| memmem::find(template, &text.text).is_some();
-        // Marks of a template are no text.
+        // A literal that contains the placeholder byte must not match a placeholder.
         let is_plain = text.is_enough && !text.ignore_case && !text.text.contains(&(MARK as u8));
         if is_plain && is_there(lines.template(template)) {
             return Ok(Passes::Yes);
@@ -269,7 +275,8 @@ impl<'s> Searcher<'s> {
         }
         let words = &mut self.words[number];
         let mut columns = lines.places.columns(template).iter();
-        // Beginnings of the text that end here, without words and with them.
+        // The prefixes of the literal that end here: `constant_state` uses only constant text, and `state`
+        // also uses tokens.
         let (mut fixed, mut begun, mut is_across) = (0u128, 0u128, false);
         for byte in line.iter().copied() {
             if byte != MARK as u8 {
@@ -304,7 +311,7 @@ impl<'s> Searcher<'s> {
     }
 }
 
-/// Whether a word of a row in one of these columns has a text.
+/// Returns whether any of a row's tokens in `columns` contains one of the literals.
 fn has_in_words(
     lines: &mut Lines<'_>,
     (row, time_ns): (usize, i64),
@@ -334,7 +341,8 @@ fn has_in_words(
     Ok(false)
 }
 
-/// The beginnings that end in a word of some bytes, each of which the text has at these places.
+/// Returns all literal prefixes that can end inside a token, starting from `initial`. `mask` has the
+/// literal's positions that the token's bytes can match.
 fn through(first: u128, places: u128) -> u128 {
     let (mut all, mut step) = (0, first & places);
     while step & !all != 0 {

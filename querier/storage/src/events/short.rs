@@ -1,4 +1,5 @@
-//! Lines without what a query does not look for, found once for each template.
+//! Line projection: builds shortened log lines that omit the fields that a query does not use. The projection
+//! is computed once per template.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,21 +12,21 @@ use super::lines::Lines;
 use crate::Error;
 use crate::columns::decode::Content;
 
-/// So many templates are remembered over the blocks of a query.
+/// The maximum number of templates that a query caches across blocks. The cache is cleared when it is full.
 const MAX_KNOWN: usize = 1 << 14;
 
 type Map<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
 
-/// Shorter lines of a query's templates.
+/// Cache of projected templates, shared by all blocks of a query.
 #[derive(Default)]
 pub(crate) struct Shorts<'q> {
     shortener: Option<&'q Shortener>,
     known: Map<Box<[u8]>, Option<Line>>,
-    /// Numbers of the texts that are left: many templates have the same.
+    /// The ID of each distinct projected text. Many templates project to the same text.
     texts: Map<String, u32>,
 }
 
-/// A shorter line, and the number of its text.
+/// A projected template and the ID of its text.
 #[derive(Clone, Debug)]
 struct Line(Arc<Short>, u32);
 
@@ -52,18 +53,19 @@ impl<'q> Shorts<'q> {
     }
 }
 
-/// Shorter lines of a block.
+/// The projections of one block's templates.
 #[derive(Default)]
 pub(crate) struct BlockShorts {
-    /// By template; none inside where the whole line has to be read.
+    /// Indexed by template. `None` means not yet computed, and `Some(None)` means that the entire line must
+    /// be read.
     lines: Vec<Option<Option<Line>>>,
-    /// Numbers of what lines have in common that are alike.
+    /// The run key for each combination of metadata code, text ID and token codes.
     kinds: Map<SmallVec<[u64; 6]>, u64>,
     text: Vec<u8>,
 }
 
 impl BlockShorts {
-    /// Appends a shorter line of a row; answers whether there is one.
+    /// Appends a row's projected line to `out`. Returns `false` if the row's template has no projection.
     pub(crate) fn append(
         &mut self,
         shorts: &mut Shorts<'_>,
@@ -76,7 +78,8 @@ impl BlockShorts {
         Ok(true)
     }
 
-    /// What the number in a row's label says; none where that is not told without the whole line.
+    /// Extracts and evaluates the numeric label that the query unwraps or compares. Returns `None` if that
+    /// requires the entire line.
     pub(crate) fn weigh(
         &mut self,
         shorts: &mut Shorts<'_>,
@@ -98,8 +101,9 @@ impl BlockShorts {
         Ok(weighed)
     }
 
-    /// A number that lines share whose shorter lines are the same, with that of their metadata; none where that is not told
-    /// without them. Those that were weighed may differ in the number that was.
+    /// Returns a key that rows share if they have the same projected line and the same `metadata_code`, or
+    /// `None` if that cannot be determined without building the line. If `is_number_evaluated` is set, the
+    /// rows may differ in the numeric label.
     pub(crate) fn kind(
         &mut self,
         shorts: &mut Shorts<'_>,
@@ -141,7 +145,8 @@ impl BlockShorts {
 }
 
 impl Lines<'_> {
-    /// Whether the words of a template are as a shorter line needs them.
+    /// Returns whether the template's columns meet the projection's requirements: some must have only digits,
+    /// and some no spaces.
     fn allows(&mut self, template: usize, short: &Short) -> Result<bool, Error> {
         self.open()?;
         let Some(values) = &self.columns else { return Ok(false) };
@@ -162,7 +167,7 @@ impl Lines<'_> {
         Ok(all(&short.digits, are_digits) && all(&short.solid, are_solid))
     }
 
-    /// Appends a text of a row's line that has some of its words.
+    /// Appends `text`, replacing its placeholders with the row's tokens at the indexes in `tokens`.
     fn append_words(
         &mut self,
         row: usize,
@@ -184,7 +189,8 @@ impl Lines<'_> {
         Ok(())
     }
 
-    /// Appends which of its column's few texts each word of a shorter line is, without some; false where a column has many.
+    /// Appends the value code of each token of the projection, except those in `excluded`. Returns `false` if
+    /// a column has too many distinct values to have codes.
     fn kinds(
         &mut self,
         row: usize,
@@ -196,7 +202,8 @@ impl Lines<'_> {
         for (at, (column, place)) in self.places.of(row).enumerate() {
             if words.next_if(|word| **word == at).is_some() && !without.contains(&at) {
                 let Some(kind) = columns.kind(column, place)? else { return Ok(false) };
-                // Templates may have other columns for the same text.
+                // Include the column, because templates with the same projected text may use different
+                // columns.
                 to.push(u64::from(column) << u16::BITS | u64::from(kind));
             }
         }

@@ -1,11 +1,13 @@
-//! Finding what lines have in common.
+//! Extracts templates from the log lines of a block.
 //!
-//! Lines that differ only in words that vary by themselves are a group. Groups whose lines differ in few words beside are
-//! brought together, as names make many groups of one message. What is left is a template: a line in which a mark stands
-//! for each word that varies.
+//! Lines that differ only in tokens that the tokenizer classifies as variable form a group. Groups that
+//! differ in only a few other tokens are merged into a cluster, because names without digits would otherwise
+//! split one log statement into many groups. Each cluster with enough lines becomes a template: a line with a
+//! placeholder for each token that varies.
 //!
-//! The words of all lines lie in columns. A value behind a key has the column of that key in all templates, and so have the
-//! parts of a time with which lines begin: neighbours in time are then neighbours in the column.
+//! The variable tokens are stored in columns. Values that follow the same key share a column across
+//! templates, and so do the parts of a leading timestamp. Values that are adjacent in time are then adjacent
+//! in their column.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -15,28 +17,28 @@ use super::writer::Row;
 use crate::columns::ascii::is_word;
 use crate::columns::timestamps;
 
-/// A template of fewer lines costs more than it saves.
+/// A template with fewer lines uses more space than it saves.
 const MIN_LINES: usize = 4;
-/// So many templates may differ in words alone.
+/// The maximum number of clusters with the same skeleton, that is, clusters that differ only in their tokens.
 const MAX_ALIKE: usize = 64;
 
 type Map<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
 
-/// What the lines of a block were taken apart to.
+/// The lines of a block, split into templates and token columns.
 #[derive(Default)]
 pub(super) struct Templates<'a> {
-    /// Texts with marks, and the column of each mark.
+    /// The text of each template, and the column index of each of its placeholders.
     pub(super) templates: Vec<(String, Vec<u32>)>,
-    /// The template of each row, from 1; 0 for lines that stay whole.
+    /// The template ID of each row, starting at 1. Lines that are stored verbatim have ID 0.
     pub(super) rows: Vec<u64>,
     pub(super) columns: Vec<Words<'a>>,
 }
 
-/// The words of a column, in the order of rows.
+/// The tokens of one column, in row order.
 #[derive(Default)]
 pub(super) struct Words<'a> {
     pub(super) words: Vec<&'a str>,
-    /// The times of their rows, where the first word is a time.
+    /// The row timestamp for each token if the first token is a timestamp, and otherwise empty.
     pub(super) times: Vec<i64>,
 }
 
@@ -49,30 +51,30 @@ impl<'a> Words<'a> {
     }
 }
 
-/// Lines that differ only in words that vary by themselves.
+/// Lines that differ only in tokens that the tokenizer classifies as variable.
 struct Group<'a> {
-    /// Those of its first line.
+    /// The tokens of the group's first line.
     words: Vec<Word<'a>>,
     lines: usize,
     kind: usize,
 }
 
-/// Groups that are alike.
+/// Similar groups that share one template.
 struct Kind<'a> {
-    /// A line of it.
+    /// The cluster's first line.
     line: &'a str,
-    /// Its words: `None` where they vary.
+    /// The tokens of the lines, with `None` for each token that varies.
     words: Vec<Option<&'a str>>,
     lines: usize,
-    /// Its number among the templates from 1, or 0.
+    /// The template ID, starting at 1, or 0 if the cluster has too few lines for a template.
     template: u64,
 }
 
-/// Takes lines apart.
+/// Splits the lines of `rows` into templates and token columns.
 pub(super) fn find<'a>(rows: &[Row<'a>]) -> Templates<'a> {
     let (mut groups, mut numbers): (Vec<Group<'a>>, Map<String, usize>) = Default::default();
     let (mut kinds, mut alike): (Vec<Kind<'a>>, Map<String, Vec<usize>>) = Default::default();
-    // Words that vary, row by row.
+    // `variable_tokens` holds the variable tokens of all rows, concatenated.
     let (mut row_groups, mut values) = (Vec::with_capacity(rows.len()), Vec::new());
     let (mut words, mut template) = (Vec::new(), String::new());
     for row in rows {
@@ -103,7 +105,8 @@ pub(super) fn find<'a>(rows: &[Row<'a>]) -> Templates<'a> {
     found
 }
 
-/// The kind that has the most words in common with a line, or a new one.
+/// Adds a line to the cluster that shares the most constant tokens with it, or to a new cluster if none is
+/// similar enough. Returns the cluster's index.
 fn find_kind<'a>(
     line: &'a str,
     words: &[Word<'a>],
@@ -133,12 +136,13 @@ fn find_kind<'a>(
     kinds.len() - 1
 }
 
-/// A line with a mark for each word.
+/// Returns the line with every token replaced by a placeholder.
 fn between(line: &str, words: &[Word<'_>]) -> String {
     with_words(line, words.iter().map(|word| (word.text.len(), None)))
 }
 
-/// A line with other words: their lengths there, and what stands in place of them, else a mark.
+/// Rebuilds a line with different tokens. Each item has the length of the original token and its replacement,
+/// or `None` for a placeholder.
 fn with_words<'a>(line: &str, words: impl Iterator<Item = (usize, Option<&'a str>)>) -> String {
     let (bytes, mut text, mut from) = (line.as_bytes(), String::with_capacity(line.len()), 0);
     for (len, word) in words {
@@ -181,7 +185,7 @@ impl<'a> Templates<'a> {
         kind.template = self.templates.len() as u64;
     }
 
-    /// Puts each line's words into their columns.
+    /// Appends the variable tokens of each line to their columns.
     fn fill(
         &mut self,
         groups: &[Group<'a>],
@@ -208,7 +212,7 @@ impl<'a> Templates<'a> {
         }
     }
 
-    /// Where the words of a group's lines go.
+    /// Maps the tokens of a group's lines to the columns of its template.
     fn places(&self, group: &Group<'a>, kinds: &[Kind<'a>]) -> Places<'a> {
         let kind = &kinds[group.kind];
         let template = (kind.template as usize).checked_sub(1).map(|number| &self.templates[number]);
@@ -223,16 +227,16 @@ impl<'a> Templates<'a> {
     }
 }
 
-/// Where the words of a group's lines go.
+/// The mapping from the tokens of a group's lines to columns.
 struct Places<'a> {
     template: u64,
-    /// The column of each mark, and its word unless that varies within the group.
+    /// The column of each placeholder, with its token if that is constant within the group.
     words: Vec<(u32, Option<&'a str>)>,
-    /// How many words vary.
+    /// The number of variable tokens per line.
     varying: usize,
 }
 
-/// The last word before a value, with what stands between them.
+/// Returns the end of `literal` from its last word, which is the key and separator that precede a value.
 fn key(literal: &str) -> &str {
     let bytes = literal.as_bytes();
     let end = bytes.iter().rposition(|byte| is_word(*byte)).map_or(0, |at| at + 1);

@@ -1,4 +1,5 @@
-//! Blocks come back as they were written, damaged ones never panic, and filters never deny what is there.
+//! Tests that log blocks round-trip, that corrupt blocks cause no panic, and that filters have no false
+//! negatives.
 
 use proptest::prelude::*;
 use tricord_logql::ast::Expr;
@@ -11,7 +12,7 @@ use super::*;
 use crate::Error;
 
 type Pairs = Vec<(String, String)>;
-/// Stream, time, text, metadata.
+/// A record's stream index, timestamp, line and metadata.
 type Record = (usize, i64, String, Pairs);
 
 fn streams() -> [Labels; 3] {
@@ -46,7 +47,7 @@ fn read(block: &Block) -> Result<Vec<Record>, Error> {
     Ok(records)
 }
 
-/// In the order of a block.
+/// Returns the records in block order: by first appearance of their stream, then by timestamp.
 fn sorted(records: &[Record]) -> Vec<Record> {
     let mut order = Vec::new();
     records.iter().for_each(|record| {
@@ -201,7 +202,7 @@ proptest! {
         }
     }
 
-    /// Behind valid checksums.
+    /// The frames have valid checksums, so the corrupt content reaches the decoders.
     #[test]
     fn wrong_contents_never_panic(records in records(), flips in prop::collection::vec((any::<usize>(), any::<u8>()), 1..4)) {
         let mut block = write(&records);
@@ -247,12 +248,12 @@ fn records_are_counted_by_minute_and_level() {
         *expected.entry((*stream, end_ns, level.clone())).or_insert(0u64) += 1;
     }
     assert_eq!(found, expected);
-    // As many counts as rows are no help.
+    // Counts are omitted if there would be one per row.
     let spread: Vec<Record> = (0..9).map(|n| (0, n * MINUTE_NS, String::new(), Vec::new())).collect();
     assert!(write(&spread).minutes.is_empty());
 }
 
-/// Tests for a text, in both directions and in any case.
+/// Returns a positive, a negative and a case-insensitive line filter for `text`.
 fn searches(text: &str) -> Vec<Search> {
     let quoted = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     let tests = [format!("|= \"{quoted}\""), format!("!= \"{quoted}\""), format!("|~ \"(?i){quoted}\"")];
@@ -301,7 +302,8 @@ fn a_text_is_found_in_lines_that_have_nothing_in_common() {
     assert_eq!(found.count(), has.count());
 }
 
-/// Frames behind some plain bytes, with some of their contents changed.
+/// Overwrites bytes in the frames that follow the first `header_len` bytes, and encodes the frames again with
+/// valid checksums.
 fn wrong(part: &[u8], plain: usize, flips: &[(usize, u8)]) -> Vec<u8> {
     let (mut out, input) = (part[..plain].to_vec(), &mut Reader::new(&part[plain..]));
     let mut frames = Vec::new();

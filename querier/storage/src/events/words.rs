@@ -1,25 +1,26 @@
-//! The words of a line, and which of them vary.
+//! Splits a log line into tokens and classifies each as constant or variable.
 //!
-//! A word is a run of letters, digits and `_`, a UUID, or a time. It varies where it has a digit, and where it is a value behind a
-//! key, as in `user=alice` and `"user":"alice"`: most of these come in many combinations.
+//! A token is a run of letters, digits and `_`, a UUID, or a timestamp. It is variable if it contains a digit
+//! or is a value that follows a key, as in `user=alice` and `"user":"alice"`, because such values usually
+//! occur in many combinations.
 
 use crate::columns::ascii::{CLASSES, DIGIT, OTHER, UUID, UUID_DASHES, is_uuid};
 use crate::columns::timestamps;
 
-/// Stands for a word in a template.
+/// Replaces a variable token in a template.
 pub(super) const MARK: char = '\u{1}';
-/// Lines of more words are no messages.
+/// A line with more tokens is unlikely to be a recurring message, so it gets no template.
 const MAX_WORDS: usize = 250;
 
-/// A word of a line.
+/// A token of a log line.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Word<'a> {
     pub(super) text: &'a str,
     pub(super) varies: bool,
 }
 
-/// Splits a line into `words`, and puts it into `template` with a mark for each word that varies. Answers whether it can be
-/// put together again.
+/// Splits a line into `tokens`, and writes it to `template` with a placeholder for each variable token.
+/// Returns `false` if the line has too many tokens or contains the placeholder byte.
 pub(super) fn split<'a>(line: &'a str, words: &mut Vec<Word<'a>>, template: &mut String) -> bool {
     words.clear();
     template.clear();
@@ -58,12 +59,13 @@ pub(super) fn split<'a>(line: &'a str, words: &mut Vec<Word<'a>>, template: &mut
     true
 }
 
-/// Whether a value begins behind this.
+/// Returns whether `prefix` ends with a logfmt or JSON key separator, so that a value follows.
 pub(super) fn is_value(before: &[u8]) -> bool {
     matches!(before, [.., b'='] | [.., b'=' | b':', b'"'] | [.., b'"', b':'])
 }
 
-/// Whether a word in quotes is followed by others: most messages begin so, and the first word of them varies little.
+/// Returns whether the token follows a quote and precedes a space. Most quoted messages start this way, and
+/// their first word rarely varies.
 fn is_sentence(bytes: &[u8], start: usize, end: usize) -> bool {
     start > 0 && bytes[start - 1] == b'"' && bytes.get(end) == Some(&b' ')
 }

@@ -1,4 +1,4 @@
-//! Filling a block with rows.
+//! Builds a log block from rows.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -11,33 +11,34 @@ use super::{Block, LEVEL_NAME, filter, header, heads, lines, minutes, templates}
 use crate::Error;
 use crate::columns::metadata;
 
-/// A block is full when its rows have so many bytes of text and metadata.
+/// A block is full when its log lines and metadata reach this size.
 pub(crate) const MAX_BYTES: usize = 1 << 20;
-/// With so many bytes it is large enough to be read by itself.
+/// A block of this size is large enough to be worth a separate read, so it may end early.
 const ENOUGH_BYTES: usize = MAX_BYTES / 4;
-/// The same by rows.
+/// A block is also full when it has this many rows.
 const MAX_ROWS: usize = 16 << 10;
-/// What a pair of metadata counts beside its value.
+/// The size that each metadata pair adds to a block, excluding its value.
 const PAIR_BYTES: usize = 8;
 
-/// Takes rows and makes a block of them.
+/// Accumulates log rows and encodes them as one block.
 ///
-/// Rows may come in any order, and lie in the block by stream (in the order in which the streams came), time and arrival.
-/// Over several blocks the order is the caller's: it brings them sorted.
+/// Rows may arrive in any order. The block sorts them by stream (in order of first appearance), timestamp and
+/// arrival. The order across blocks is up to the caller, which must push rows in sorted order if it needs
+/// one.
 #[derive(Default)]
 pub struct BlockWriter {
     streams: Vec<Labels>,
     numbers: HashMap<Labels, u32, foldhash::fast::RandomState>,
     rows: Vec<Place>,
-    /// Names of metadata by their numbers.
+    /// Metadata names, indexed by name ID.
     names: Vec<String>,
     name_numbers: HashMap<String, u32, foldhash::fast::RandomState>,
     pairs: Vec<(u32, Range<usize>)>,
-    /// Lines and values.
+    /// All log lines and metadata values, concatenated.
     text: String,
 }
 
-/// Where a row's parts are.
+/// A buffered row. Its ranges refer to the writer's `text` and `pairs`.
 struct Place {
     stream: u32,
     time_ns: i64,
@@ -46,32 +47,32 @@ struct Place {
     bytes: u64,
 }
 
-/// A row of a block that is written.
+/// A row of the block that is being encoded.
 pub(super) struct Row<'a> {
     pub(super) stream: u32,
     pub(super) time_ns: i64,
     pub(super) line: &'a str,
-    /// Numbers of names, and values.
+    /// The name IDs and values of the row's metadata.
     pub(super) pairs: &'a [(u32, &'a str)],
-    /// Bytes of text and metadata.
+    /// The size of the line and metadata, in bytes.
     pub(super) bytes: u64,
-    /// The number of its level in the header, from 1; 0 where it has none.
+    /// The level ID in the header, starting at 1, or 0 if the row has no level.
     pub(super) level: u32,
 }
 
 impl BlockWriter {
-    /// An empty block.
+    /// Creates an empty writer.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes a row.
+    /// Adds a row to the block.
     pub fn push(&mut self, stream: &Labels, row: &LogRow<'_>) {
         let stream = self.stream(stream);
         let line = self.keep(row.line);
         let first = self.pairs.len();
-        // Neighbours mostly have the same names.
+        // Consecutive rows usually have the same metadata names, which saves a hash lookup.
         let before = self.rows.last().map_or(0..0, |row| row.pairs.clone());
         for (at, (name, value)) in row.metadata.iter().enumerate() {
             let known = self.pairs[before.clone()].get(at).map(|(number, _)| *number);
@@ -90,7 +91,7 @@ impl BlockWriter {
     }
 
     fn stream(&mut self, labels: &Labels) -> u32 {
-        // Neighbours are mostly of one stream.
+        // Consecutive rows usually belong to the same stream.
         if let Some(last) = self.rows.last()
             && self.streams[last.stream as usize] == *labels
         {
@@ -111,13 +112,14 @@ impl BlockWriter {
         self.names.len() as u32 - 1
     }
 
-    /// Whether the block should take no more rows.
+    /// Returns whether the block has reached its size or row limit.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.bytes() >= MAX_BYTES || self.rows.len() >= MAX_ROWS
     }
 
-    /// Whether the block may well end here, where what follows is hardly read together with it.
+    /// Returns whether the block is large enough to end early. The caller ends it if the following rows are
+    /// unlikely to be read together with it.
     #[must_use]
     pub fn has_enough(&self) -> bool {
         self.bytes() >= ENOUGH_BYTES
@@ -127,16 +129,16 @@ impl BlockWriter {
         self.text.len() + self.pairs.len() * PAIR_BYTES
     }
 
-    /// Whether there is no row.
+    /// Returns whether the block has no rows.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// The block; the writer is empty then.
+    /// Encodes the block and resets the writer.
     ///
     /// # Errors
-    /// [`Error::Invalid`] where the rows are too large to be read again.
+    /// [`Error::Invalid`] if the block would exceed the limits of the decoder.
     pub fn finish(&mut self) -> Result<Block, Error> {
         let Self { streams, mut rows, names, pairs, text, .. } = std::mem::take(self);
         let is_read_again = text.len() < frame::MAX_BYTES / 2 && pairs.len() <= metadata::MAX_PAIRS;
@@ -169,7 +171,8 @@ impl BlockWriter {
     }
 }
 
-/// Finds the rows' levels: the label of the stream, else the metadata. Answers their names.
+/// Sets each row's level ID from its stream's label or, if there is none, from its metadata. Returns the
+/// level names in ID order.
 fn number_levels<'a>(streams: &'a [Labels], names: &[String], rows: &mut [Row<'a>]) -> Vec<&'a str> {
     let labels: Vec<Option<&str>> = streams.iter().map(|labels| labels.get(LEVEL_NAME)).collect();
     let name = names.iter().position(|name| name == LEVEL_NAME);

@@ -1,4 +1,4 @@
-//! Checking log records of a generation.
+//! Integrity check for the log blocks of a generation.
 
 use super::entry::ms;
 use crate::Error;
@@ -6,7 +6,7 @@ use crate::events::{Filter, Minutes, each_row};
 use crate::recovery::check::StoredTenant;
 use crate::window::keys::{self, Section};
 
-/// Reads all blocks, and answers how many records they have.
+/// Decodes and validates all of a tenant's log blocks, and returns the number of records.
 pub(super) fn blocks(of: &StoredTenant<'_>) -> Result<u64, Error> {
     let (disk, mut count) = (of.disk(), 0);
     for place in 0..of.listed.windows {

@@ -1,4 +1,5 @@
-//! Merging log records of several generations: blocks are taken over as they lie, but for records that were deleted.
+//! Compacts the log records of several generations. Blocks are copied unchanged unless they may contain
+//! deleted records.
 
 use std::sync::Arc;
 
@@ -15,8 +16,8 @@ use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, BLOCKS_PER_WINDOW, Section};
 
 impl Builder<'_, '_> {
-    /// Writes a tenant's blocks, those of each window under numbers of their own, in the order of the generations. Answers
-    /// how many records they have.
+    /// Writes a tenant's log blocks in generation order, and returns the number of records. Each source
+    /// window has its own range of block numbers.
     pub(super) fn logs(&mut self, part: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
         let prefix = keys::tenant(self.of, part.handle.id, tenant);
         let core = self.core;
@@ -71,7 +72,8 @@ impl Builder<'_, '_> {
     }
 }
 
-/// A block without deleted records, and how many it has; none where nothing is left.
+/// Returns a block without its deleted records, and its record count. Returns `None` if all records are
+/// deleted.
 fn left(
     disk: &GenerationReader<'_>,
     number: u32,

@@ -1,4 +1,5 @@
-//! Counting what streams have: headers mostly say it, else times, and texts only where some records are deleted.
+//! Counts records and bytes per stream. Headers are usually sufficient. Timestamps are read only for streams
+//! that partly overlap the query range, and lines only if some records may be deleted.
 
 use std::collections::HashMap;
 
@@ -10,29 +11,31 @@ use super::reader::{Block, within};
 use super::{Beside, LogsQuery, LogsVisitor, StreamCounts};
 use crate::Error;
 
-/// What was counted so far.
+/// Accumulates record and byte counts per stream.
 #[derive(Default)]
 pub(super) struct Counted {
-    /// Most blocks have the same streams as those before them.
+    /// A hash map, because most blocks repeat the streams of earlier blocks and lookups dominate.
     pub(super) found: HashMap<Labels, StreamCounts, foldhash::fast::RandomState>,
     stream: Labels,
-    /// Whether it only matters which streams have records. How many are found may be too many then.
+    /// Whether the caller needs only the set of streams that have records. The counts may then be inexact.
     presence: bool,
 }
 
 impl Counted {
-    /// Finds out which streams there are, and not how much they have.
+    /// Creates an accumulator that only determines which streams have records.
     pub(super) fn of_presence() -> Self {
         Self { presence: true, ..Self::default() }
     }
 
-    /// Whether the times of a stream's first and last record say all that matters.
+    /// Returns whether a stream's first and last timestamp are sufficient, so that its other timestamps need
+    /// not be read.
     fn is_known(&self, (min_ns, max_ns): (i64, i64), covers: impl Fn(i64, i64) -> bool) -> bool {
         covers(min_ns, max_ns) || (self.presence && (covers(min_ns, min_ns) || covers(max_ns, max_ns)))
     }
 
-    /// Adds a part of a stream's records, as if all of them were of one length. `before` come before the part: so the bytes
-    /// of all parts are those of the whole, however it is cut.
+    /// Adds `records` of a stream's `total_records`, and estimates their bytes by assuming that all records
+    /// have the same size. `preceding` is the number of earlier records. It makes the estimates for adjacent
+    /// ranges sum exactly to `bytes`.
     fn add(&mut self, labels: &Labels, before: u64, records: u64, (all, bytes): (u64, u64)) {
         if records > 0 {
             let until = |records: u64| bytes * records / all.max(1);
@@ -45,7 +48,7 @@ impl Counted {
         }
     }
 
-    /// Adds what a chunk has of a window.
+    /// Adds the records of a chunk that are in both the window and the query range.
     pub(super) fn chunk(
         &mut self,
         query: &LogsQuery,
@@ -57,7 +60,7 @@ impl Counted {
             |min_ns: i64, max_ns: i64| query.covers(min_ns, max_ns) && within(window, min_ns, max_ns);
         let is_known = |stream: &ChunkStream| self.is_known((stream.min_ns, stream.max_ns), covers);
         let streams = || chunk.streams().iter().zip(wanted).filter(|(_, is_wanted)| **is_wanted);
-        // How many come before the range, and how many are in it.
+        // For each stream, the number of records before the range and the number in it.
         let mut records: Vec<(u64, u64)> = chunk.streams().iter().map(|stream| (0, stream.rows)).collect();
         if !streams().all(|(stream, _)| is_known(stream)) {
             records.fill((0, 0));
@@ -75,7 +78,8 @@ impl Counted {
         Ok(())
     }
 
-    /// Adds what a block has.
+    /// Adds the records of a block that are in the query range. Calls `read_times` only if the header is
+    /// insufficient.
     pub(super) fn block(
         &mut self,
         query: &LogsQuery,

@@ -1,7 +1,7 @@
-//! Deleting log records: those that pass a query, within a range of time.
+//! Deletes of log records. A delete removes the records in a time range that match a LogQL query.
 //!
-//! What is in memory goes at once. On disk a tombstone hides what came before it, until a merge or cleaning leaves it out,
-//! as for samples.
+//! Records in memory are removed immediately. On disk, as for samples, a tombstone hides the records written
+//! before the delete until compaction or cleanup removes them.
 
 use std::sync::Arc;
 
@@ -15,21 +15,22 @@ use crate::Error;
 use crate::events::StreamRows;
 use crate::metrics::deletes::Tombstone;
 
-/// Deletes of one tenant in one shard that are ready to be looked at for each record.
+/// The log deletes of one tenant and shard, compiled for testing individual records.
 pub(crate) struct Deletes(Vec<Delete>);
 
 struct Delete {
     deletion: Deletion,
     pipeline: Pipeline,
-    /// Whether the stream at hand is meant.
+    /// Whether the delete's selectors match the current stream.
     selects: bool,
 }
 
 impl Deletes {
-    /// Those of log records among some deletes.
+    /// Compiles the log deletes among `tombstones` and ignores the others.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] where a query cannot be read: the primary has read it before.
+    /// [`Error::Corrupt`] if a query is invalid. The primary validated each query, so this indicates
+    /// corruption.
     pub(crate) fn new(tombstones: &[Arc<Tombstone>]) -> Result<Self, Error> {
         let mut all = Vec::new();
         for tombstone in tombstones {
@@ -45,17 +46,17 @@ impl Deletes {
         Ok(Self(all))
     }
 
-    /// Whether nothing is deleted.
+    /// Returns whether there are no deletes.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether a stream may have deleted records between two times, both included, in nanoseconds.
+    /// Returns whether a stream may have deleted records between `min_ns` and `max_ns`, inclusive.
     pub(crate) fn may_hide(&self, labels: &Labels, min_ns: i64, max_ns: i64) -> bool {
         self.0.iter().any(|one| concerns(&one.deletion, labels, min_ns, max_ns))
     }
 
-    /// The records that follow are of this stream.
+    /// Sets the stream for subsequent calls to [`LogDeleteFilter::is_deleted`].
     pub(crate) fn set_stream(&mut self, labels: &Labels) {
         for one in &mut self.0 {
             one.selects = one.deletion.matches(labels);
@@ -65,7 +66,7 @@ impl Deletes {
         }
     }
 
-    /// Whether a record is deleted.
+    /// Returns whether a record of the current stream is deleted.
     pub(crate) fn hide(&mut self, row: &LogRow<'_>) -> bool {
         let record = Record { time_ns: row.time_ns, line: row.line, metadata: row.metadata };
         self.0.iter_mut().any(|one| {
@@ -75,7 +76,7 @@ impl Deletes {
     }
 }
 
-/// Whether some of a block's streams have records that a delete may be for.
+/// Returns whether a deletion matches the labels and overlaps the time range of any of `streams`.
 pub(super) fn has_of<'s>(streams: impl IntoIterator<Item = &'s StreamRows>, deletion: &Deletion) -> bool {
     streams.into_iter().any(|stream| concerns(deletion, &stream.labels, stream.min_ns, stream.max_ns))
 }
@@ -84,7 +85,8 @@ pub(super) fn concerns(deletion: &Deletion, labels: &Labels, min_ns: i64, max_ns
     deletion.start_ms <= ms(max_ns) && deletion.end_ms >= ms(min_ns) && deletion.matches(labels)
 }
 
-/// Those that may hide something of a generation that ends before a time, and in which they are carried out up to an entry.
+/// Returns the log tombstones that may hide records of a generation in `from_ms..end_ms`. The generation
+/// already reflects all deletes up to the entry `applied_through`.
 pub(super) fn hiding(
     tombstones: &[Arc<Tombstone>],
     after: Seq,
@@ -96,7 +98,7 @@ pub(super) fn hiding(
 }
 
 impl LogsQuery {
-    /// The streams and the time of a delete.
+    /// Creates a query for the streams and time range of a deletion.
     pub(crate) fn of(deletion: &Deletion) -> Self {
         let ns = |time_ms: i64| time_ms.saturating_mul(1_000_000);
         let (start_ns, end_ns) = (ns(deletion.start_ms), ns(deletion.end_ms.saturating_add(1)));

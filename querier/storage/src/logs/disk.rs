@@ -1,4 +1,4 @@
-//! Reading log records of one generation.
+//! Reads the log blocks of one generation.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,8 @@ use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
 
 impl GenerationReader<'_> {
-    /// The headers of blocks with their numbers: all, or of merged windows those of the one at a place.
+    /// Returns the number and header of each block. For a compacted generation, `window_index` restricts the
+    /// result to one source window.
     pub(super) fn log_headers(&self, place: Option<u16>) -> Result<Headers, Error> {
         let (from, to) = self.block_range(Section::LogHeaders, place);
         let mut headers = Vec::new();
@@ -25,7 +26,7 @@ impl GenerationReader<'_> {
         Ok(headers)
     }
 
-    /// How many records the blocks with these headers have by minute.
+    /// Returns the per-minute counts for each of `headers`, with `None` for blocks that have no counts.
     fn log_minutes(&self, place: Option<u16>, headers: &Headers) -> Result<AllMinutes, Error> {
         let (from, to) = self.block_range(Section::LogMinutes, place);
         let (mut all, mut blocks) = (vec![None; headers.len()], headers.iter().zip(0..).peekable());
@@ -41,13 +42,13 @@ impl GenerationReader<'_> {
         Ok(all)
     }
 
-    /// Those of a block as they lie; nothing where it has none.
+    /// Returns a block's encoded per-minute counts, or an empty vector if it has none.
     pub(super) fn log_minutes_of(&self, number: u32) -> Result<Vec<u8>, Error> {
         let found = self.get(keys::DATA, &keys::block(self.prefix(), Section::LogMinutes, number))?;
         Ok(found.map(|found| found.to_vec()).unwrap_or_default())
     }
 
-    /// The same, kept for the next query.
+    /// Like [`Self::log_minute_counts`], but uses the read cache.
     pub(super) fn known_log_minutes(
         &self,
         place: Option<u16>,
@@ -58,20 +59,20 @@ impl GenerationReader<'_> {
         self.cache.minutes(key.finish(), || self.log_minutes(place, headers))
     }
 
-    /// The same, kept for the next query.
+    /// Like [`Self::log_headers`], but uses the read cache.
     pub(super) fn known_log_headers(&self, place: Option<u16>) -> Result<Arc<Headers>, Error> {
         let mut key = self.key(Kind::LogHeaders);
         key.number(place.map_or(u64::MAX, u64::from));
         self.cache.headers(key.finish(), || self.log_headers(place))
     }
 
-    /// Whether there are records of streams and times that a delete is for.
+    /// Returns whether any block has a stream that matches the selectors and time range of a deletion.
     pub(crate) fn has_logs_of(&self, deletion: &Deletion) -> Result<bool, Error> {
         let headers = self.log_headers(None)?;
         Ok(headers.iter().any(|(_, header)| has_of(&header.streams, deletion)))
     }
 
-    /// Times of a block's rows.
+    /// Returns the timestamps of a block's rows.
     pub(super) fn log_heads(&self, header: &Header, number: u32) -> Result<Heads, Error> {
         self.told(Heads::read(header, &self.block(keys::DATA, Section::LogHeads, number)?))
     }

@@ -1,7 +1,8 @@
-//! Log records in entries of the log: what the primary accepts, and how it gets into memory.
+//! Log records in WAL entries: validation on the primary, and applying entries to the memtables.
 //!
-//! The section of an entry is a list of chunks. Mostly they are those that the ingester sent, byte for byte: texts are
-//! inflated here only where some records of a chunk are refused or repeated.
+//! The log section of an entry is a list of chunks. They are usually byte-for-byte copies of the chunks that
+//! the ingester sent. A chunk's lines are decompressed here only if some of its records are rejected or
+//! duplicates.
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ impl Events for Logs {
         }
         counts.accepted_logs = Some(rules.accepted());
         let malformed = |error| Error::Invalid(format!("cannot read log records: {error}"));
-        // All of them are read before anything is noted.
+        // Decode all chunks first, so that a malformed chunk leaves the dedup window unchanged.
         let chunks: Vec<LogsChunk> = sent
             .into_iter()
             .map(|chunk| LogsChunk::read(Bytes::copy_from_slice(chunk)))
@@ -42,7 +43,8 @@ impl Events for Logs {
                 all.push(accepted);
             }
         }
-        // What is refused may be taken when it comes again: a clock was wrong, or data is kept for longer by then.
+        // Record only accepted streams. A retry of rejected records may succeed after a clock is corrected or
+        // retention is extended.
         all.iter().flat_map(LogsChunk::streams).for_each(|stream| repeats.note(stream.hash));
         Ok(section.into())
     }
@@ -60,7 +62,8 @@ impl Events for Logs {
     }
 }
 
-/// What is left of a chunk without records that are refused, and without what has come before.
+/// Returns the chunk without rejected and duplicate records, or `None` if no record remains. Updates
+/// `counts`.
 fn accepted(
     chunk: LogsChunk,
     repeats: &TenantRepeats<'_>,
@@ -96,12 +99,13 @@ fn accepted(
     chunk.retain(&keep)?.map(|kept| LogsChunk::read(Bytes::from(kept))).transpose()
 }
 
-/// Nanoseconds as the milliseconds that decide about window and retention.
+/// Converts a timestamp to milliseconds, rounding down. The result determines a record's window and its
+/// retention.
 pub(super) fn ms(time_ns: i64) -> i64 {
     time_ns.div_euclid(1_000_000)
 }
 
-/// A time of each window that a chunk has records of, and how many.
+/// Returns the start time and record count of each window in which the chunk has records.
 fn windows(chunk: &LogsChunk, window_len_ms: i64) -> Result<Vec<(i64, u64)>, Error> {
     let of = |time_ns: i64| ms(time_ns).div_euclid(window_len_ms);
     let min = chunk.streams().iter().map(|stream| of(stream.min_ns)).min();

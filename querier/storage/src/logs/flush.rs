@@ -1,7 +1,8 @@
-//! Writing log records out of memory: sorted by stream and time, in blocks.
+//! Flushes log records from memtables to blocks, sorted by stream and timestamp.
 //!
-//! Much text of a window is cut into slices of time first. The newest lines are then in few blocks, and so are those of one
-//! stream: with as many slices as there are blocks in each, either takes the root of all.
+//! A window with a lot of text is first split into time slices, with about as many slices as there are blocks
+//! per slice. A query for the newest lines of all streams, or for all lines of one stream, then reads only
+//! about the square root of the number of blocks.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,7 +17,7 @@ use crate::events::{Block, BlockWriter, MAX_BYTES};
 use crate::window::flush::{Job, Writer};
 use crate::window::keys::{self, Section};
 
-/// Writes the log records of a job in the writer's class; answers how many there are.
+/// Writes the job's log records that belong to the writer's retention class, and returns their number.
 pub(super) fn flush(job: &Job, to: &mut Writer) -> Result<u64, Error> {
     let start_ms = to.of.window_ms;
     let window = start_ms..start_ms.saturating_add(job.window_len_ms);
@@ -40,23 +41,23 @@ fn by_tenant(class: u8, job: &Job) -> BTreeMap<Tenant, Vec<Arc<LogsChunk>>> {
     tenants
 }
 
-/// The label that every stream has.
+/// The label by which streams are grouped. Every stream has it.
 const SERVICE: &str = "service_name";
 
-/// The ends of slices are found among so many times for each slice.
+/// The number of timestamps to sample per slice when choosing slice boundaries.
 const SAMPLES: usize = 64;
 
-/// A record by its place: slice and stream, time, chunk and row.
+/// The sort order of a record: time slice and stream, timestamp, chunk index, row index.
 type Place = ((u32, u32), i64, u32, u32);
 
-/// Writes what chunks have of a window.
+/// Writes the records of `chunks` that are in `window` as blocks, and returns their number.
 fn write(
     prefix: &[u8],
     chunks: &[Arc<LogsChunk>],
     window: &Range<i64>,
     to: &mut Writer,
 ) -> Result<u64, Error> {
-    // By service: that is what most queries ask for.
+    // Order streams by service, because most queries select a service.
     let service = |labels: &Labels| labels.get(SERVICE).unwrap_or_default().to_owned();
     let mut numbers: BTreeMap<&Labels, u32> = BTreeMap::new();
     for stream in chunks.iter().flat_map(|chunk| chunk.streams()) {
@@ -79,7 +80,7 @@ fn write(
             }
         }
     }
-    // Those of one time stay in the order in which they came.
+    // The chunk and row indexes keep records with equal timestamps in arrival order.
     places.sort_unstable();
     let (mut block, mut number, mut pairs) = (BlockWriter::new(), 0, Vec::new());
     let mut last = (0, 0);
@@ -99,10 +100,11 @@ fn write(
     Ok(places.len() as u64)
 }
 
-/// Where slices of time begin, but for the first one. All have about as many records.
+/// Returns the start timestamp of every slice except the first, chosen so that all slices have about the same
+/// number of records.
 fn slices(opened: &[LogRows], window: &Range<i64>) -> Vec<i64> {
     let bytes = opened.iter().map(LogRows::line_bytes).sum::<usize>();
-    // The root of how many blocks they fill, rounded.
+    // The rounded square root of the expected number of blocks.
     let count = (4 * bytes / MAX_BYTES).isqrt().div_ceil(2);
     if count < 2 {
         return Vec::new();

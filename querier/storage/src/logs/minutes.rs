@@ -1,4 +1,4 @@
-//! Handing on how many records there are by minute and level, where nobody looks at more of them.
+//! Serves queries that need only record counts by minute and level from the precomputed counts of blocks.
 
 use tricord_model::LogRow;
 
@@ -8,24 +8,25 @@ use crate::Error;
 use crate::columns::metadata::Pairs;
 use crate::events::{MINUTE_NS, Minutes};
 
-/// A window has fewer minutes than this.
+/// An upper limit on the number of minutes in a window.
 const MAX_MINUTES: usize = 1 << 20;
 
-/// Counts of a window's records, added up over blocks and streams as long as these count alike.
+/// Accumulates the record counts of a window across blocks, and across consecutive streams that the visitor
+/// treats as equivalent.
 pub(super) struct Sums {
     /// The end of the first minute.
     first_ns: i64,
     minutes: usize,
-    /// What is read of the metadata that says a level.
+    /// The distinct levels, each reduced to the metadata pairs that the query reads.
     levels: Vec<Vec<(String, String)>>,
-    /// By level, then by minute.
+    /// The counts, indexed by `level * minute_count + minute`.
     records: Vec<u64>,
-    /// Whether the visitor knows their stream.
+    /// Whether the visitor has been given the stream that the pending counts belong to.
     has_stream: bool,
 }
 
 impl Sums {
-    /// None of a window, which is given in milliseconds.
+    /// Creates empty totals for a window, whose start and end are in milliseconds.
     pub(super) fn new(window: (i64, i64)) -> Self {
         let minutes = |ms: i64| (i128::from(ms) * 1_000_000).div_euclid(MINUTE_NS.into());
         let (first, last) = (minutes(window.0), minutes(window.1) + 1);
@@ -38,7 +39,7 @@ impl Sums {
         }
     }
 
-    /// Adds those streams of a block that are wanted.
+    /// Adds the counts of the block's selected streams.
     pub(super) fn add(
         &mut self,
         query: &LogsQuery,
@@ -69,7 +70,7 @@ impl Sums {
         Ok(())
     }
 
-    /// The number of a level.
+    /// Returns the index of a level, adding the level if it is new.
     fn level(&mut self, query: &LogsQuery, metadata: &[(String, String)]) -> usize {
         let read = || metadata.iter().filter(|(name, _)| query.reads.has(name));
         if let Some(known) = self.levels.iter().position(|level| level.iter().eq(read())) {
@@ -80,7 +81,8 @@ impl Sums {
         self.levels.len() - 1
     }
 
-    /// Hands on what was added, before the visitor gets anything else.
+    /// Passes the pending counts to the visitor and resets them. Must be called before the visitor receives
+    /// any other data.
     pub(super) fn tell(&mut self, visitor: &mut dyn LogsVisitor) -> Result<(), Error> {
         if !std::mem::take(&mut self.has_stream) {
             return Ok(());
@@ -98,7 +100,8 @@ impl Sums {
                     let row = LogRow { time_ns, line: "", metadata: &metadata };
                     let beside = Beside { line_bytes: 0, order: 0, kind: Some(kind), has_value: false };
                     visitor.row(&row, beside)?;
-                    // Where the first counts for nothing, so do the others.
+                    // Pass the remaining records as a run. If the visitor ignored the first record, it
+                    // ignores these too.
                     alike.records -= 1;
                     visitor.again(kind, alike);
                 }

@@ -1,7 +1,8 @@
-//! Log records that rules keep for a shorter time than the rest of their tenant's data.
+//! Log retention rules, which expire matching records earlier than the rest of a tenant's data.
 //!
-//! What is past counts as deleted. A query hides it, up to a time that comes with the query. Merges and cleaning leave it out
-//! of a generation once a rule goes for all of its time, and note that there: nobody looks for it again.
+//! Expired records are treated as deleted. A query hides them, using the cutoff times that its fragment
+//! carries. Compaction and cleanup drop them once a rule's cutoff has passed an entire generation. The
+//! generation then records the rule, so that it is not searched for matching records again.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -24,13 +25,13 @@ use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
 use crate::{Error, Reader};
 
-/// The layout's version of what a generation notes.
+/// The format version of a generation's list of applied rules.
 const VERSION: u8 = 1;
 
-/// Reads the query of a rule for log records.
+/// Parses and validates the LogQL query of a log retention rule.
 ///
 /// # Errors
-/// Why it is none.
+/// A message that explains why the query is invalid.
 pub fn read_rule(selector: &str) -> Result<LogExpr, String> {
     match tricord_logql::parse(selector).map_err(|error| error.0)? {
         Expr::Log(log) => Pipeline::new(&log, None, &Needs::All, 0).map(|_| log).map_err(|error| error.0),
@@ -38,7 +39,7 @@ pub fn read_rule(selector: &str) -> Result<LogExpr, String> {
     }
 }
 
-/// Deletes that stand for what is past.
+/// Converts retention rules to tombstones that delete all matching records before each rule's cutoff.
 fn deletes(tenant: &Tenant, past: &[PastLogs]) -> Result<Vec<Arc<Tombstone>>, Error> {
     let delete = |past: &PastLogs| {
         let log = read_rule(&past.selector)
@@ -52,16 +53,17 @@ fn deletes(tenant: &Tenant, past: &[PastLogs]) -> Result<Vec<Arc<Tombstone>>, Er
 }
 
 impl Reader {
-    /// Hides log records that are past before the rest of the tenant's data.
+    /// Makes the reader hide the log records that `rules` have expired.
     ///
     /// # Errors
-    /// [`Error::Invalid`] where a query cannot be read.
+    /// [`Error::Invalid`] if a rule's query is invalid.
     pub fn without_logs(mut self, past: &[PastLogs]) -> Result<Self, Error> {
         self.past_logs = deletes(&self.tenant, past)?;
         Ok(self)
     }
 
-    /// What of a chunk in memory is not past; none where nothing is left. Few are that old: mostly they came late.
+    /// Returns an in-memory chunk without its expired records, or `None` if all have expired. This is rarely
+    /// needed, because usually only late records are that old.
     pub(super) fn not_past(&self, chunk: Arc<LogsChunk>) -> Result<Option<Arc<LogsChunk>>, Error> {
         let hides = |one: &&Arc<Tombstone>| {
             let mut streams = chunk.streams().iter();
@@ -73,7 +75,7 @@ impl Reader {
 }
 
 impl GenerationReader<'_> {
-    /// Those of some deletes that may still hide something here: not the rules that were carried out.
+    /// Returns `deletes` without the retention rules that have already been applied to this generation.
     pub(super) fn not_carried_out(&self, deletes: &[Arc<Tombstone>]) -> Result<Vec<Arc<Tombstone>>, Error> {
         let mut left = deletes.to_vec();
         if left.iter().any(|one| one.is_of_rule())
@@ -86,7 +88,8 @@ impl GenerationReader<'_> {
     }
 }
 
-/// Returns tombstones for the tenant's retention rules that have expired all matching records before `end_ms`.
+/// Returns tombstones for the tenant's retention rules that have expired all matching records before
+/// `end_ms`.
 pub(super) fn past_logs(
     core: &StoreCore,
     tenant: &Tenant,
@@ -126,7 +129,7 @@ pub(crate) fn has_past_logs(
     Ok(false)
 }
 
-/// What a generation notes of rules that are carried out in it: their queries.
+/// Encodes the queries of the rules that have been applied to a generation.
 pub(super) fn encode(rules: &[Arc<Tombstone>]) -> Vec<u8> {
     let mut bytes = vec![VERSION];
     let out = &mut Writer::new(&mut bytes);

@@ -1,4 +1,4 @@
-//! Reading log records: by streams, time and texts that must be in them, window by window.
+//! Scans log records window by window, selecting them by stream labels, time range and required strings.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,118 +20,133 @@ use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::{Error, Reader};
 
-/// Texts of which records have one in line or metadata, unless their stream's labels make up for it.
+/// A set of strings, one of which must occur in a record's line, metadata or stream labels. It is used to
+/// skip blocks.
 #[derive(Clone)]
 pub struct LogsNeedle {
-    /// The texts.
+    /// The Bloom filter probe for each string.
     pub any: Vec<Needle>,
-    /// Whether the labels of a stream have one of them.
+    /// Returns whether a stream's labels contain one of the strings.
     pub is_in_labels: Arc<dyn Fn(&Labels) -> bool + Send + Sync>,
 }
 
-/// Which log records are looked for.
+/// Selects log records and specifies which of their parts to read.
 #[derive(Clone, Default)]
 pub struct LogsQuery {
-    /// Alternatives for the labels of their streams; within one, all matchers must hold. Empty matches every stream.
+    /// Stream selectors. A stream is selected if it satisfies all matchers of any selector. An empty list
+    /// selects every stream.
     pub matchers: Vec<Vec<Matcher>>,
-    /// From here on, in nanoseconds.
+    /// The inclusive start of the time range, in nanoseconds.
     pub start_ns: i64,
-    /// Before this, in nanoseconds.
+    /// The exclusive end of the time range, in nanoseconds.
     pub end_ns: i64,
-    /// What records must have, each of these.
+    /// Conditions that every matching record satisfies. Blocks whose Bloom filter rules out any of them are
+    /// skipped.
     pub needles: Vec<LogsNeedle>,
-    /// What their lines have to pass.
+    /// The filters that a line must pass.
     pub lines: Search,
-    /// Makes lines shorter; none where they are read as they are.
+    /// Removes unused fields from lines, or `None` to read entire lines.
     pub shortener: Option<Shortener>,
-    /// Whether records of the same minute and metadata are counted alike: those at its end, or less than a minute before it.
-    /// Then nobody may look at lines, and start and end lie a nanosecond behind the end of a minute.
+    /// Whether records with the same metadata in the same minute are interchangeable, so that per-minute
+    /// counts can be used. A minute includes its end and excludes its start. If set, the query must not read
+    /// lines, and `start_ns` and `end_ns` must each be one nanosecond after the end of a minute.
     pub by_minute: bool,
-    /// Oldest windows first.
+    /// Whether to scan from oldest to newest.
     pub forward: bool,
-    /// What is looked at of each record; the rest is not read where that spares work, and visitors do not get it.
+    /// The parts of each record that the query uses. Other parts are skipped if that saves work, and are not
+    /// passed to the visitor.
     pub reads: Reads,
 }
 
-/// Takes the records that are found.
+/// Receives the records of a scan.
+///
+/// A visitor can reject a record before its line is decoded. It can also accept equivalent records as a
+/// [`RecordRun`], which avoids decoding them at all. Records of a stream are equivalent if they have the same
+/// run key.
 pub trait LogsVisitor {
-    /// The first and the last time of which records are still wanted; what lies outside is not read.
+    /// Returns the inclusive time range in which the visitor still needs records. Data outside it is not
+    /// read.
     fn times(&mut self) -> (i64, i64) {
         (i64::MIN, i64::MAX)
     }
 
-    /// The records that follow are of this stream.
+    /// Indicates that the following records belong to this stream.
     fn stream(&mut self, labels: &Labels);
 
-    /// Whether records of this stream count as those of the last one do where they have the same metadata. Only asked where
-    /// nobody looks at more of them.
+    /// Returns whether records of this stream are interchangeable with records of the previous stream that
+    /// have the same metadata. Called only when the scan uses per-minute counts.
     fn is_like_last(&mut self, _labels: &Labels) -> bool {
         false
     }
 
-    /// Whether the record that follows is wanted; asked before anything else of it is read. `order` tells those of one
-    /// stream and time apart: by [`shard_of`], and within a shard as they arrived.
+    /// Returns whether the visitor needs the next record. Called before anything else of the record is read.
+    /// `order` breaks ties between records with the same stream and timestamp: first by shard (see
+    /// [`shard_from_order`]), then by arrival.
     fn takes(&mut self, _time_ns: i64, _order: u64) -> bool {
         true
     }
 
-    /// Whether it is wanted by its metadata, as far as [`Reads::filtered`] names it. Not asked where it names none.
+    /// Returns whether a record passes the visitor's filters on the metadata named in [`Reads::filtered`].
+    /// Not called if that list is empty.
     fn passes(&mut self, _metadata: &[(&str, &str)]) -> bool {
         true
     }
 
-    /// Whether [`LogsVisitor::again`] may take any: else it is not found out which records are alike.
+    /// Returns whether [`LogsVisitor::visit_run`] can accept records. If not, the scan does not compute run
+    /// keys.
     fn knows_alike(&self) -> bool {
         false
     }
 
-    /// Whether some records of one time were taken without a look at them: nobody reads their lines, and what is read of
-    /// their metadata is that of an earlier one of the stream at hand, which [`LogsVisitor::row`] got with the same kind.
+    /// Offers undecoded records that are equivalent to an earlier record of the current stream, which
+    /// [`LogsVisitor::visit_row`] received with the same run key. Returns `true` if the visitor consumed
+    /// them, and `false` if it needs the decoded record.
     fn again(&mut self, _kind: u64, _records: Alike) -> bool {
         false
     }
 
-    /// A record that was wanted; its line is empty where nobody reads it.
+    /// Receives a matching record. Its line is empty if the query does not read lines.
     ///
     /// # Errors
-    /// Whatever ends the search.
+    /// Any error aborts the scan.
     fn row(&mut self, row: &LogRow<'_>, beside: Beside) -> Result<(), Error>;
 }
 
-/// Records of one time that are alike.
+/// One or more equivalent records with the same timestamp.
 #[derive(Clone, Copy, Debug)]
 pub struct Alike {
-    /// Their time in nanoseconds since 1970.
+    /// The timestamp, in nanoseconds since the Unix epoch.
     pub time_ns: i64,
-    /// How many there are.
+    /// The number of records.
     pub records: u64,
-    /// Bytes of all their lines; only said where the query asks for it.
+    /// The total size of the lines in bytes. Valid only if the query requests line lengths.
     pub line_bytes: u64,
-    /// Tells records of one stream and time apart; only said of a single one.
+    /// The tiebreaker for records with the same stream and timestamp. Valid only for a run of one record.
     pub order: u64,
-    /// What is unwrapped.
+    /// The value of the unwrapped label.
     pub value: f64,
 }
 
-/// What is known of a record beside its content.
+/// Information about a record in addition to its content.
 #[derive(Clone, Copy, Debug)]
 pub struct Beside {
-    /// How many bytes its line has; only said where the query asks for it.
+    /// The size of the line in bytes. Valid only if the query requests line lengths.
     pub line_bytes: usize,
-    /// Tells those of one stream and time apart that arrived one after the other.
+    /// The tiebreaker that keeps records with the same stream and timestamp in arrival order.
     pub order: u64,
-    /// What [`LogsVisitor::again`] may get for records like it; none where that is not known.
+    /// The key that [`LogsVisitor::visit_run`] receives for equivalent records, or `None` if the record has
+    /// no key.
     pub kind: Option<u64>,
-    /// Whether those have their own value each.
+    /// Whether equivalent records carry their own value in [`RecordRun::value`].
     pub has_value: bool,
 }
 
-/// What a stream has in a range of time.
+/// The totals of one stream in a time range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamCounts {
-    /// How many records.
+    /// The number of records.
     pub records: u64,
-    /// Bytes of their texts and metadata.
+    /// The size of the records' lines and metadata, in bytes.
     pub bytes: u64,
 }
 
@@ -141,7 +156,7 @@ impl LogsQuery {
         self.matchers.is_empty() || self.matchers.iter().any(|all| all.iter().all(holds))
     }
 
-    /// Whether it is enough to know how many records there are by minute.
+    /// Returns whether per-minute counts are sufficient for the query.
     fn counts_minutes(&self) -> bool {
         self.by_minute && !wants_pattern(&self.reads)
     }
@@ -155,35 +170,36 @@ impl LogsQuery {
     }
 }
 
-/// Where records of a window are.
+/// The chunk or block that holds some of a window's records.
 pub(super) enum Place<'r> {
-    /// A chunk in memory, and which of its streams are wanted.
+    /// A chunk in memory, with a flag for each of its streams that is set if the query selects the stream.
     Chunk(Arc<LogsChunk>, Vec<bool>),
     Block(Block<'r>),
 }
 
-/// A block on disk.
+/// A block on disk in which the query selects at least one stream.
 pub(super) struct Block<'r> {
     pub(super) handle: &'r ShardHandle,
     pub(super) of: (i64, ManifestEntry),
     pub(super) number: u32,
     pub(super) header: Arc<Header>,
-    /// The places of those streams that are wanted.
+    /// The header indexes of the selected streams.
     pub(super) wanted: Vec<u32>,
-    /// What may hide some of its records.
+    /// The tombstones that may hide some of the block's records.
     pub(super) tombstones: Vec<Arc<Tombstone>>,
-    /// How many there are by minute, where nobody asks for more.
+    /// The per-minute counts, if the block has them and they are sufficient for the query.
     pub(super) minutes: Option<Arc<Minutes>>,
 }
 
 impl Block<'_> {
-    /// Those of its streams that are wanted.
+    /// Returns the selected streams.
     pub(super) fn streams(&self) -> impl Iterator<Item = &StreamRows> {
         self.wanted.iter().map(|at| &self.header.streams[*at as usize])
     }
 }
 
-/// A chunk or a block with its times, in the order of the log.
+/// A chunk or block, with the time range of its selected streams. `order` is the order of its first row, and
+/// follows WAL order.
 pub(super) struct Source<'r> {
     pub(super) order: u64,
     pub(super) min_ns: i64,
@@ -191,37 +207,41 @@ pub(super) struct Source<'r> {
     pub(super) place: Place<'r>,
 }
 
-/// Rows of one source differ in so many low bits of their order: a chunk has some MiB.
+/// The number of low bits of a record's order that hold its row index. This is sufficient because a chunk has
+/// only a few MiB.
 const ROW_BITS: u32 = 20;
-/// Windows that are looked through at once, at most.
+/// The maximum number of windows whose blocks are selected and pruned together.
 const MAX_AT_ONCE: usize = 64;
-/// What is above these bits is the shard.
+/// The bit offset of the shard in a record's order.
 const SHARD_AT: u32 = 48;
 
-/// The order of the first row of a shard's source, of which so many others were found before.
+/// Returns the order of the first row of a source. `source_index` is the number of sources that precede it in
+/// the window.
 fn first_order(shard: ShardId, before: usize) -> u64 {
     (u64::from(shard.0) << SHARD_AT) | ((before as u64) << ROW_BITS)
 }
 
-/// The lower 16 bits of the number of the shard that a record with this order is from.
+/// Returns the low 16 bits of the ID of the shard that stores the record with this order.
 #[must_use]
 pub fn shard_of(order: u64) -> u16 {
     (order >> SHARD_AT) as u16
 }
 
 impl Reader {
-    /// Visits the records that a query selects, window by window. Within one, what has the newest records comes first, or
-    /// forward what has the oldest, so that a visitor that has enough can refuse the rest.
+    /// Visits the records that a query selects, window by window. Within a window, the chunks and blocks with
+    /// the newest records come first, or those with the oldest if the query is forward. A visitor that has
+    /// reached its limit can therefore skip the rest.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when stored data is damaged, [`Error::Cancelled`], and what the visitor fails with.
+    /// [`Error::Corrupt`] if stored data is corrupt, [`Error::Cancelled`], or the visitor's error.
     pub fn scan_logs(&self, query: &LogsQuery, visitor: &mut dyn LogsVisitor) -> Result<(), Error> {
         let start_ns = self.first_ns(query.start_ns);
-        // Retention ends within a minute.
+        // The retention cutoff may fall in the middle of a minute, which rules out per-minute counts.
         let by_minute = query.by_minute && start_ns == query.start_ns;
         let query = &LogsQuery { start_ns, by_minute, ..query.clone() };
         let (mut windows, mut shorts) = (self.log_windows(query)?, Shorts::new(query.shortener.as_ref()));
-        // Few are read where the first ones have enough; the more come in vain, the more are looked through at once.
+        // Start with few windows, because the first ones often satisfy the query, and increase the number
+        // with each pass.
         let mut at_once = 3;
         while !windows.is_empty() {
             let mut found = Vec::new();
@@ -243,7 +263,8 @@ impl Reader {
             for (window, mut sources) in found {
                 let mut sums = Sums::new(window);
                 match query.forward {
-                    // Stable: what a stream has of the first moment comes as it arrived.
+                    // The sort is stable, so a stream's records at the start of the range stay in arrival
+                    // order.
                     true => sources.sort_by_key(|source| source.min_ns.max(query.start_ns)),
                     false => sources.sort_by_key(|source| std::cmp::Reverse(source.max_ns)),
                 }
@@ -260,19 +281,20 @@ impl Reader {
         Ok(())
     }
 
-    /// What each stream has that a query selects; its texts do not count.
+    /// Returns the record and byte counts of each stream that a query selects. Ignores the query's required
+    /// strings.
     ///
     /// # Errors
-    /// As [`Reader::scan_logs`].
+    /// Same as [`Reader::scan_logs`].
     pub fn log_streams(&self, query: &LogsQuery) -> Result<BTreeMap<Labels, StreamCounts>, Error> {
         Ok(self.count(query, Counted::default())?.found.into_iter().collect())
     }
 
-    /// The labels of the streams that have records which a query selects, sorted. Unlike counting these it hardly reads
-    /// their times.
+    /// Returns the sorted label sets of the selected streams that have records in the query range. Unlike
+    /// [`Reader::log_streams`], this rarely needs to read timestamps.
     ///
     /// # Errors
-    /// As [`Reader::scan_logs`].
+    /// Same as [`Reader::scan_logs`].
     pub fn log_labels(&self, query: &LogsQuery) -> Result<Vec<Labels>, Error> {
         let mut found: Vec<Labels> = self.count(query, Counted::of_presence())?.found.into_keys().collect();
         found.sort_unstable();
@@ -297,7 +319,7 @@ impl Reader {
                         };
                         counted.block(query, block, &times)?;
                     }
-                    // Which records are deleted only their texts can tell.
+                    // The records must be decoded to determine which of them are deleted.
                     Place::Block(_) => {
                         let with = (&mut Shorts::default(), &mut Sums::new(window));
                         self.visit(query, window, source, with, &mut counted)?;
@@ -308,12 +330,13 @@ impl Reader {
         Ok(counted)
     }
 
-    /// The first time that is not past retention.
+    /// Returns `start_ns` or the retention horizon, whichever is later.
     fn first_ns(&self, start_ns: i64) -> i64 {
         start_ns.max(self.horizon_ms.saturating_mul(1_000_000))
     }
 
-    /// Where each window in the range has log records, in the order of the log.
+    /// Returns the generations and chunks that have log records for each window in the query range, in WAL
+    /// order.
     fn log_windows<'r>(&'r self, query: &LogsQuery) -> Result<BTreeMap<i64, Vec<Found<'r>>>, Error> {
         let mut windows: BTreeMap<i64, Vec<Found<'r>>> = BTreeMap::new();
         if query.start_ns >= query.end_ns {
@@ -363,14 +386,14 @@ impl Reader {
         Ok(())
     }
 
-    /// The chunks and blocks of a window that have anything of a query.
+    /// Returns the chunks and blocks of a window in which the query selects at least one stream.
     fn sources<'r>(
         &self,
         query: &LogsQuery,
         window: (i64, i64),
         found: Vec<Found<'r>>,
     ) -> Result<Vec<Source<'r>>, Error> {
-        // Sources that are left out count as well.
+        // Sources are numbered before pruning, so pruned blocks also count toward the order.
         let (mut sources, mut before) = (Vec::new(), 0);
         for found in found {
             match found {
@@ -429,29 +452,30 @@ impl Reader {
     }
 }
 
-/// What a shard has of a window.
+/// A chunk or generation that holds some of a shard's log records for one window.
 enum Found<'r> {
     Memory(ShardId, Arc<LogsChunk>),
     Disk {
         handle: &'r ShardHandle,
         of: (i64, ManifestEntry),
-        /// That of the window where several were merged.
+        /// The index of the window within a compacted generation, or `None` if the generation is not
+        /// compacted.
         place: Option<u16>,
         tombstones: Arc<[Arc<Tombstone>]>,
     },
 }
 
-/// Whether two ranges have a time in common; their ends are in them.
+/// Returns whether two inclusive time ranges overlap.
 fn overlap(one: (i64, i64), other: (i64, i64)) -> bool {
     one.0 <= other.1 && other.0 <= one.1
 }
 
-/// Whether times lie in a window, which is given in milliseconds.
+/// Returns whether `min_ns..=max_ns` is inside a window, whose start and end are in milliseconds.
 pub(super) fn within(window: (i64, i64), min_ns: i64, max_ns: i64) -> bool {
     ms(min_ns) >= window.0 && ms(max_ns) < window.1
 }
 
-/// The earliest and the latest of some ranges.
+/// Returns the smallest range that contains all of the given ranges.
 fn around(times: impl Iterator<Item = (i64, i64)>) -> Option<(i64, i64)> {
     times.reduce(|(min, max), (from, to)| (min.min(from), max.max(to)))
 }

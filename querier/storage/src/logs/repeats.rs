@@ -1,44 +1,47 @@
-//! Senders repeat a request whose answer they have not seen. What a stream had in one request is known by a hash, so that
-//! it counts once, also where another replica leads the shard by then, or this one has started again.
+//! Deduplicates retried log writes.
+//!
+//! Clients retry a request if they miss the response. Each stream's part of a request has a hash, and a shard
+//! keeps the most recent hashes so that it stores each part only once. The hashes are part of the shard's
+//! state, so this also works after a failover or a restart.
 
 use std::collections::{HashSet, VecDeque};
 
 use tricord_model::{Seq, Tenant};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Parts of requests that a shard remembers: those of some minutes at a usual pace.
+/// The number of hashes that a shard keeps, which covers a few minutes at a typical write rate.
 const MAX_PARTS: usize = 1 << 15;
-/// What a part takes in the shard's row.
+/// The size of a hash in the shard's state row.
 const PART_BYTES: usize = 8;
 
-/// The parts of requests that a shard has taken last, in the order of its log. Replicas that have applied the same entries
-/// know the same ones.
+/// The hashes of the request parts that a shard accepted most recently, in WAL order. Replicas that have
+/// applied the same entries have the same hashes.
 #[derive(Default)]
 pub(crate) struct Repeats {
     known: HashSet<u64, foldhash::fast::RandomState>,
     order: VecDeque<u64>,
-    /// Those that the shard's row does not have, with their entries.
+    /// The hashes that are not yet in the shard's state row, with the sequence numbers of their entries.
     pending: VecDeque<(Seq, u64)>,
 }
 
-/// The parts that came from one tenant. Another one may well send the same.
+/// One tenant's view of a [`DedupWindow`]. Identical data from different tenants is not a duplicate.
 pub(crate) struct TenantRepeats<'r> {
     all: &'r mut Repeats,
     tenant: u64,
 }
 
 impl TenantRepeats<'_> {
-    /// Whether a part has come before.
+    /// Returns whether a part with this hash has already been accepted.
     pub(crate) fn contains(&self, part: u64) -> bool {
         self.all.known.contains(&(part ^ self.tenant))
     }
 
-    /// Notes a part that is on its way into the log.
+    /// Records the hash of a part that is about to be appended to the WAL.
     pub(crate) fn note(&mut self, part: u64) {
         self.all.note(part ^ self.tenant);
     }
 
-    /// Notes a part of an entry.
+    /// Records the hash of a part in the applied entry `seq`, and queues it for the state row.
     pub(crate) fn apply(&mut self, seq: Seq, part: u64) {
         self.note(part);
         self.all.pending.push_back((seq, part ^ self.tenant));
@@ -49,7 +52,7 @@ impl TenantRepeats<'_> {
 }
 
 impl Repeats {
-    /// Those of a tenant.
+    /// Returns a view for one tenant.
     pub(crate) fn of(&mut self, tenant: &Tenant) -> TenantRepeats<'_> {
         TenantRepeats { all: self, tenant: xxh3_64(tenant.as_str().as_bytes()) }
     }
@@ -66,7 +69,8 @@ impl Repeats {
         }
     }
 
-    /// The shard's row once nothing is read of the log up to an entry, made of the one before; `None` where it stays.
+    /// Returns the state row to persist so that replay can skip the entries up to `through`, or `None` if the
+    /// row is unchanged. `read_row` returns the current row.
     pub(crate) fn row(&self, through: Seq, before: impl FnOnce() -> Vec<u8>) -> Option<Vec<u8>> {
         let count = self.pending.partition_point(|(seq, _)| *seq <= through);
         if count == 0 {
@@ -78,12 +82,12 @@ impl Repeats {
         Some(row)
     }
 
-    /// The row has what came up to an entry.
+    /// Records that the state row has the hashes of all entries up to `through`.
     pub(crate) fn written(&mut self, through: Seq) {
         self.pending.drain(..self.pending.partition_point(|(seq, _)| *seq <= through));
     }
 
-    /// Takes over what a row has.
+    /// Loads the hashes from a state row.
     pub(crate) fn restore(&mut self, row: &[u8]) {
         row.as_chunks::<PART_BYTES>().0.iter().for_each(|part| self.note(u64::from_le_bytes(*part)));
     }

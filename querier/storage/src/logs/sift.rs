@@ -1,4 +1,4 @@
-//! Leaving out blocks that cannot have the texts of a query, as their filters say.
+//! Skips the blocks whose Bloom filter rules out a query's required strings.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -12,11 +12,12 @@ use crate::shard::ManifestEntry;
 use crate::window::keys::{self, Generation, Section};
 use crate::{Error, Reader};
 
-/// Blocks of one generation and shard, by their numbers: which of some lists each is in, and where.
+/// Maps the block numbers of one generation and shard to the index of a source list and the index within that
+/// list.
 type Blocks = BTreeMap<u32, (usize, usize)>;
 
 impl Reader {
-    /// Takes out of lists of sources what cannot have the texts that a query looks for.
+    /// Removes the blocks that cannot contain the query's required strings from each list of sources.
     pub(super) fn sift<'s, 'r: 's>(
         &self,
         query: &LogsQuery,
@@ -43,7 +44,7 @@ impl Reader {
                 continue;
             };
             let (from, to) = (key(*first), key(last + 1));
-            // One after the other they are read in half the time.
+            // One range scan reads the filters in half the time that point reads need.
             let mut wanted = blocks.iter().peekable();
             disk.scan(keys::INDEX, &from, &to, &mut |key, filter| {
                 if let Some((_, (list, at))) =
@@ -73,7 +74,7 @@ impl Reader {
     }
 }
 
-/// Whether some streams of a block may have records with all texts.
+/// Returns whether the block's selected streams may have records that contain all required strings.
 fn may_be_in(query: &LogsQuery, filter: &[u8], block: &Block<'_>) -> Result<bool, Error> {
     let filter = Filter::open(filter)?;
     let may = |needle: &LogsNeedle| {

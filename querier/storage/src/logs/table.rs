@@ -1,4 +1,4 @@
-//! Log records of one window in memory: the chunks in which they came, still compressed.
+//! The in-memory log records of one window, stored in the compressed chunks in which they arrived.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,17 +9,18 @@ use tricord_model::logs::{LogsChunk, LogsWriter};
 use super::Deletes;
 use crate::Error;
 
-/// Memory of a stream of a chunk beside its labels, in bytes.
+/// The estimated memory usage of each stream in a chunk, excluding its labels, in bytes.
 const STREAM_BYTES: usize = 160;
 
-/// What a memtable has of logs.
+/// The log data of a memtable.
 #[derive(Clone, Default)]
 pub(crate) struct Table {
-    /// Chunks by tenant, in the order of the log. One that has records of several windows is in the table of each.
+    /// Each tenant's chunks, in WAL order. A chunk with records in several windows is shared by the tables of
+    /// those windows.
     pub(crate) chunks: BTreeMap<u32, Vec<Arc<LogsChunk>>>,
-    /// An estimate of the memory that it takes, in bytes.
+    /// The estimated memory usage in bytes.
     pub(crate) bytes: usize,
-    /// Bytes of the records once they are inflated.
+    /// The uncompressed size of the records in bytes.
     pub(crate) inflated: u64,
 }
 
@@ -31,12 +32,12 @@ impl Table {
         self.chunks.entry(tenant).or_default().push(chunk);
     }
 
-    /// Whether there may be deleted records.
+    /// Returns whether `deletes` may match any of the tenant's records.
     pub(crate) fn has_any(&self, tenant: u32, deletes: &Deletes) -> bool {
         self.chunks.get(&tenant).into_iter().flatten().any(|chunk| may_have(chunk, deletes))
     }
 
-    /// Removes deleted records.
+    /// Removes the tenant's records that match `deletes`.
     pub(crate) fn delete(&mut self, tenant: u32, deletes: &mut Deletes) -> Result<(), Error> {
         for chunk in self.chunks.remove(&tenant).unwrap_or_default() {
             self.bytes = self.bytes.saturating_sub(size(&chunk));
@@ -62,7 +63,7 @@ fn may_have(chunk: &LogsChunk, deletes: &Deletes) -> bool {
     chunk.streams().iter().any(|stream| deletes.may_hide(&stream.labels, stream.min_ns, stream.max_ns))
 }
 
-/// What is left of a chunk; none where nothing is.
+/// Returns the chunk without its deleted records, or `None` if all are deleted.
 pub(super) fn without(
     chunk: &Arc<LogsChunk>,
     deletes: &mut Deletes,

@@ -1,4 +1,4 @@
-//! Handing the records of a chunk or a block to a visitor, of which as little is read as the query allows.
+//! Passes the records of a chunk or block to a visitor, decoding only the parts that the query needs.
 
 use tricord_logql::pipeline::{Amount, Reads, Shortener, Text, Weighed};
 use tricord_model::LogRow;
@@ -85,7 +85,8 @@ impl Reader {
             }
             visitor.stream(&stream.labels);
             rows.deletes.set_stream(&stream.labels);
-            // What a stream or its metadata has keeps its name.
+            // A stream label or metadata with the same name takes precedence over the parsed label, which
+            // disables the numeric fast path.
             rows.amount = query.shortener.as_ref().and_then(Shortener::amount).filter(|amount| {
                 stream.labels.get(amount.label()).is_none() && !rows.metadata.has(amount.label())
             });
@@ -99,23 +100,24 @@ impl Reader {
     }
 }
 
-/// The rows of a block.
+/// The decoders and buffers for scanning the rows of one block.
 struct Rows<'a> {
     query: &'a LogsQuery,
     metadata: Metadata<'a>,
     all: Names,
     read: Names,
     filtered: Names,
-    /// None where nobody asks for them.
+    /// `None` unless the query reads only the lengths of lines.
     lengths: Option<Lengths>,
     lines: Lines<'a>,
     search: Searcher<'a>,
     knows_alike: bool,
     deletes: Deletes,
-    /// What is asked of the number in a label; none where the stream has something else of this name.
+    /// The numeric label that the query unwraps or compares. `None` if there is none, or if a stream label or
+    /// metadata has the same name.
     amount: Option<&'a Amount>,
     shorts: BlockShorts,
-    /// None where nobody asks for them.
+    /// `None` unless the query reads patterns.
     patterns: Option<Patterns>,
     line: Vec<u8>,
     values: Values,
@@ -204,7 +206,7 @@ impl Rows<'_> {
         }
     }
 
-    /// What a line has in common with others, where somebody asks for it.
+    /// Returns a row's log pattern, or `None` if the query does not read patterns.
     fn pattern(&mut self, at: usize, time_ns: i64) -> Result<Option<String>, Error> {
         if self.patterns.is_none() {
             return Ok(None);
@@ -226,7 +228,7 @@ impl Rows<'_> {
     }
 }
 
-/// Whether somebody asks for patterns by name.
+/// Returns whether the query explicitly reads the pattern label.
 pub(super) fn wants_pattern(reads: &Reads) -> bool {
     reads.metadata.as_ref().is_some_and(|names| names.iter().any(|name| name == PATTERN))
 }
@@ -240,7 +242,7 @@ fn visit_chunk(
 ) -> Result<(), Error> {
     let reads = &query.reads;
     let (rows, mut pairs) = (chunk.open()?, Vec::new());
-    // By stream, as visitors prepare for each.
+    // Group the rows by stream, because visitors do setup work for each stream.
     let mut places: Vec<(u32, u32)> = Vec::new();
     for ((stream, time_ns), at) in rows.heads().iter().zip(0..) {
         let is_wanted = wanted[*stream as usize] && query.covers(*time_ns, *time_ns);
@@ -277,7 +279,7 @@ fn visit_chunk(
     Ok(())
 }
 
-/// Rows in the order of a query, so that a visitor has soon what comes first.
+/// Iterates over rows in the query's direction, so that the visitor sees the first results early.
 fn in_order<T>(rows: impl DoubleEndedIterator<Item = T>, forward: bool) -> impl Iterator<Item = T> {
     let (mut from_start, mut from_end) = (None, None);
     if forward {

@@ -1,4 +1,4 @@
-//! Checking series of a generation: that index, postings, labels and blocks say the same.
+//! Verifies that the series index, postings and value blocks of a generation are consistent.
 
 use tricord_model::Labels;
 use xxhash_rust::xxh3::xxh3_64;
@@ -10,14 +10,15 @@ use crate::Error;
 use crate::block::postings;
 use crate::recovery::check::StoredTenant;
 
-/// What was read.
+/// Numbers of series and samples that were verified.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) series: u64,
     pub(super) samples: u64,
 }
 
-/// A pair of label and series, so that sums of them are equal where the pairs are.
+/// Hashes one posting, which is a label pair and a series. The wrapping sum of these hashes compares two sets
+/// of postings in any order.
 fn fingerprint(name: &str, value: &str, id: u32) -> u64 {
     let mut bytes = Vec::with_capacity(name.len() + value.len() + 9);
     bytes.extend_from_slice(name.as_bytes());
@@ -27,7 +28,7 @@ fn fingerprint(name: &str, value: &str, id: u32) -> u64 {
     xxh3_64(&bytes)
 }
 
-/// Reads all series with their samples, and compares the postings with them.
+/// Reads all series with their samples and verifies that the postings match their labels.
 pub(super) fn series(of: &StoredTenant<'_>) -> Result<Found, Error> {
     let (disk, range, mut counts) = (of.disk(), of.range(), Found::default());
     let said = disk.series_count()?;
@@ -66,7 +67,7 @@ pub(super) fn series(of: &StoredTenant<'_>) -> Result<Found, Error> {
     Ok(counts)
 }
 
-/// Reads all exemplars.
+/// Reads all exemplars and verifies that their timestamps are inside the window.
 pub(super) fn exemplars(of: &StoredTenant<'_>) -> Result<(), Error> {
     let (disk, range) = (of.disk(), of.range());
     let places = (0..disk.series_count()?).collect();

@@ -1,24 +1,25 @@
-//! Rows of bits that grow side by side in one pool of small chunks. With an allocation for each series a third of the
-//! memory would lie unused, and more would be lost between those that have moved.
+//! A pool of small chunks that backs the growing bit rows of a memtable, one row per series.
+//!
+//! With a separate allocation per series, a third of the memory would be spare capacity, and reallocations
+//! would fragment the heap.
 
 use smallvec::SmallVec;
 
 use super::paged::{PAGE, Paged};
 
-/// Words of a chunk.
 const WORDS: usize = 7;
 const WORD_BITS: u32 = u32::BITS;
-/// The pool grows by so much at a time.
+/// The pool grows in steps of this size.
 pub(super) const PAGE_BYTES: usize = PAGE * size_of::<Chunk>();
 
 #[derive(Clone, Debug)]
 struct Chunk {
     words: [[u8; 4]; WORDS],
-    /// The chunk before it in its row, or the next free one.
+    /// The previous chunk of the row, or the next chunk of the free list.
     before: Link,
 }
 
-/// One more than the place of a chunk; 0 for none.
+/// The index of a chunk plus one, or 0 for no chunk.
 type Link = u32;
 
 /// The chunks of all rows of a memtable.
@@ -29,27 +30,29 @@ pub(crate) struct Chunks {
     used: usize,
 }
 
-/// The end of a row. Its last bits wait here, so that most samples touch no chunk.
+/// The tail of a row of bits. It buffers the last partial word, so that appending most samples does not touch
+/// a chunk.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(Rust, packed)]
 pub(crate) struct Row {
     last: Link,
     pending: u32,
-    /// The words of the last chunk that are taken, but 0 for all, times 32, and the bits that are pending.
+    /// Bits written since the last full chunk: 32 times the words used in the last chunk (0 if it is full),
+    /// plus the pending bits.
     fill: u8,
 }
 
-/// The bytes of a row, lowest bits first.
+/// The bytes of a row, least significant bits first.
 pub(crate) type RowBytes = SmallVec<[u8; 1024]>;
 
 impl Chunks {
-    /// The memory of the chunks in use.
+    /// Returns the size of the chunks in use, in bytes.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.used * size_of::<Chunk>()
     }
 
-    /// Appends at most 32 bits; none may be set above them.
+    /// Appends the low `count` bits of `bits`, at most 32. All higher bits must be zero.
     #[inline]
     pub(crate) fn put(&mut self, row: &mut Row, bits: u32, count: u32) {
         let fill = u32::from(row.fill);
@@ -69,7 +72,7 @@ impl Chunks {
         row.fill = ((fill + count) % (WORDS as u32 * WORD_BITS)) as u8;
     }
 
-    /// Appends at most 64 bits; none may be set above them.
+    /// Appends the low `count` bits of `bits`, at most 64. All higher bits must be zero.
     pub(crate) fn put_long(&mut self, row: &mut Row, bits: u64, count: u32) {
         self.put(row, bits as u32, count.min(WORD_BITS));
         self.put(row, (bits >> WORD_BITS) as u32, count.saturating_sub(WORD_BITS));
@@ -80,7 +83,7 @@ impl Chunks {
         self.all.get_mut((link as usize).checked_sub(1)?)
     }
 
-    /// A chunk behind another.
+    /// Allocates a chunk that follows `previous`, from the free list if possible.
     fn begin(&mut self, before: Link) -> Link {
         self.used += 1;
         let link = self.free;
@@ -91,7 +94,7 @@ impl Chunks {
         link
     }
 
-    /// Gives the chunks of a row to others.
+    /// Returns the chunks of a row to the free list.
     pub(crate) fn release(&mut self, row: Row) {
         let (mut link, mut free) = (row.last, self.free);
         while let Some(chunk) = self.linked(link) {
@@ -101,7 +104,7 @@ impl Chunks {
         self.free = free;
     }
 
-    /// Appends the whole words of a row: all but the bits that are pending.
+    /// Appends the complete words of a row to `out`, without the pending bits.
     pub(crate) fn words(&self, row: Row, into: &mut RowBytes) {
         let linked = |link: Link| self.all.get((link as usize).checked_sub(1)?);
         let chunks: SmallVec<[&Chunk; 32]> =
@@ -111,13 +114,14 @@ impl Chunks {
         into.truncate(into.len() - unused * size_of::<u32>());
     }
 
-    /// Appends a row, with zeros behind it, so that its last bits are read as quickly as all others.
+    /// Appends a row to `out`, padded with zeros so that the bit reader can use its fast path up to the last
+    /// bit.
     pub(crate) fn read(&self, row: Row, into: &mut RowBytes) {
         self.words(row, into);
         into.extend_from_slice(&u128::from(row.pending).to_le_bytes());
     }
 
-    /// Appends the bytes of a row, and no more.
+    /// Appends a row to `out` without padding.
     pub(crate) fn copy(&self, row: Row, into: &mut RowBytes) {
         self.words(row, into);
         let pending = (u32::from(row.fill) % WORD_BITS).div_ceil(u8::BITS) as usize;
@@ -126,7 +130,8 @@ impl Chunks {
 }
 
 impl Row {
-    /// What is left of it without its [whole words](Chunks::words).
+    /// Returns a row with only the pending bits, for use after its [complete words](ChunkPool::copy_words)
+    /// were spilled.
     pub(crate) fn without_words(self) -> Self {
         Self { last: 0, pending: self.pending, fill: self.fill % WORD_BITS as u8 }
     }

@@ -1,4 +1,4 @@
-//! The samples of one series in one window, in the order of the log.
+//! Read access to the in-memory samples of one series in one window.
 
 use std::sync::Arc;
 
@@ -10,42 +10,43 @@ use super::spilled::{Part, ReadAhead};
 use super::stream::Floats;
 use crate::Error;
 
-/// Samples as they arrived: times may go back, and may repeat.
+/// A view of the samples of one series in WAL order. Timestamps may be out of order or duplicated.
 #[derive(Clone, Copy)]
 pub(crate) struct Column<'a> {
-    /// Times as offsets from the window's start, in milliseconds, and floats; 0 where a histogram is.
+    /// Timestamps, as millisecond offsets from the window start, and float values. A histogram sample has the
+    /// value 0.
     pub(super) floats: Floats<'a>,
-    /// Where their bits begin, unless all are in memory.
+    /// The spilled prefix of `floats`, or `None` if all samples are in memory.
     pub(super) spilled: Option<Part<'a>>,
     pub(super) rest: Option<&'a Rest>,
 }
 
-/// What a delete leaves of a column.
+/// The samples and exemplars that remain in a column after a delete.
 type Kept = (Vec<Sample>, Vec<Exemplar>);
 
-/// What a series has beside floats.
+/// The histograms, start timestamps and exemplars of a series.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rest {
-    /// Histograms with their places.
+    /// Histograms with their sample indexes.
     histograms: Vec<(u32, Arc<FloatHistogram>)>,
-    /// Start timestamps where they change, with their places: they repeat until a counter is reset. Before the first one
-    /// none is known.
+    /// Each change of the start timestamp, with its sample index. A start timestamp repeats until the counter
+    /// resets. Samples before the first entry have none.
     starts: SmallVec<[(u32, i64); 1]>,
     exemplars: Vec<Exemplar>,
 }
 
 impl<'a> Column<'a> {
-    /// How many samples there are.
+    /// Returns the number of samples.
     pub(crate) fn len(&self) -> usize {
         self.floats.len()
     }
 
-    /// Whether reading its samples takes a file.
+    /// Returns whether reading the samples requires the scratch file.
     pub(crate) fn is_spilled(&self) -> bool {
         self.spilled.is_some()
     }
 
-    /// Hands times and floats to `each` in the order of arrival, until it answers `false`.
+    /// Calls `visit` with each offset and float value in arrival order, until it returns `false`.
     #[inline]
     pub(super) fn read(
         &self,
@@ -60,8 +61,8 @@ impl<'a> Column<'a> {
         Ok(())
     }
 
-    /// What is left without the samples and exemplars between two times, both included, in the order of arrival; `None`
-    /// where there are none between them.
+    /// Returns the samples and exemplars outside `[from_ms, until_ms]` in arrival order, or `None` if the
+    /// range contains nothing.
     pub(super) fn without(&self, window_ms: i64, from_ms: i64, until_ms: i64) -> Result<Option<Kept>, Error> {
         let goes = |t_ms: i64| (from_ms..=until_ms).contains(&t_ms);
         let (mut samples, mut at) = (Vec::new(), 0);
@@ -78,7 +79,7 @@ impl<'a> Column<'a> {
         Ok((!is_same).then_some((samples, exemplars)))
     }
 
-    /// The exemplars in the order of the log.
+    /// Returns the exemplars in WAL order.
     pub(crate) fn exemplars(&self) -> &'a [Exemplar] {
         self.rest.map_or(&[], |rest| &rest.exemplars)
     }
@@ -88,7 +89,7 @@ impl<'a> Column<'a> {
         self.rest.is_some_and(|rest| !rest.histograms.is_empty())
     }
 
-    /// The offsets of the earliest and of the latest sample.
+    /// Returns the smallest and largest timestamp offset, or `None` if there are no samples.
     pub(crate) fn span(&self, files: &mut ReadAhead<'a>) -> Result<Option<(u32, u32)>, Error> {
         let mut span = None;
         self.read(files, |offset, _| {
@@ -99,7 +100,8 @@ impl<'a> Column<'a> {
         Ok(span)
     }
 
-    /// The samples in `[from_ms, until_ms]`, sorted; of several for one time the first that arrived stays.
+    /// Returns the samples in `[from_ms, until_ms]`, sorted by time. For a duplicate timestamp, the first
+    /// sample to arrive wins.
     pub(crate) fn points(
         &self,
         files: &mut ReadAhead<'a>,
@@ -150,7 +152,7 @@ impl<'a> Column<'a> {
             samples.push((offset, samples.len(), value));
             true
         })?;
-        // By time, and by place where it is equal.
+        // Break ties by arrival order, so that deduplication keeps the first sample.
         samples.sort_unstable_by_key(|(offset, at, _)| (*offset, *at));
         samples.dedup_by_key(|(offset, ..)| *offset);
         let sample =
@@ -171,7 +173,7 @@ impl<'a> Column<'a> {
 }
 
 impl Rest {
-    /// Notes what the sample at a place has beside a float; answers about how many bytes that takes.
+    /// Records the histogram and start timestamp of the sample at `index`. Returns the estimated bytes added.
     pub(super) fn push(&mut self, at: usize, sample: &Sample) -> usize {
         let mut bytes = 0;
         if let Value::Histogram(histogram) = &sample.value {
@@ -185,14 +187,14 @@ impl Rest {
         bytes
     }
 
-    /// Appends an exemplar; answers about how many bytes it takes.
+    /// Appends an exemplar and returns its estimated size in bytes.
     pub(super) fn push_exemplar(&mut self, exemplar: Exemplar) -> usize {
         let bytes = exemplar_bytes(&exemplar);
         self.exemplars.push(exemplar);
         bytes
     }
 
-    /// About how many bytes it takes: itself, and what its pushes have answered.
+    /// Returns the estimated memory usage: the struct itself plus the bytes that all pushes returned.
     pub(super) fn bytes(&self) -> usize {
         size_of::<Self>()
             + self.histograms.iter().map(|(_, one)| histogram_bytes(one)).sum::<usize>()
@@ -200,7 +202,7 @@ impl Rest {
             + self.exemplars.iter().map(exemplar_bytes).sum::<usize>()
     }
 
-    /// The start timestamp of the sample at a place; 0 where none is known.
+    /// Returns the start timestamp of the sample at `index`, or 0 if it is unknown.
     fn start_at(&self, at: usize) -> i64 {
         let after = self.starts.partition_point(|(place, _)| *place as usize <= at);
         after.checked_sub(1).and_then(|last| self.starts.get(last)).map_or(0, |(_, start_ms)| *start_ms)
@@ -220,7 +222,7 @@ fn histogram_bytes(histogram: &FloatHistogram) -> usize {
 
 #[cfg(test)]
 impl Column<'_> {
-    /// As [`Column::points`], of one column alone.
+    /// Calls [`SeriesColumn::points`] with a new scratch file reader.
     pub(super) fn between(&self, window_ms: i64, from_ms: i64, until_ms: i64) -> Points {
         self.points(&mut ReadAhead::default(), window_ms, from_ms, until_ms).unwrap()
     }
@@ -231,7 +233,7 @@ mod tests {
     use super::*;
     use crate::metrics::columns::Columns;
 
-    /// An empty column of series 0, at place 0.
+    /// Creates one empty column, for series 0 at slot 0.
     fn one() -> Columns {
         let mut columns = Columns::default();
         columns.entry(0, &mut 0).unwrap();

@@ -1,5 +1,8 @@
-//! The columns of a memtable: those that grow, in the order in which their series first came, and those that are packed. Of
-//! either kind, all but the latest bits may be spilled to a file.
+//! The series columns of a memtable.
+//!
+//! A column is either growing or packed. Growing columns are stored in slots, in the order in which their
+//! series first arrived. Packed columns use less memory and must be unpacked before a write. Both kinds can
+//! spill all but their newest bits to a scratch file.
 
 use std::path::Path;
 
@@ -15,51 +18,55 @@ use super::spilled::{CHECKSUM_BYTES, ReadAhead, Spilled};
 use super::stream::{Floats, Stream};
 use crate::Error;
 
-/// Memory of a column before its first sample: itself, and its place among the others.
+/// Memory used by an empty column, including its hash table entry.
 const COLUMN_BYTES: usize = size_of::<(u32, Stream)>() + 8;
-/// Less than this is not worth a file, and queries of small heads stay without system calls.
+/// Smaller amounts are not worth a file. This also keeps queries on a small head free of system calls.
 const MIN_SPILL_BYTES: usize = 512 << 10;
-/// What a growing column may have in memory on average: two chunks, as it begins one right after each spill.
+/// Average chunk memory per growing column that justifies a spill. It is two chunks, because a column
+/// allocates one right after each spill.
 const UNSPILLED_BYTES: usize = 64;
-/// A file is replaced for no less than one part in so many more, which bounds how often a byte is copied.
+/// A spill requires new data of at least the file size divided by this value, which limits how often a byte
+/// is copied.
 const SPILL_GROWTH: usize = 4;
 
-/// Columns by series id.
+/// The columns of a memtable, by series ID.
 #[derive(Clone, Default)]
 pub(crate) struct Columns {
+    /// The growing columns with their series IDs. An index into this list is a slot.
     entries: Paged<(u32, Stream)>,
-    /// Places in `entries`.
+    /// The slots in `entries`, hashed by series ID.
     by_id: HashTable<u32>,
     chunks: Chunks,
-    /// By place, up to the last column that has more than floats.
+    /// Indexed by slot. Ends at the last column that has non-float data.
     rests: Paged<Option<Box<Rest>>>,
-    /// Of packed columns too.
+    /// Size of all non-float data, including that of packed columns.
     rest_bytes: usize,
-    /// None of these is among the entries.
+    /// A series is either here or in `entries`, never in both.
     packed: Packed,
     was_packed: bool,
     spilled: Option<Spilled>,
 }
 
 impl Columns {
-    /// How many series there are.
+    /// Returns the number of series.
     pub(crate) fn len(&self) -> usize {
         self.by_id.len() + self.packed.len()
     }
 
-    /// Whether there is no series.
+    /// Returns whether there are no series.
     pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// An estimate of the memory that they take, in bytes.
+    /// Returns the estimated memory usage in bytes.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         let growing = self.by_id.len() * COLUMN_BYTES + self.chunks.bytes();
         growing + self.rest_bytes + self.packed.bytes() + self.spilled.as_ref().map_or(0, Spilled::bytes)
     }
 
-    /// Gives back the room that columns need to grow. It does so once: who still writes afterwards will go on.
+    /// Packs all columns to free the memory that they need for appends. This happens only once, because a
+    /// series that is written after packing is likely to be written again.
     pub(crate) fn pack(&mut self) {
         if self.was_packed || self.is_empty() || !Packed::can_hold(self.len(), &self.chunks) {
             return;
@@ -76,29 +83,29 @@ impl Columns {
         self.spilled.is_some()
     }
 
-    /// The length of that file.
+    /// Returns the size of the scratch file in bytes.
     pub(crate) fn file_bytes(&self) -> usize {
         self.spilled.as_ref().map_or(0, Spilled::file_bytes)
     }
 
-    /// Damage that was met in it.
+    /// Returns the first error that occurred while reading the scratch file.
     pub(crate) fn damage(&self) -> Option<&Error> {
         self.spilled.as_ref()?.damage()
     }
 
-    /// Whether enough bits are in memory to be worth spilling.
+    /// Returns whether there is enough sample data in memory to justify a spill.
     pub(crate) fn should_spill(&self) -> bool {
         let (growing, packed, in_file) =
             (self.chunks.bytes(), self.packed.spillable_bytes(), self.file_bytes());
         let least = MIN_SPILL_BYTES.max(self.by_id.len() * UNSPILLED_BYTES).max(in_file / SPILL_GROWTH);
-        // Columns are packed once, and nothing would follow to make it enough.
+        // Packed columns do not grow, so they would never reach the threshold later.
         let is_last = packed > 0 && self.has_file();
         let fits = u32::try_from(in_file + growing + packed + self.len() * CHECKSUM_BYTES).is_ok();
         (growing + packed >= least || is_last) && fits
     }
 
-    /// Moves the bits of all columns to a new scratch file in a directory, but for the last few of those that grow. Nothing
-    /// changes where that fails.
+    /// Moves the encoded samples to a new scratch file in `dir`, except for the pending bits of growing
+    /// columns. On failure, nothing changes.
     pub(crate) fn spill(&mut self, dir: &Path) -> Result<(), Error> {
         let growing = self.entries.iter().map(|(id, stream)| (*id, stream.floats(&self.chunks)));
         let packed = self.packed.keys().filter_map(|id| Some((*id, self.packed.get(*id)?.0)));
@@ -131,7 +138,7 @@ impl Columns {
         self.rests.get(place)?.as_deref()
     }
 
-    /// The column of a series.
+    /// Returns the column of a series.
     pub(crate) fn get(&self, id: &u32) -> Option<Column<'_>> {
         let (floats, rest) = match self.find(*id) {
             Some(place) => (self.entries.get(place)?.1.floats(&self.chunks), self.rest(place)),
@@ -140,18 +147,18 @@ impl Columns {
         Some(column(self.spilled.as_ref(), *id, floats, rest))
     }
 
-    /// Whether a series has a column.
+    /// Returns whether the series has a column.
     pub(crate) fn contains_key(&self, id: &u32) -> bool {
         self.find(*id).is_some() || self.packed.contains(*id)
     }
 
-    /// The ids of the series.
+    /// Returns the series IDs.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &u32> {
         self.packed.keys().chain(self.entries.iter().map(|(id, _)| id))
     }
 
-    /// Where the column of a series is, unless it is packed. `guess` is where it is looked for first; it is left behind the
-    /// column, since senders mostly keep an order.
+    /// Returns the slot of a series, or `None` if its column is packed or missing. Checks `guess` first and
+    /// then sets it to the next slot, because clients usually send series in the same order.
     #[inline]
     pub(crate) fn place(&self, id: u32, guess: &mut usize) -> Option<usize> {
         let place = if self.is_at(*guess, id) { *guess } else { self.find(id)? };
@@ -159,7 +166,8 @@ impl Columns {
         Some(place)
     }
 
-    /// As [`Columns::place`], but a column is unpacked, or made where there is none; also answers whether it was made.
+    /// Like [`MemtableColumns::slot_of`], but unpacks or creates the column if necessary. Also returns
+    /// whether it was created.
     #[inline]
     pub(crate) fn entry(&mut self, id: u32, guess: &mut usize) -> Result<(usize, bool), Error> {
         if let Some(place) = self.place(id, guess) {
@@ -168,7 +176,8 @@ impl Columns {
         Ok(self.unpack(id)?.map_or_else(|| (self.add(id, Stream::default()), true), |place| (place, false)))
     }
 
-    /// Lets a packed column grow again; answers its place. Once that is so for most, it is for all: they would be there twice.
+    /// Unpacks a column and returns its slot. Once most columns are unpacked, unpacks the rest too, because
+    /// the packed copies are freed only together.
     fn unpack(&mut self, id: u32) -> Result<Option<usize>, Error> {
         let place = self.unpack_one(id)?;
         if self.packed.is_mostly_taken() {
@@ -212,7 +221,7 @@ impl Columns {
         place
     }
 
-    /// Appends a sample to the column at a place.
+    /// Appends a sample to the column in `slot`.
     #[inline]
     pub(crate) fn push(&mut self, place: usize, window_ms: i64, sample: &Sample) {
         let value = match sample.value {
@@ -226,7 +235,7 @@ impl Columns {
         self.push_value(place, sample.t_ms - window_ms, value);
     }
 
-    /// The same for a float without a start timestamp.
+    /// Appends a float sample without a start timestamp to the column in `slot`.
     #[inline]
     pub(crate) fn push_float(&mut self, place: usize, window_ms: i64, t_ms: i64, value: f64) {
         match self.rest(place) {
@@ -242,19 +251,20 @@ impl Columns {
         }
     }
 
-    /// Appends an exemplar to the column at a place.
+    /// Appends an exemplar to the column in `slot`.
     pub(crate) fn push_exemplar(&mut self, place: usize, exemplar: Exemplar) {
         self.change_rest(place, |rest| rest.push_exemplar(exemplar));
     }
 
-    /// `change` answers how many bytes it adds.
+    /// Updates the non-float data of a column. `update` returns the number of bytes that it added.
     fn change_rest(&mut self, place: usize, change: impl FnOnce(&mut Rest) -> usize) {
         let Some(rest) = Self::rest_in(&mut self.rests, place) else { return };
         self.rest_bytes += if rest.is_none() { size_of::<Rest>() } else { 0 };
         self.rest_bytes += change(rest.get_or_insert_default());
     }
 
-    /// Removes the samples and exemplars of a series between two times, both included; answers how many samples went.
+    /// Removes the samples and exemplars of a series in `[from_ms, until_ms]`. Returns the number of samples
+    /// removed.
     pub(crate) fn delete(
         &mut self,
         id: u32,
@@ -273,7 +283,7 @@ impl Columns {
         Ok(deleted)
     }
 
-    /// Removes the columns that have nothing, and adds their series to `released`.
+    /// Removes the empty columns and appends their series IDs to `released`.
     pub(crate) fn remove_empty(&mut self, released: &mut Vec<u32>) {
         self.by_id.clear();
         let mut rests = self.rests.take_all();
@@ -291,7 +301,8 @@ impl Columns {
     }
 }
 
-/// The column of a series, with what a file has of it. That no longer counts once its floats were written anew.
+/// Builds the view of a column. The row in the scratch file is ignored if the column was re-encoded after the
+/// spill.
 fn column<'a>(file: Option<&'a Spilled>, id: u32, floats: Floats<'a>, rest: Option<&'a Rest>) -> Column<'a> {
     let spilled = file.filter(|_| floats.is_spilled()).and_then(|file| file.part(id));
     Column { floats, spilled, rest }
@@ -306,7 +317,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Whatever comes before and after, packed and spilled columns answer as those that never were.
+        /// Compares against columns that are never packed or spilled, over random operations.
         #[test]
         fn packing_and_spilling_change_nothing(
             steps in prop::collection::vec((0u8..24, prop::sample::select(vec![0, 1, 2, 5, 9, u32::MAX]), 0i64..50), 0..200),

@@ -1,4 +1,4 @@
-//! Merging series of several generations, each series alone.
+//! Compacts the series of several generations into one generation, one series at a time.
 
 pub(crate) mod hidden;
 pub(crate) mod source;
@@ -24,7 +24,7 @@ use source::{Exemplars, MergedSeries};
 use times::LongTimes;
 
 impl Builder<'_, '_> {
-    /// Writes a tenant's series and exemplars; answers how many samples there are.
+    /// Writes a tenant's series, exemplars and label index. Returns the number of samples written.
     pub(crate) fn series(&mut self, part: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
         let prefix = keys::tenant(self.of, part.handle.id, tenant);
         let core = self.core;
@@ -76,7 +76,8 @@ impl Builder<'_, '_> {
         Ok(samples)
     }
 
-    /// What is deleted of a tenant's series, and of the exemplars in each source.
+    /// Returns the tombstone filter for a tenant's samples, and the deleted exemplars of each source
+    /// generation.
     fn hidden(&self, part: &ShardSources, tenant: &Tenant) -> Result<(Hidden, Vec<HiddenExemplars>), Error> {
         let deletes: Vec<_> = part.deletes.iter().filter(|one| one.tenant == *tenant).cloned().collect();
         if deletes.is_empty() {
@@ -97,7 +98,8 @@ impl Builder<'_, '_> {
         Hidden::read(Deletes::new(deletes), &part.sources.iter().map(disk).collect::<Vec<_>>())
     }
 
-    /// `places` are the new places of each source's series.
+    /// Merges the exemplars of all sources. For each source, `positions` yields the new positions of its
+    /// series and its deleted exemplars.
     fn exemplars(
         &mut self,
         part: &ShardSources,

@@ -1,4 +1,4 @@
-//! Metadata of metric families, and counts over the series in memory.
+//! Queries for metric metadata and for the cardinality statistics of the head.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -12,10 +12,11 @@ use crate::reader::Reader;
 use crate::shard::Shard;
 
 impl Reader {
-    /// Metadata of one family, or of all where it is empty, sorted by family; at most `limit` families (0: no bound).
+    /// Returns the metadata of a metric family, or of all families if `family` is empty, sorted by name.
+    /// Returns at most `limit` families; 0 means unlimited.
     ///
     /// # Errors
-    /// [`Error::Cancelled`].
+    /// [`Error::Cancelled`] if the query is canceled.
     pub fn metadata(&self, family: &str, limit: u64) -> Result<Vec<(String, MetricMetadata)>, Error> {
         let mut found: BTreeMap<String, Vec<MetricMetadata>> = BTreeMap::new();
         for handle in self.handles.iter() {
@@ -42,10 +43,10 @@ impl Reader {
         Ok(list)
     }
 
-    /// Counts over the series in memory, each list with its `top` entries.
+    /// Returns cardinality statistics for the series in the head. Each list has its `top` largest entries.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when stored data is damaged, [`Error::Cancelled`].
+    /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`] if the query is canceled.
     pub fn cardinality(&self, top: usize) -> Result<Cardinality, Error> {
         let mut counts = Counts { min_ms: i64::MAX, max_ms: i64::MIN, ..Counts::default() };
         for handle in self.handles.iter() {
@@ -72,7 +73,8 @@ impl Counts {
         let own = shard.registry.select(tenant, &[]);
         self.series += own.len();
         for (window_ms, window) in &shard.windows {
-            // Most of a memtable may be of other tenants.
+            // Look up the tenant's series instead of scanning the memtable, which may mostly belong to other
+            // tenants.
             let columns = window
                 .memtables()
                 .flat_map(|memtable| own.iter().filter_map(|id| memtable.tables.metrics.columns.get(&id)));
@@ -106,7 +108,7 @@ impl Counts {
                 .iter()
                 .flat_map(|(name, values)| values.iter().map(move |(value, n)| (name, value, *n)))
         };
-        // Most pairs are of few series, and are not written down.
+        // Most label pairs have few series. Filter them out before formatting their names.
         let least = least_of_highest(pairs().map(|(_, _, series)| series).collect(), top);
         let highest_pairs = pairs().filter(|(_, _, series)| *series >= least);
         let highest_pairs = highest_pairs.map(|(name, value, series)| (format!("{name}={value}"), series));
@@ -127,7 +129,7 @@ impl Counts {
     }
 }
 
-/// The least of the `top` highest of some numbers.
+/// Returns the `top`-th largest number, or 0 if there is none.
 fn least_of_highest(mut numbers: Vec<u64>, top: usize) -> u64 {
     match top.checked_sub(1).filter(|at| *at < numbers.len()) {
         Some(at) => *numbers.select_nth_unstable_by(at, |a, b| b.cmp(a)).1,

@@ -1,11 +1,12 @@
-//! Deleting samples: what the log says about it, and which samples it still hides.
+//! Delete entries in the WAL, and the tombstones that hide deleted data on disk.
 //!
-//! A delete is an entry of the shard's log. Applying it removes what is in memory at once. Generations on disk are not
-//! touched: a *tombstone* stays, with the entry's place in the log, and hides there what came before it. A generation
-//! says up to which entry deletes are carried out in it ([`crate::shard::ManifestEntry::deleted`]); merging and
-//! cleaning carry out the others. A tombstone that hides nothing any more is forgotten.
+//! Applying a delete entry immediately removes the matching data from memory. Generations on disk are not
+//! modified. Instead, a *tombstone* with the entry's sequence number hides the data that was written before
+//! the entry. Each generation records the entry up to which deletes have been applied to it
+//! ([`crate::shard::ManifestEntry::deleted`]), and compaction and purging apply the later ones. A tombstone
+//! is removed when it no longer hides anything.
 //!
-//! An entry that samples traces is of the same kind: it says which traces are left out of some time.
+//! Trace sampling uses the same mechanism: its entry specifies which traces in a time range are dropped.
 
 mod ranges;
 pub(crate) mod retire;
@@ -23,39 +24,41 @@ use crate::Error;
 use crate::traces::{Sampled, Sampling};
 pub(crate) use ranges::Ranges;
 
-/// The first byte of the payload of an entry that deletes.
+/// The first payload byte of a delete entry.
 const DELETE: u8 = 2;
-/// The version of a deletion that samples traces; [`Deletion`] has the others.
+/// The deletion version that denotes trace sampling. [`Deletion`] defines the other versions.
 const OF_TRACES: u8 = 3;
-/// Tombstones of a shard, at most: every query looks at those of its tenant.
+/// Maximum number of tombstones per shard. Every query checks all tombstones of its tenant.
 pub(crate) const MAX_TOMBSTONES: usize = 1000;
-/// What they take together, at most, in bytes as they are stored; the same for pins.
+/// Maximum total encoded size of a shard's delete tombstones. The same limit applies separately to pins.
 pub(crate) const MAX_TOMBSTONE_BYTES: usize = 4 << 20;
-/// Pins of a shard, at most.
+/// Maximum number of pins per shard.
 const MAX_PINS: usize = 1000;
-/// The same for those that sample. They go as soon as the disk is cleaned.
+/// Maximum total encoded size of a shard's sampling tombstones. The next purge frees them.
 const MAX_SAMPLED_BYTES: usize = 16 << 20;
 
-/// A delete that may still hide something on disk, or a pin, which hides nothing and keeps traces from sampling.
+/// A delete or sampling decision that may still hide data on disk, or a pin. A pin hides nothing; it exempts
+/// traces from sampling.
 #[derive(Debug)]
 pub(crate) struct Tombstone {
-    /// Its entry in the shard's log: what comes later is not deleted.
+    /// Sequence number of the WAL entry. Data from later entries is not affected.
     pub(crate) seq: Seq,
     pub(crate) tenant: Tenant,
     pub(crate) deletion: Deletion,
-    /// What sampling leaves of the traces of its time, where it is that instead of a delete.
+    /// For a sampling tombstone, the traces that are kept in its time range.
     pub(crate) sampled: Option<Sampled>,
-    /// What it takes as it is stored.
+    /// Encoded size in bytes.
     bytes: usize,
 }
 
 impl Tombstone {
-    /// One that is in no log: a rule for log records hides what is past, whenever it came.
+    /// Creates the tombstone for a log retention rule. It has no WAL entry, and hides expired records
+    /// regardless of when they were written.
     pub(crate) fn of_rule(tenant: Tenant, deletion: Deletion) -> Self {
         Self { seq: Seq(u64::MAX), tenant, deletion, sampled: None, bytes: 0 }
     }
 
-    /// One that hides nothing any more, and says up to when traces are sampled.
+    /// Returns a copy that hides nothing and only records how far traces have been sampled.
     pub(crate) fn of_nothing(&self) -> Self {
         let Self { seq, ref tenant, ref deletion, .. } = *self;
         Self {
@@ -67,7 +70,7 @@ impl Tombstone {
         }
     }
 
-    /// Whether it samples, and may leave something out.
+    /// Returns whether this is a sampling tombstone that may drop traces.
     pub(crate) fn hides_traces(&self) -> bool {
         self.sampled.as_ref().is_some_and(|sampled| *sampled != Sampled::default())
     }
@@ -76,17 +79,18 @@ impl Tombstone {
         !self.is_pin() && (self.sampled.is_none() || self.hides_traces())
     }
 
-    /// Whether it keeps traces from sampling.
+    /// Returns whether this is a pin, which exempts traces from sampling.
     pub(crate) fn is_pin(&self) -> bool {
         self.deletion.pins.is_some()
     }
 
-    /// Whether it stands for a rule.
+    /// Returns whether this tombstone represents a log retention rule.
     pub(crate) fn is_of_rule(&self) -> bool {
         self.seq == Seq(u64::MAX)
     }
 
-    /// Whether it may hide anything between two times, both included, where deletes are carried out up to an entry.
+    /// Returns whether the tombstone may hide data in `[from_ms, until_ms]`, in a generation that already has
+    /// the deletes up to `applied_through` applied.
     pub(crate) fn hides(&self, after: Seq, from_ms: i64, until_ms: i64) -> bool {
         !self.is_pin() && self.seq > after && self.overlaps(from_ms, until_ms)
     }
@@ -96,17 +100,17 @@ impl Tombstone {
     }
 }
 
-/// Whether an entry deletes.
+/// Returns whether a WAL payload is a delete entry.
 pub(crate) fn is_delete(payload: &[u8]) -> bool {
     payload.first() == Some(&DELETE)
 }
 
-/// The payload of an entry that deletes.
+/// Encodes the WAL payload of a delete entry.
 pub(crate) fn payload(tenant: &Tenant, deletion: &Deletion) -> Bytes {
     payload_of(tenant, deletion, None)
 }
 
-/// The payload of an entry that samples traces which begin between two times, both included.
+/// Encodes the WAL payload that samples the traces starting in `[start_ms, end_ms]`.
 pub(crate) fn sampling(tenant: &Tenant, (start_ms, end_ms): (i64, i64), sampled: &Sampled) -> Bytes {
     payload_of(tenant, &Deletion { start_ms, end_ms, ..Deletion::default() }, Some(sampled))
 }
@@ -117,7 +121,7 @@ fn payload_of(tenant: &Tenant, deletion: &Deletion, sampled: Option<&Sampled>) -
     Bytes::from(bytes)
 }
 
-/// Reads what [`payload`] wrote, of an entry.
+/// Decodes a delete or sampling payload into the tombstone for entry `seq`.
 pub(crate) fn read_payload(payload: &[u8], seq: Seq) -> Result<Tombstone, Error> {
     match payload.split_first() {
         Some((&DELETE, rest)) => decode(rest, seq),
@@ -125,7 +129,7 @@ pub(crate) fn read_payload(payload: &[u8], seq: Seq) -> Result<Tombstone, Error>
     }
 }
 
-/// Appends tenant and deletion, or what is sampled.
+/// Encodes the tenant, followed by the deletion or the sampling decision.
 pub(crate) fn encode(tenant: &Tenant, deletion: &Deletion, sampled: Option<&Sampled>, out: &mut Writer<'_>) {
     out.str(tenant.as_str());
     match sampled {
@@ -139,7 +143,7 @@ pub(crate) fn encode(tenant: &Tenant, deletion: &Deletion, sampled: Option<&Samp
     }
 }
 
-/// Reads what [`encode`] wrote.
+/// Decodes the output of [`encode`].
 pub(crate) fn decode(bytes: &[u8], seq: Seq) -> Result<Tombstone, Error> {
     let mut input = Reader::new(bytes);
     let tenant = Tenant::new(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
@@ -160,7 +164,7 @@ pub(crate) fn decode(bytes: &[u8], seq: Seq) -> Result<Tombstone, Error> {
 #[derive(Default)]
 pub(crate) struct Tombstones {
     all: BTreeMap<Seq, Arc<Tombstone>>,
-    /// Up to when each tenant's traces are sampled, and which one says so.
+    /// For each tenant, the time up to which traces are sampled and the tombstone that records it.
     sampled: BTreeMap<Tenant, (i64, Seq)>,
 }
 
@@ -174,58 +178,61 @@ impl Tombstones {
         self.all.insert(tombstone.seq, tombstone);
     }
 
-    /// Whether there is room for another delete whose payload has so many bytes.
+    /// Returns whether another delete with a payload of `bytes` fits within the limits.
     pub(crate) fn have_room(&self, bytes: usize) -> bool {
         let (count, held) = self.held(false);
         count < MAX_TOMBSTONES && held + bytes <= MAX_TOMBSTONE_BYTES
     }
 
-    /// Whether there is room for another entry that samples.
+    /// Returns whether another sampling entry with a payload of `bytes` fits within the limits.
     pub(crate) fn have_room_to_sample(&self, bytes: usize) -> bool {
         let (count, held) = self.held(true);
         count < MAX_TOMBSTONES && held + bytes <= MAX_SAMPLED_BYTES
     }
 
-    /// Whether there is room for another pin whose payload has so many bytes.
+    /// Returns whether another pin with a payload of `bytes` fits within the limits.
     pub(crate) fn have_room_to_pin(&self, bytes: usize) -> bool {
         let pins = self.iter().filter(|one| one.is_pin());
         let (count, held) = pins.fold((0, 0), |(count, held), one| (count + 1, held + one.bytes));
         count < MAX_PINS && held + bytes <= MAX_TOMBSTONE_BYTES
     }
 
-    /// The pins between two times, both included.
+    /// Returns the pins that overlap `[from_ms, until_ms]`.
     pub(crate) fn pins(&self, from_ms: i64, until_ms: i64) -> impl Iterator<Item = &Arc<Tombstone>> {
         self.iter().filter(move |one| one.is_pin() && one.overlaps(from_ms, until_ms))
     }
 
-    /// What entries that sample take as they are stored.
+    /// Returns the total encoded size of the sampling tombstones that still hide traces.
     pub(crate) fn sampled_bytes(&self) -> usize {
         self.held(true).1
     }
 
+    /// Returns the count and total encoded size of either the sampling tombstones or the delete tombstones.
     fn held(&self, samples: bool) -> (usize, usize) {
-        // The last one of each tenant stays, and takes next to nothing.
+        // Skip the sampling marker that each tenant keeps. Its size is negligible.
         let held = self.iter().filter(|one| one.sampled.is_some() == samples && one.hides_anything());
         held.fold((0, 0), |(count, bytes), one| (count + 1, bytes + one.bytes))
     }
 
-    /// What sampling hides of a tenant's traces in a generation that goes over some time, both ends included, and where
-    /// deletes are carried out up to an entry.
+    /// Returns the sampling filter for a tenant's traces in a generation. The generation covers
+    /// `[from_ms, until_ms]` and already has the deletes up to `applied_through` applied.
     pub(crate) fn of_traces(&self, tenant: &Tenant, after: Seq, from_ms: i64, until_ms: i64) -> Sampling {
         Sampling::new(self.iter(), tenant, after, from_ms, until_ms)
     }
 
-    /// Whether it samples, and no other one samples later traces of its tenant.
+    /// Returns whether this is the sampling tombstone with the latest end time of its tenant.
     pub(crate) fn is_last_sample(&self, one: &Tombstone) -> bool {
         one.sampled.is_some() && self.sampled.get(&one.tenant).is_some_and(|(_, seq)| *seq == one.seq)
     }
 
-    /// Up to when a tenant's traces are sampled, in milliseconds; nothing where none ever was.
+    /// Returns the time in milliseconds up to which a tenant's traces are sampled, or `None` if they never
+    /// were.
     pub(crate) fn sampled_until(&self, tenant: &Tenant) -> Option<i64> {
         self.sampled.get(tenant).map(|(end_ms, _)| *end_ms)
     }
 
-    /// The entries that have sampled traces between two times, ascending.
+    /// Returns the sequence numbers of the sampling tombstones that hide traces in `[from_ms, until_ms]`, in
+    /// ascending order.
     pub(crate) fn sampled_in(&self, from_ms: i64, until_ms: i64) -> impl Iterator<Item = Seq> {
         let hides = move |one: &&Arc<Tombstone>| one.hides_traces() && one.hides(Seq(0), from_ms, until_ms);
         self.iter().filter(hides).map(|one| one.seq)
@@ -247,23 +254,23 @@ impl Tombstones {
         self.all.len()
     }
 
-    /// How many of those up to an entry may hide something.
+    /// Counts the tombstones up to entry `seq` that may hide data.
     pub(crate) fn hiding(&self, seq: Seq) -> u64 {
         self.all.range(..=seq).filter(|(_, one)| one.hides_anything()).count() as u64
     }
 
-    /// All of them, in the order of the log.
+    /// Iterates over all tombstones in WAL order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Tombstone>> {
         self.all.values()
     }
 
-    /// What they hide of a tenant's samples between two times.
+    /// Returns a matcher for the tombstones that may hide a tenant's samples in `[from_ms, until_ms]`.
     pub(crate) fn of(&self, tenant: &Tenant, from_ms: i64, until_ms: i64) -> Deletes {
         let hides = |one: &&Arc<Tombstone>| one.tenant == *tenant && one.hides(Seq(0), from_ms, until_ms);
         Deletes::new(self.iter().filter(hides).cloned().collect())
     }
 
-    /// Those that may hide log records of a tenant between two times.
+    /// Returns the tombstones that may hide a tenant's log records in `[from_ms, until_ms]`.
     pub(crate) fn of_logs(&self, tenant: &Tenant, from_ms: i64, until_ms: i64) -> Vec<Arc<Tombstone>> {
         let hides = |one: &&Arc<Tombstone>| {
             one.deletion.logs.is_some() && one.tenant == *tenant && one.hides(Seq(0), from_ms, until_ms)
@@ -271,29 +278,30 @@ impl Tombstones {
         self.iter().filter(hides).cloned().collect()
     }
 
-    /// Those of entries up to one.
+    /// Returns the tombstones up to and including entry `seq`.
     pub(crate) fn through(&self, seq: Seq) -> Vec<Arc<Tombstone>> {
         self.all.range(..=seq).map(|(_, one)| Arc::clone(one)).collect()
     }
 }
 
-/// Deletes of one tenant in one shard, for whoever reads generations.
+/// Matches series on disk against the sample tombstones of one tenant in one shard.
 #[derive(Default)]
 pub(crate) struct Deletes {
     all: Vec<Arc<Tombstone>>,
-    /// Which of them match a series, by its fingerprint: a series is in many windows.
+    /// Indexes of the matching tombstones by series fingerprint. They are cached because a series appears in
+    /// many windows.
     matching: FastMap<u128, SmallVec<[u32; 4]>>,
 }
 
 impl Deletes {
-    /// Those of samples among some deletes.
+    /// Creates a matcher from the tombstones that delete samples, ignoring all other kinds.
     pub(crate) fn new(mut all: Vec<Arc<Tombstone>>) -> Self {
         all.retain(|one| one.deletion.logs.is_none() && one.sampled.is_none() && !one.is_pin());
         Self { all, matching: FastMap::default() }
     }
 
-    /// Those that may hide something of a generation, which goes over these times, where deletes are carried out up to
-    /// an entry.
+    /// Returns the tombstones that may hide data in a generation. The generation covers `[from_ms, until_ms]`
+    /// and already has the deletes up to `applied_through` applied.
     pub(crate) fn hiding(
         &self,
         after: Seq,
@@ -303,7 +311,7 @@ impl Deletes {
         self.all.iter().filter(move |one| one.hides(after, from_ms, until_ms))
     }
 
-    /// When samples of a series are deleted in a generation where deletes are carried out up to an entry.
+    /// Returns the deleted time ranges of a series, considering only the tombstones after `applied_through`.
     pub(crate) fn ranges(&mut self, fingerprint: u128, labels: &Labels, after: Seq) -> Ranges {
         let Self { all, matching } = self;
         let matching = matching.entry(fingerprint).or_insert_with(|| {

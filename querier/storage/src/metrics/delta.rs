@@ -1,7 +1,8 @@
-//! Adding up increments (OTLP delta temporality) into totals.
+//! Converts increments (OTLP delta temporality) to cumulative totals.
 //!
-//! Increments come in any order. One that ends after the last total makes the next one at its own time; a late one is in
-//! the total from then on, which shows right behind the last.
+//! Increments can arrive in any order. An increment that ends after the latest total produces a new total at
+//! its own timestamp. A late increment is also added, and the updated total is written one millisecond after
+//! the latest total.
 
 use std::sync::Arc;
 
@@ -10,69 +11,72 @@ use tricord_promql::histogram::sum_of;
 
 use super::intervals::{Intervals, Known};
 
-/// So many samples say that a total has rested, when it goes on. With the new one they are all that a window of four periods
-/// can have, and Grafana's `$__rate_interval` is none shorter: its rate is that of a total that never rested.
+/// Number of samples that repeat the old total when an idle series resumes. Together with the new sample,
+/// they fill a range of four periods, the minimum of Grafana's `$__rate_interval`. The rate then equals that
+/// of a series without a gap.
 const RESTED: u64 = 3;
 
-/// What was added up for a series of increments.
+/// The running total of a delta series.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct DeltaState {
-    /// Where the total begins, in milliseconds.
+    /// Start timestamp of the total, in milliseconds.
     pub(crate) start_ms: i64,
-    /// The time of the last sample with a total, in milliseconds.
+    /// Timestamp of the latest sample, in milliseconds.
     pub(crate) end_ms: i64,
-    /// The total so far.
+    /// The sum of all increments so far.
     pub(crate) total: Value,
-    /// What is in it.
+    /// The intervals that the total includes.
     pub(crate) counted: Arc<Intervals>,
 }
 
-/// The totals of a series.
+/// The applied and pending running totals of a delta series.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Totals {
-    /// As the entries that were applied say.
+    /// The state after the last applied WAL entry.
     applied: Option<DeltaState>,
-    /// On the primary, as entries say that are still to be applied. They will be, also under a later epoch: a shard
-    /// whose log is cut is rebuilt.
+    /// On the primary, the state after the entries that are validated but not yet applied. It stays valid
+    /// across epochs, because truncating the WAL of a shard rebuilds the shard.
     ahead: Option<DeltaState>,
 }
 
-/// What became of an increment.
+/// The outcome of adding an increment.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Added {
-    /// It makes this total, the sample to store.
+    /// The increment produced this new total, which must be stored.
     Total(Sample),
-    /// It is in the total, which no sample says yet.
+    /// The increment was added to the total, but no sample reflects it yet.
     Late,
-    /// It was counted before.
+    /// The increment was already counted.
     Duplicate,
-    /// It does not count, and this is why.
+    /// The increment was rejected for this reason.
     Refused(&'static str),
 }
 
 impl Totals {
-    /// Those of entries that are on disk.
+    /// Creates the totals from the state stored on disk.
     pub(crate) fn restored(state: DeltaState) -> Self {
         Self { applied: Some(state), ahead: None }
     }
 
-    /// What the next increment is added to.
+    /// Returns the state to which the next increment is added.
     pub(crate) fn latest(&self) -> Option<DeltaState> {
         self.ahead.as_ref().or(self.applied.as_ref()).cloned()
     }
 
-    /// Takes over what the primary has validated.
+    /// Records the state that the primary computed during validation.
     pub(crate) fn validated(&mut self, state: DeltaState) {
         self.ahead = Some(state);
     }
 
-    /// Takes over what an entry says; answers the state behind it, unless it is there already or has no total.
+    /// Applies a WAL entry and returns the new state. Returns `None` if the entry was already applied or has
+    /// no total.
     pub(crate) fn apply(&mut self, totals: &[Sample], increments: &[Sample]) -> Option<&DeltaState> {
         let end_ms = totals.last()?.t_ms;
         if self.applied.as_ref().is_some_and(|known| known.end_ms >= end_ms) {
             return None;
         }
-        // Each entry has a later total than those before, so this is the one that was validated.
+        // Each entry has a later total than the previous one, so an equal timestamp identifies the validated
+        // state.
         self.applied = match self.ahead.take_if(|ahead| ahead.end_ms <= end_ms) {
             Some(validated) if validated.end_ms == end_ms => Some(validated),
             _ => after(self.applied.take(), totals, increments),
@@ -81,7 +85,7 @@ impl Totals {
     }
 }
 
-/// Adds an increment to a total.
+/// Adds an increment to the running total, or starts a total if `state` is `None`.
 pub(crate) fn add(state: &mut Option<DeltaState>, increment: &Sample) -> Added {
     let Sample { t_ms, start_ms, value } = increment;
     let Some(before) = state else {
@@ -94,7 +98,7 @@ pub(crate) fn add(state: &mut Option<DeltaState>, increment: &Sample) -> Added {
     };
     let is_late = *t_ms <= before.end_ms;
     if is_marker(value) {
-        // A marker that there is no value adds nothing, and a late one ends nothing.
+        // A stale marker adds nothing to the total, and a late one is ignored.
         if is_late {
             return Added::Duplicate;
         }
@@ -109,7 +113,7 @@ pub(crate) fn add(state: &mut Option<DeltaState>, increment: &Sample) -> Added {
     match sum(&before.total, value) {
         Some(total) => before.total = total,
         None if is_late => return Added::Refused("it is of another kind than the total, and comes late"),
-        // Another kind of value begins a new total.
+        // A change of value type starts a new total.
         None => (before.start_ms, before.total) = (*start_ms, value.clone()),
     }
     Arc::make_mut(&mut before.counted).insert(increment);
@@ -120,9 +124,12 @@ pub(crate) fn add(state: &mut Option<DeltaState>, increment: &Sample) -> Added {
     Added::Total(before.sample())
 }
 
-/// Adds what was counted over some time up to now; answers the total behind it, and the samples that say so. A new total
-/// begins at 0 when the counting began, so that its first value is an increase too. One that has rested says so first, as a
-/// window with a single sample has no increase.
+/// Adds a count that was collected during the `period_ms` before `now_ms`. Returns the new state and the
+/// samples to store.
+///
+/// A new total starts with a zero sample at the start of the period, so that its first value counts as an
+/// increase. A total that was idle first repeats its old value, because a range with a single sample has no
+/// increase.
 pub(crate) fn count(
     before: Option<DeltaState>,
     increment: &Value,
@@ -149,14 +156,14 @@ pub(crate) fn count(
     (state, samples)
 }
 
-/// Ends of the last periods that have gone by without a sample, where the last one came at a time.
+/// Returns the end times of the most recent periods without a sample, given the timestamp of the last sample.
 fn missed(last_ms: i64, now_ms: i64, over_ms: u64) -> impl Iterator<Item = i64> {
     let ago = move |periods: u64| now_ms.saturating_sub_unsigned(over_ms.max(1).saturating_mul(periods));
-    // A whole period lies between: periods are never quite as long as they should be.
+    // Require a full period after the last sample, because period lengths are never exact.
     (1..=RESTED).rev().filter(move |periods| ago(periods + 1) >= last_ms).map(ago)
 }
 
-/// 0, as a value of the same kind.
+/// Returns a zero of the same type and bucket layout as `value`.
 fn nothing(like: &Value) -> Value {
     match like {
         Value::Float(_) => Value::Float(0.0),
@@ -174,14 +181,15 @@ impl DeltaState {
         Sample { t_ms: self.end_ms, start_ms: self.start_ms, value: self.total.clone() }
     }
 
-    /// The total again, with what came late: right behind the last one, as that cannot be changed.
+    /// Returns a sample with the current total, including late increments. Stored samples are immutable, so
+    /// it is one millisecond after the latest sample.
     pub(crate) fn again(&mut self) -> Sample {
         self.end_ms = self.end_ms.saturating_add(1);
         self.sample()
     }
 }
 
-/// The state that an entry leaves behind; `None` when there are none but stale markers.
+/// Computes the state after a WAL entry. Returns `None` if the series has had only stale markers.
 fn after(before: Option<DeltaState>, totals: &[Sample], increments: &[Sample]) -> Option<DeltaState> {
     let end_ms = totals.last()?.t_ms;
     let Some(last) = totals.iter().rev().find(|total| !is_marker(&total.value)) else {
@@ -197,7 +205,8 @@ fn is_marker(value: &Value) -> bool {
     matches!(value, Value::Float(v) if is_stale(*v))
 }
 
-/// The sum of two values of one kind; of histograms in the coarser layout.
+/// Adds two values, or returns `None` if they are incompatible. A sum of histograms has the coarser bucket
+/// layout.
 pub(crate) fn sum(total: &Value, increment: &Value) -> Option<Value> {
     match (total, increment) {
         (Value::Float(total), Value::Float(increment)) => Some(Value::Float(total + increment)),

@@ -1,4 +1,7 @@
-//! Reading series of one generation: the index of labels, blocks of values and times, exemplars.
+//! Reads the series of one generation: the label index, value and timestamp blocks, and exemplars.
+//!
+//! A series is identified by its *position*, which is its rank in the generation's order by metric name and
+//! labels.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,29 +20,29 @@ use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
 use crate::window::source::StoredValue;
 
-/// Visits a label value with its series, encoded; answers whether to go on.
+/// Receives a label value and its encoded postings. Returns whether to continue.
 type VisitValue<'v> = &'v mut dyn FnMut(&str, &[u8]) -> Result<bool, Error>;
-/// Visits a label name and value with their series, encoded; answers whether to go on.
+/// Receives a label name, a value and their encoded postings. Returns whether to continue.
 type VisitPair<'v> = &'v mut dyn FnMut(&str, &str, &[u8]) -> Result<bool, Error>;
 
-/// The series that matchers choose in a generation.
+/// The series of a generation that match a selector.
 pub(crate) enum Chosen {
-    /// With their labels.
+    /// The series with their decoded labels.
     Rows(Arc<Vec<Row>>),
-    /// Their places in the generation.
+    /// Only the series positions, because there are too many series to cache their labels.
     Many(Arc<RoaringBitmap>),
 }
 
-/// A series in the index: its labels, and where its values are.
+/// A series in an index block: its labels and the location of its values.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Found<'b> {
     pub(crate) place: Place,
-    /// As [`Labels::encode`] wrote them.
+    /// The labels in the format of [`Labels::encode`].
     labels: &'b [u8],
 }
 
 impl Found<'_> {
-    /// Visits the pairs of name and value, without keeping anything.
+    /// Calls `visit` with each label name and value, without allocating.
     pub(crate) fn pairs(&self, visit: &mut dyn FnMut(&str, &str)) -> Result<(), Error> {
         let input = &mut In::new(self.labels);
         for _ in 0..input.count(2)? {
@@ -52,14 +55,15 @@ impl Found<'_> {
         Ok(Labels::decode(&mut In::new(self.labels))?)
     }
 
-    /// With its labels, which are read where nobody knows them by their fingerprint.
+    /// Converts the series to a row. Decodes the labels only if `cached_labels` has none for their
+    /// fingerprint.
     pub(crate) fn row_with(&self, known: &mut dyn FnMut(u128) -> Option<Labels>) -> Result<Row, Error> {
         let fingerprint = Labels::fingerprint_of_encoded(self.labels);
         let labels = known(fingerprint).map_or_else(|| self.labels(), Ok)?;
         Ok(Row { fingerprint, labels, place: self.place })
     }
 
-    /// With its labels read.
+    /// Converts the series to a row, using labels that the caller has already decoded.
     pub(crate) fn row(&self, labels: Labels) -> Row {
         let fingerprint = Labels::fingerprint_of_encoded(self.labels);
         Row { fingerprint, labels, place: self.place }
@@ -67,7 +71,7 @@ impl Found<'_> {
 }
 
 impl<'a> GenerationReader<'a> {
-    /// A block of values, from the cache where it is there.
+    /// Reads a value block through the cache.
     pub(crate) fn value_block(&self, number: u32) -> Result<Arc<values::Block>, Error> {
         let key = self.key(Kind::Block).number(u64::from(number)).finish();
         self.told(self.cache.block(key, || {
@@ -77,20 +81,23 @@ impl<'a> GenerationReader<'a> {
         }))
     }
 
-    /// A block of times, from the cache where it is there.
+    /// Reads a timestamp block through the cache.
     pub(crate) fn time_block(&self, number: u32) -> Result<Arc<Times>, Error> {
         let key = self.key(Kind::Times).number(u64::from(number)).finish();
         let section = if self.is_merged() { Section::LongTimes } else { Section::Times };
         self.told(self.cache.times(key, || times::decode(&self.block(keys::DATA, section, number)?)))
     }
 
-    /// Columns in a block of times.
+    /// Returns the number of columns in a timestamp block.
     pub(crate) fn columns_per_block(&self) -> usize {
         if self.is_merged() { times::LONG_COLUMNS_PER_BLOCK } else { times::COLUMNS_PER_BLOCK }
     }
 
-    /// The series that satisfy all matchers, sorted by place. `known` gives labels that are in memory already, by their
-    /// fingerprint. Of more series than are kept the labels are not read, as most may have nothing in the time asked for.
+    /// Returns the series that satisfy all matchers, sorted by position. `cached_labels` looks up already
+    /// decoded labels by fingerprint.
+    ///
+    /// If there are too many series to cache, their labels are not decoded, because most of them may have no
+    /// samples in the query range.
     pub(crate) fn rows(
         &self,
         matchers: &[Matcher],
@@ -115,12 +122,12 @@ impl<'a> GenerationReader<'a> {
         rows.map(Chosen::Rows)
     }
 
-    /// Returns the positions of the series that satisfy all matchers. This is a cached [`GenerationReader::select`].
+    /// Returns the positions of the series that satisfy all matchers. This is a cached
+    /// [`GenerationReader::select`].
     pub(crate) fn places(&self, matchers: &[Matcher]) -> Result<Arc<RoaringBitmap>, Error> {
         self.cache.places(self.chosen(Kind::Places, matchers), || self.select(matchers))
     }
 
-    /// The key of what is kept of the series that matchers choose.
     fn chosen(&self, kind: Kind, matchers: &[Matcher]) -> u128 {
         let mut key = self.key(kind);
         for matcher in matchers {
@@ -129,7 +136,7 @@ impl<'a> GenerationReader<'a> {
         key.finish()
     }
 
-    /// How many series there are.
+    /// Returns the number of series in the generation.
     pub(crate) fn series_count(&self) -> Result<u32, Error> {
         let Some(header) = self.get(keys::INDEX, &keys::section(self.prefix(), Section::Header))? else {
             return Ok(0);
@@ -141,9 +148,9 @@ impl<'a> GenerationReader<'a> {
         Ok(input.u32()?)
     }
 
-    /// The series that satisfy all matchers, by their place in the window.
+    /// Returns the positions of the series that satisfy all matchers.
     pub(crate) fn select(&self, matchers: &[Matcher]) -> Result<RoaringBitmap, Error> {
-        // Equality narrows most and costs least.
+        // Apply equality matchers first, because they are the cheapest and most selective.
         let is_equal = |matcher: &&Matcher| matcher.op == MatchOp::Equal && !matcher.value.is_empty();
         let mut narrowed: Option<RoaringBitmap> = None;
         for matcher in matchers.iter().filter(is_equal) {
@@ -171,7 +178,8 @@ impl<'a> GenerationReader<'a> {
             if all.is_empty() {
                 return Ok(all);
             }
-            // Without the label the value is empty: then what does not match is taken away instead.
+            // A missing label has the empty value. If the matcher accepts that, subtract the series that do
+            // not match instead of intersecting with the series that do.
             let takes_empty = matcher.matches_empty();
             let mut touched = RoaringBitmap::new();
             self.values(&matcher.name, &mut |value, ids| {
@@ -189,7 +197,7 @@ impl<'a> GenerationReader<'a> {
         Ok(all)
     }
 
-    /// Visits the values of a label with their series, sorted.
+    /// Visits the values of a label and their postings in sorted order.
     pub(crate) fn values(&self, name: &str, visit: VisitValue<'_>) -> Result<(), Error> {
         let prefix = keys::label_name(self.prefix(), name);
         self.scan(keys::INDEX, &prefix, &keys::after(&prefix), &mut |key, ids| {
@@ -198,7 +206,7 @@ impl<'a> GenerationReader<'a> {
         })
     }
 
-    /// Visits all pairs of label name and value with their series, sorted.
+    /// Visits all label pairs and their postings in sorted order.
     pub(crate) fn pairs(&self, visit: VisitPair<'_>) -> Result<(), Error> {
         let prefix = keys::section(self.prefix(), Section::Postings);
         self.scan(keys::INDEX, &prefix, &keys::after(&prefix), &mut |key, ids| {
@@ -208,7 +216,8 @@ impl<'a> GenerationReader<'a> {
         })
     }
 
-    /// Visits the names of labels, sorted, until the visitor answers `false`. Their values are passed over.
+    /// Visits the label names in sorted order until `visit` returns `false`. Seeks past the values of each
+    /// label.
     pub(crate) fn names(&self, visit: &mut dyn FnMut(&str) -> Result<bool, Error>) -> Result<(), Error> {
         let prefix = keys::section(self.prefix(), Section::Postings);
         // The visitor's errors are not corruption of this generation, so they bypass `told`.
@@ -223,7 +232,7 @@ impl<'a> GenerationReader<'a> {
         visited.map(|_| ())
     }
 
-    /// Visits series by ascending place.
+    /// Visits the series at the given positions in ascending order.
     pub(crate) fn series(
         &self,
         ids: &RoaringBitmap,
@@ -242,18 +251,18 @@ impl<'a> GenerationReader<'a> {
         Ok(())
     }
 
-    /// A block of series, and the series at one of its places.
+    /// Reads a block of the series index.
     pub(crate) fn series_block(&self, number: u32) -> Result<StoredValue<'a>, Error> {
         self.block(keys::INDEX, Section::Series, number)
     }
 
-    /// The labels of the series at a place, out of its block.
+    /// Decodes the labels of the series at `position` from the index block that contains it.
     pub(crate) fn labels_in(&self, block: &[u8], place: u32) -> Result<Labels, Error> {
         let found = series_in(block, (place % SERIES_PER_INDEX_BLOCK) as usize);
         self.told(found.and_then(|found| found.labels()))
     }
 
-    /// Visits the exemplars of series by ascending place.
+    /// Visits the exemplars of the series at the given positions in ascending order.
     pub(crate) fn exemplars(
         &self,
         ids: &RoaringBitmap,
@@ -271,7 +280,7 @@ impl<'a> GenerationReader<'a> {
     }
 }
 
-/// The exemplars of a block with the places of their series, which ascend.
+/// Decodes an exemplar block into series positions, in ascending order, and their exemplars.
 pub(crate) fn exemplars_in(block: &[u8]) -> Result<Vec<(u32, Vec<Exemplar>)>, Error> {
     let body = unpack(VERSION, block, "exemplar")?;
     let input = &mut In::new(&body);
@@ -282,7 +291,7 @@ pub(crate) fn exemplars_in(block: &[u8]) -> Result<Vec<(u32, Vec<Exemplar>)>, Er
     Ok(all)
 }
 
-/// Reads the series at a place of an index block.
+/// Returns the series in a slot of an index block.
 pub(crate) fn series_in(block: &[u8], at: usize) -> Result<Found<'_>, Error> {
     let damaged = || Error::corrupt("a block of the index is malformed");
     let (version, rest) = block.split_first().ok_or_else(damaged)?;

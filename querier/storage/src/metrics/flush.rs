@@ -1,4 +1,4 @@
-//! Writing series out of memory: blocks of values and of times, exemplars, and the index of labels.
+//! Flushes the series of a window: writes value blocks, timestamp blocks, exemplars and the label index.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -18,14 +18,15 @@ use crate::shard::payload::encode_exemplars;
 use crate::window::flush::{Job, Writer};
 use crate::window::keys::{self, Section};
 
-/// Series in a block of the index.
+/// Number of series in an index block.
 pub(crate) const SERIES_PER_INDEX_BLOCK: u32 = 256;
-/// Exemplars of so many bytes are put into one block.
+/// An exemplar block is full when it reaches this uncompressed size.
 pub(crate) const EXEMPLAR_BLOCK_BYTES: usize = 64 << 10;
-/// The version of index blocks, headers and exemplar blocks.
+/// Format version of index blocks, index headers and exemplar blocks.
 pub(crate) const VERSION: u8 = 1;
 
-/// Writes the series of a job in the writer's class; answers how many samples there are.
+/// Writes the job's series that belong to the writer's retention class. Returns the number of samples
+/// written.
 pub(super) fn flush(job: &Job, to: &mut Writer) -> Result<u64, Error> {
     let mut samples = 0;
     for (number, excerpt) in &job.names.series {
@@ -37,7 +38,7 @@ pub(super) fn flush(job: &Job, to: &mut Writer) -> Result<u64, Error> {
 }
 
 impl Writer {
-    /// Answers how many samples there are. Only those of one series are unpacked at a time.
+    /// Writes one tenant's series and returns the number of samples. Decodes only one series at a time.
     fn write_series(&mut self, prefix: &[u8], job: &Job, series: &Sorted<'_>) -> Result<u64, Error> {
         let mut times = TimesBuilder::default();
         let mut block = BlockBuilder::default();
@@ -67,7 +68,7 @@ impl Writer {
         Ok(samples)
     }
 
-    /// As [`index`].
+    /// Writes the same index as [`build_index`], but from ranked label pairs.
     fn write_index(
         &mut self,
         prefix: &[u8],
@@ -106,7 +107,8 @@ impl Writer {
     }
 }
 
-/// The index of a tenant's series: labels, where the values are, and postings.
+/// Builds the index of a tenant's series and passes each key and value to `put`. The index holds the labels,
+/// the value locations (block and slot) and the postings.
 pub(crate) fn index(
     prefix: &[u8],
     labels: &[&Labels],
@@ -126,7 +128,7 @@ pub(crate) fn index(
     Ok(())
 }
 
-/// The header of an index and its blocks of series, whose labels `encode` writes.
+/// Writes the index header and the series blocks. `encode` writes the labels of one series.
 fn series_blocks<L>(
     prefix: &[u8],
     labels: &[L],
@@ -143,7 +145,7 @@ fn series_blocks<L>(
     }
 }
 
-/// Offsets of each series, then for each: block and slot of its values, and its labels.
+/// Encodes an index block: an offset for each series, followed by each series' value block, slot and labels.
 fn index_block<L>(labels: &[L], encode: impl Fn(&L, &mut Out<'_>), places: &[(u32, u32)]) -> Vec<u8> {
     let mut offsets = Vec::with_capacity(labels.len() * 4);
     let mut body = Vec::new();
@@ -161,12 +163,13 @@ fn index_block<L>(labels: &[L], encode: impl Fn(&L, &mut Out<'_>), places: &[(u3
     bytes
 }
 
-/// The order in which series are stored: by metric name first.
+/// Compares label sets in storage order: by metric name, then by all labels.
 pub(crate) fn by_name(a: &Labels, b: &Labels) -> Ordering {
     a.name().cmp(b.name()).then_with(|| a.cmp(b))
 }
 
-/// What a job has of the series with one set of labels. Ids ascend in the order of the log: the smaller one's samples came first.
+/// Collects the samples and exemplars of all series IDs that share one label set. IDs ascend in WAL order, so
+/// the samples of the smaller ID take precedence.
 fn held<'a>(
     job: &'a Job,
     same: &[Ranked],
@@ -183,7 +186,7 @@ fn held<'a>(
     Ok((merge(columns).0, exemplars))
 }
 
-/// Sorts exemplars by time and drops exact repetitions.
+/// Sorts exemplars by time and removes exact duplicates.
 pub(crate) fn sort_exemplars(exemplars: &mut Vec<Exemplar>) {
     exemplars.sort_by(|a, b| {
         a.t_ms.cmp(&b.t_ms).then_with(|| a.value.total_cmp(&b.value)).then_with(|| a.labels.cmp(&b.labels))

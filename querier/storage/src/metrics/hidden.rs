@@ -1,4 +1,5 @@
-//! What of a generation deletes hide. Memory needs no look: what was deleted is not there any more.
+//! Applies tombstones to reads of generations. The head needs no filtering, because deletes remove its data
+//! immediately.
 
 use roaring::RoaringBitmap;
 use tricord_model::Deletion;
@@ -12,30 +13,30 @@ use crate::shard::{ManifestEntry, Shard};
 use crate::window::disk::GenerationReader;
 
 impl Reader {
-    /// The deletes of a shard that may hide something of the tenant in a range.
+    /// Returns a matcher for the shard's tombstones that may affect a query of this tenant over `range`.
     pub(super) fn deletes(&self, shard: &Shard, range: Range) -> Deletes {
         if shard.tombstones.len() == 0 {
             return Deletes::default();
         }
-        // Whole windows are looked at, also where they begin before the range or go on behind it.
+        // Widen the range, because some queries consider entire windows, which can extend beyond either end.
         let longest_ms = self.longest_ms();
         let (from_ms, until_ms) =
             (range.from_ms.saturating_sub(longest_ms), range.until_ms.saturating_add(longest_ms));
         shard.tombstones.of(&self.tenant, from_ms, until_ms)
     }
 
-    /// Whether any of them may hide something of a generation: asked once for each.
+    /// Returns whether any tombstone may hide data in a generation. Called once per generation.
     pub(super) fn hide(&self, deletes: &Deletes, of: &(i64, ManifestEntry)) -> bool {
         let (from_ms, until_ms) = self.times(of);
         deletes.hiding(of.1.deleted, from_ms, until_ms).next().is_some()
     }
 
-    /// The first and the last time of a generation.
+    /// Returns the inclusive time range of a generation.
     fn times(&self, (window_ms, listed): &(i64, ManifestEntry)) -> (i64, i64) {
         (*window_ms, window_ms.saturating_add(self.span_ms(listed) - 1))
     }
 
-    /// The places of the series of a generation of which deletes have left no sample.
+    /// Returns the positions of the series in a generation whose samples are all deleted.
     pub(super) fn gone_of(
         &self,
         disk: &GenerationReader<'_>,
@@ -73,10 +74,11 @@ impl Reader {
         Ok(gone)
     }
 
-    /// Whether there are any series or streams for a delete: in memory, or in a generation of its time.
+    /// Returns whether a deletion matches any series or log stream, in the head or in a generation that
+    /// overlaps its time range.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when stored data is damaged, [`Error::Cancelled`].
+    /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`] if the query is canceled.
     pub fn has_any(&self, deletion: &Deletion) -> Result<bool, Error> {
         if deletion.logs.is_some() {
             return Ok(!self.log_streams(&LogsQuery::of(deletion))?.is_empty());

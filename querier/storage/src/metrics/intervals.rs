@@ -1,16 +1,18 @@
-//! Which intervals of a series of increments are in its total: one that is sent again adds nothing, a late one counts.
+//! Tracks which intervals of a delta series are included in its total, so that retries are ignored and late
+//! increments still count.
 //!
-//! Senders work in parallel and repeat what failed, so increments come in any order, after an outage hours behind others.
-//! Intervals that follow one another without a gap are one run, and most series have a single one. Several senders may
-//! write one series, whose intervals overlap then; so the latest ones are also kept one by one.
+//! Clients send in parallel and retry failures, so increments arrive in any order, and can be hours late
+//! after an outage. Adjacent intervals are merged into a *run*, and most series have only one run. If several
+//! clients write the same series, their intervals overlap, so the most recent intervals are also tracked
+//! individually.
 
 use smallvec::SmallVec;
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{Sample, Value};
 
-/// Intervals that are kept one by one.
+/// Maximum number of intervals that are tracked individually.
 const MAX_LATEST: usize = 8;
-/// Runs that are kept; with more of them the earliest is forgotten.
+/// Maximum number of runs. Beyond this, the oldest run is evicted.
 const MAX_RUNS: usize = 16;
 
 const OTHER_VALUE: &str = "its interval was counted with another value: does each sender have a \
@@ -19,7 +21,7 @@ const OVERLAPS: &str = "it comes late and overlaps others, so it cannot be told 
                         have a service.instance.id of its own?";
 const TOO_LATE: &str = "it comes too late to be told from a repeated one";
 
-/// From when to when something was counted, in milliseconds.
+/// The time range that an increment covers, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Interval {
     pub(crate) start_ms: i64,
@@ -27,7 +29,8 @@ pub(crate) struct Interval {
 }
 
 impl Interval {
-    /// That of an increment. One without a usable start is the moment of its end.
+    /// Returns the interval of an increment. Without a valid start timestamp, it is the millisecond before
+    /// the end.
     pub(crate) fn of(increment: &Sample) -> Self {
         Self::new(increment.start_ms, increment.t_ms)
     }
@@ -46,27 +49,27 @@ impl Interval {
     }
 }
 
-/// Whether an increment is in the total.
+/// Whether an increment is already included in the total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Known {
-    /// It is not.
+    /// The increment has not been counted.
     No,
-    /// It is.
+    /// The increment has been counted.
     Counted,
-    /// Nobody can tell, and this is why.
+    /// The status cannot be determined, for this reason.
     Unclear(&'static str),
 }
 
-/// The intervals that are in a total.
+/// The intervals that are included in a total.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Intervals {
-    /// In the order of their ends.
+    /// Merged adjacent intervals, sorted by end time.
     runs: SmallVec<[Interval; 1]>,
-    /// Each with what tells its value from others, in the order of their ends.
+    /// The most recent intervals with the fingerprints of their values, sorted by end time.
     latest: Vec<(Interval, u64)>,
-    /// Of what ends later, each interval is in `latest`.
+    /// Every counted interval that ends after this time is in `recent`.
     all_after_ms: i64,
-    /// Runs up to here are forgotten.
+    /// End time of the last evicted run.
     forgotten_ms: i64,
 }
 
@@ -77,7 +80,7 @@ impl Default for Intervals {
 }
 
 impl Intervals {
-    /// Whether an increment was added.
+    /// Determines whether an increment has already been counted.
     pub(crate) fn find(&self, increment: &Sample) -> Known {
         let interval = Interval::of(increment);
         if let Some((_, known)) = self.latest.iter().find(|(known, _)| *known == interval) {
@@ -90,7 +93,7 @@ impl Intervals {
         if interval.end_ms > self.all_after_ms {
             return Known::No;
         }
-        // What follows a run, or comes right before it, would be part of it.
+        // An interval adjacent to a run is new, because it would otherwise have been merged into that run.
         let meets = |run: &Interval| run.end_ms == interval.start_ms || run.start_ms == interval.end_ms;
         if self.runs.iter().any(meets) {
             return Known::No;
@@ -104,7 +107,7 @@ impl Intervals {
         }
     }
 
-    /// Takes note that an increment was added.
+    /// Records that an increment was counted.
     pub(crate) fn insert(&mut self, increment: &Sample) {
         let interval = Interval::of(increment);
         if interval.end_ms > self.all_after_ms {
@@ -131,7 +134,7 @@ impl Intervals {
         }
     }
 
-    /// Appends the runs; the latest intervals are not kept one by one over a restart.
+    /// Encodes the runs. The individual recent intervals are not persisted.
     pub(crate) fn encode(&self, out: &mut Writer<'_>) {
         out.i64(self.forgotten_ms);
         out.u64(self.runs.len() as u64);
@@ -141,7 +144,7 @@ impl Intervals {
         }
     }
 
-    /// Reads what [`Intervals::encode`] wrote.
+    /// Decodes the output of [`CountedIntervals::encode`].
     pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let mut read = Self { forgotten_ms: input.i64()?, ..Self::default() };
         for _ in 0..input.count(2)? {
@@ -151,14 +154,14 @@ impl Intervals {
         Ok(read)
     }
 
-    /// What is known of a total of which only its start and its end were kept.
+    /// Creates a single run, for a total that was stored with only its start and end time.
     pub(crate) fn whole(start_ms: i64, end_ms: i64) -> Self {
         let runs = SmallVec::from_elem(Interval::new(start_ms, end_ms), 1);
         Self { runs, all_after_ms: end_ms, ..Self::default() }
     }
 }
 
-/// What tells an increment from others of its interval.
+/// Returns a fingerprint that distinguishes increments with the same interval.
 fn listed(value: &Value) -> u64 {
     match value {
         Value::Float(value) => value.to_bits(),
@@ -183,7 +186,7 @@ mod tests {
         known
     }
 
-    /// Intervals of 10 ms, one after another.
+    /// Returns consecutive intervals of 10 ms.
     fn steps(from: i64, to: i64) -> impl Iterator<Item = (i64, i64)> {
         (from..to).map(|step| (step * 10, step * 10 + 10))
     }
@@ -204,7 +207,7 @@ mod tests {
 
     #[test]
     fn several_senders_of_one_series_are_told_apart() {
-        // Their intervals overlap, and both come a little out of order.
+        // The intervals of two clients overlap and arrive slightly out of order.
         let mut all: Vec<(i64, i64)> = steps(1, 60).collect();
         all.extend(steps(1, 60).map(|(start_ms, end_ms)| (start_ms + 3, end_ms + 3)));
         all.sort_unstable_by_key(|(_, end_ms)| *end_ms);

@@ -1,5 +1,7 @@
-//! The labels of a tenant's series in memory. Series share most pairs of name and value: each pair is kept once under a
-//! number, and a series has the numbers of its pairs, a byte or two each.
+//! Interned labels of a tenant's series in the head.
+//!
+//! Series share most of their name-value pairs. Each pair is therefore stored once under an ID, and a label
+//! set is a list of pair IDs of one or two bytes each.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,16 +15,16 @@ use super::registry::FastMap;
 /// A label's name and value.
 pub(crate) type Pair = (Arc<str>, Arc<str>);
 
-/// Where the labels of a series are among [`LabelSets`].
+/// The offset of a label set in a [`LabelSetPool`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LabelSet(u32);
 
-/// Pairs, and sets of them.
+/// Storage for label pairs and the label sets that refer to them.
 #[derive(Default)]
 pub(crate) struct LabelSets {
     pairs: Vec<Option<Pair>>,
     free: Vec<u32>,
-    /// For each set a count and so many numbers, in the order of their names.
+    /// Each set is a varint count followed by that many pair IDs, sorted by label name.
     sets: Vec<u8>,
 }
 
@@ -32,7 +34,7 @@ impl LabelSets {
         self.pairs.get(number as usize)?.as_ref().map(|(name, value)| (&**name, &**value))
     }
 
-    /// Gives a pair a number.
+    /// Stores a pair and returns its ID.
     pub(crate) fn add_pair(&mut self, pair: Pair) -> u32 {
         let number = self.free.pop().unwrap_or(self.pairs.len() as u32);
         match self.pairs.get_mut(number as usize) {
@@ -42,12 +44,12 @@ impl LabelSets {
         number
     }
 
-    /// Frees the number of a pair that no series has any more.
+    /// Removes a pair that no series uses, and frees its ID.
     pub(crate) fn remove_pair(&mut self, number: u32) -> Option<Pair> {
         self.pairs.get_mut(number as usize)?.take().inspect(|_| self.free.push(number))
     }
 
-    /// Keeps a set of pairs.
+    /// Stores a label set, given as pair IDs.
     pub(crate) fn add(&mut self, numbers: &[u32]) -> LabelSet {
         let set = LabelSet(self.sets.len() as u32);
         let mut out = Writer::new(&mut self.sets);
@@ -56,36 +58,36 @@ impl LabelSets {
         set
     }
 
-    /// The numbers of a set's pairs.
+    /// Returns the pair IDs of a set.
     #[inline]
     pub(crate) fn numbers(&self, set: LabelSet) -> impl Iterator<Item = u32> {
         let mut input = Reader::new(self.sets.get(set.0 as usize..).unwrap_or_default());
         (0..input.u32().unwrap_or(0)).map_while(move |_| input.u32().ok())
     }
 
-    /// The names and values of a set.
+    /// Returns the names and values of a set.
     #[inline]
     pub(crate) fn pairs(&self, set: LabelSet) -> impl Iterator<Item = (&str, &str)> {
         self.numbers(set).filter_map(|number| self.pair(number))
     }
 
-    /// A set as others know it.
+    /// Builds the owned [`Labels`] of a set.
     pub(crate) fn labels(&self, set: LabelSet) -> Labels {
         Labels::from_sorted(&self.pairs(set).collect::<SmallVec<[_; 32]>>())
     }
 
-    /// Writes a set as [`Labels::encode`] does.
+    /// Encodes a set in the format of [`Labels::encode`].
     pub(crate) fn encode(&self, set: LabelSet, out: &mut Writer<'_>) {
         Labels::encode_pairs(self.pairs(set).collect::<SmallVec<[_; 32]>>().into_iter(), out);
     }
 }
 
-/// Some series of a tenant with their labels, apart from the shard and its lock.
+/// A copy of the labels of some of a tenant's series, which a flush can use without holding the shard lock.
 #[derive(Default)]
 pub(crate) struct Excerpt {
     sets: LabelSets,
     series: Vec<(u32, LabelSet)>,
-    /// The numbers that pairs have here, by those in the shard.
+    /// Maps the shard's pair IDs to the IDs in `sets`.
     numbers: FastMap<u32, u32>,
 }
 
@@ -100,7 +102,8 @@ impl Excerpt {
         self.series.push((id, self.sets.add(&numbers)));
     }
 
-    /// The series in the order in which they are stored. Texts are compared once for each pair, and not for each series.
+    /// Sorts the series into storage order. The distinct pairs are sorted once, so that series are compared
+    /// by integer ranks instead of strings.
     pub(crate) fn sorted(&self) -> Sorted<'_> {
         let numbers = 0..self.sets.pairs.len() as u32;
         let mut pairs: Vec<_> =
@@ -125,31 +128,31 @@ impl Excerpt {
     }
 }
 
-/// Series in the order of [`by_name`](super::flush::by_name), and then of their ids.
+/// Series sorted by [`cmp_by_name`](super::flush::cmp_by_name), then by ID.
 pub(crate) struct Sorted<'e> {
-    /// All pairs, sorted: the place of one is its rank.
+    /// All label pairs, sorted. The index of a pair is its rank.
     pub(crate) pairs: Vec<(&'e str, &'e str)>,
     ranks: Vec<u32>,
     series: Vec<Ranked>,
 }
 
-/// A series among [`Sorted`].
+/// One series in [`SortedSeries`].
 pub(crate) struct Ranked {
     pub(crate) id: u32,
-    /// The rank of the pair that has its metric's name.
+    /// The rank of the pair that holds the metric name.
     name: Option<u32>,
-    /// Where the ranks of its pairs are.
+    /// The range of `SortedSeries::ranks` that holds the ranks of this series.
     at: Range<usize>,
 }
 
 impl Sorted<'_> {
-    /// Each set of labels once: the ranks of its pairs, and the series that have it.
+    /// Returns each distinct label set as the ranks of its pairs, together with the series that have it.
     pub(crate) fn sets(&self) -> impl Iterator<Item = (&[u32], &[Ranked])> {
         let ranks = |series: &Ranked| &self.ranks[series.at.clone()];
         self.series.chunk_by(move |a, b| ranks(a) == ranks(b)).map(move |same| (ranks(&same[0]), same))
     }
 
-    /// Writes the pairs of some ranks as [`Labels::encode`] does.
+    /// Encodes the pairs with the given ranks in the format of [`Labels::encode`].
     pub(crate) fn encode(&self, ranks: &[u32], out: &mut Writer<'_>) {
         Labels::encode_pairs(ranks.iter().map(|rank| self.pairs[*rank as usize]), out);
     }
@@ -176,7 +179,7 @@ mod tests {
                 };
                 let numbers: Vec<u32> = pairs.iter().map(number).collect();
                 let set = all.add(&numbers);
-                // As for two memtables.
+                // Add the series twice, as if it were in two memtables.
                 (0..2).for_each(|_| excerpt.add(id, &all, set));
                 expected.push((all.labels(set), id));
             }

@@ -1,20 +1,21 @@
-//! Putting the samples of one series together from several places, in the order of the log: of two for one time the
-//! first stays.
+//! Merges the samples of one series from several sources. Sources are in WAL order, and the first sample wins
+//! for a duplicate timestamp.
 
 use std::sync::Arc;
 
 use tricord_model::Points;
 
-/// The samples of one series as they are gathered, in the order of the log: what ascends is joined at once.
+/// Collects the samples of one series in WAL order. Batches are appended directly as long as their timestamps
+/// ascend.
 #[derive(Default)]
 pub(crate) struct Pieces {
     joined: Points,
-    /// Pieces that came after one that they overlap or precede.
+    /// The first batch that overlaps or precedes earlier samples, and all batches after it.
     others: Vec<Points>,
 }
 
 impl Pieces {
-    /// Makes room for so many more samples; for the first ones exactly that.
+    /// Reserves capacity for `samples` more samples. The first reservation is exact.
     pub(crate) fn make_room(&mut self, samples: usize) {
         let Points { t_ms, floats, .. } = &mut self.joined;
         if t_ms.is_empty() {
@@ -26,7 +27,8 @@ impl Pieces {
         }
     }
 
-    /// Where samples go of which the earliest has this time; they must be more than none, and ascend.
+    /// Returns the buffer for a batch that starts at `first_ms`. The caller must append at least one sample,
+    /// in ascending order.
     pub(crate) fn place(&mut self, first_ms: i64) -> &mut Points {
         let ascends = self.others.is_empty() && self.joined.t_ms.last().is_none_or(|last| *last < first_ms);
         if ascends {
@@ -36,14 +38,14 @@ impl Pieces {
         self.others.last_mut().unwrap_or(&mut self.joined)
     }
 
-    /// Adds a piece.
+    /// Adds a sorted batch of samples.
     pub(crate) fn push(&mut self, piece: Points) {
         let Some(first_ms) = piece.t_ms.first() else { return };
         let place = self.place(*first_ms);
         if place.is_empty() { *place = piece } else { append(place, &piece) }
     }
 
-    /// All samples, each time once.
+    /// Returns all samples, sorted and deduplicated.
     pub(crate) fn finish(self) -> Points {
         if self.others.is_empty() {
             return self.joined;
@@ -54,7 +56,8 @@ impl Pieces {
     }
 }
 
-/// Merges columns; earlier ones win. Answers also how many samples were dropped as duplicates.
+/// Merges sorted columns. For a duplicate timestamp, the earlier column wins. Also returns the number of
+/// duplicates dropped.
 pub(crate) fn merge(mut columns: Vec<Points>) -> (Points, u64) {
     columns.retain(|column| !column.is_empty());
     if columns.len() <= 1 {
@@ -77,7 +80,7 @@ pub(crate) fn merge(mut columns: Vec<Points>) -> (Points, u64) {
     (samples.collect(), duplicates)
 }
 
-/// Columns that do not overlap at all are put in order of time, so that they can be joined.
+/// Sorts the columns by time if none of them overlap, so that they can be concatenated.
 fn columns_in_order(columns: &mut [Points]) {
     let mut ranges: Vec<_> = columns.iter().map(|column| (column.t_ms.first(), column.t_ms.last())).collect();
     ranges.sort_unstable();
@@ -93,7 +96,7 @@ fn concatenate(columns: Vec<Points>) -> Points {
     all
 }
 
-/// Drops the samples before a time.
+/// Drops the samples before `from_ms`.
 pub(crate) fn drop_before(points: &mut Points, from_ms: i64) {
     let count = points.t_ms.partition_point(|t_ms| *t_ms < from_ms);
     points.t_ms.drain(..count);

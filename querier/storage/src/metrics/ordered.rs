@@ -1,6 +1,9 @@
-//! The series of several generations and of memory as one list in the order of their labels, each once, read only as far
-//! as somebody goes on. What does not come in that order by itself is in a list that is sorted: series in memory, and
-//! those with labels that sort before the metric's name.
+//! A lazy k-way merge that lists the series of the head and several generations in label order, without
+//! duplicates.
+//!
+//! Generations are sorted by metric name first, which matches label order for most series. The exceptions are
+//! series with a label that sorts before `__name__`. The caller sorts these in memory, together with the
+//! series of the head.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -16,17 +19,17 @@ use crate::block::postings;
 use crate::window::disk::GenerationReader;
 use crate::window::source::StoredValue;
 
-/// Several sorted lists as one.
+/// Merges a sorted in-memory list with a cursor for each generation.
 pub(super) struct Ordered<'a> {
     loose: vec::IntoIter<Labels>,
     on_disk: Vec<Places<'a>>,
-    /// The next of each list: 0 is the loose one, the others follow.
+    /// The next label set of each source. Source 0 is `in_memory`, and source `n` is `on_disk[n - 1]`.
     next: BinaryHeap<Reverse<(Labels, usize)>>,
     last: Option<Labels>,
 }
 
 impl<'a> Ordered<'a> {
-    /// `loose` must be sorted.
+    /// `in_memory` must be sorted.
     pub(super) fn new(loose: Vec<Labels>, on_disk: Vec<Places<'a>>) -> Result<Self, Error> {
         let mut all = Self { loose: loose.into_iter(), on_disk, next: BinaryHeap::new(), last: None };
         for at in 0..=all.on_disk.len() {
@@ -37,7 +40,6 @@ impl<'a> Ordered<'a> {
         Ok(all)
     }
 
-    /// The next of one list.
     fn of(&mut self, at: usize) -> Result<Option<Labels>, Error> {
         match at.checked_sub(1).and_then(|at| self.on_disk.get_mut(at)) {
             Some(places) => places.next(),
@@ -45,7 +47,7 @@ impl<'a> Ordered<'a> {
         }
     }
 
-    /// The next label set; `None` at the end.
+    /// Returns the next label set, or `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<Labels>, Error> {
         while let Some(at) = self.next.peek().map(|Reverse((_, at))| *at) {
             let following = self.of(at)?;
@@ -54,7 +56,7 @@ impl<'a> Ordered<'a> {
                 Some(following) => std::mem::replace(&mut first.0.0, following),
                 None => PeekMut::pop(first).0.0,
             };
-            // A series is in many generations.
+            // Skip duplicates, because a series appears in many generations.
             if self.last.as_ref() != Some(&labels) {
                 self.last = Some(labels.clone());
                 return Ok(Some(labels));
@@ -64,19 +66,19 @@ impl<'a> Ordered<'a> {
     }
 }
 
-/// Some series of a generation in the order of their labels, but for those that have a label which sorts before the name.
-/// Its places are in the order of names first, which is the same for all others but those that have no name.
+/// Iterates over selected series of a generation in label order. Excludes series with a label that sorts
+/// before `__name__`, because storage order differs from label order for them.
 pub(super) struct Places<'a> {
     disk: GenerationReader<'a>,
     named: roaring::bitmap::IntoIter,
-    /// They come last.
+    /// Series without a metric name. They are first in storage order but last in label order.
     nameless: roaring::bitmap::IntoIter,
     open: Option<(u32, StoredValue<'a>)>,
 }
 
 impl<'a> Places<'a> {
-    /// The series at some places, all where none are given; `None` where there are none. Those with a label that sorts
-    /// before the name are handed to `loose`.
+    /// Creates a cursor over `positions`, or over all series if that is `None`. Returns `None` if there are
+    /// no series. Series with a label that sorts before `__name__` are passed to `on_unordered` instead.
     pub(super) fn new(
         disk: GenerationReader<'a>,
         places: Option<RoaringBitmap>,
@@ -110,7 +112,7 @@ impl<'a> Places<'a> {
             first_named = postings::decode(of)?.min();
             Ok(false)
         })?;
-        // Without a name they come first in the order of names.
+        // Series without a metric name precede the first named series.
         let mut nameless = RoaringBitmap::new();
         if first_named != Some(0) {
             nameless = named.clone();

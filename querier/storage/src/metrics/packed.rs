@@ -1,30 +1,31 @@
-//! Columns that have stopped growing, one behind the other. Beside its bits a series takes ten bytes here, and
-//! about eighty while it grows.
+//! Contiguous storage for columns that have stopped growing. The overhead per series is 10 bytes, compared
+//! with about 80 for a growing column.
 
 use super::chunks::{self, Chunks};
 use super::column::Rest;
 use super::stream::{Floats, Stream};
 
-/// Bytes of a page. As many as in a page of chunks: one shard's columns then go where those of the shard before have been, and
-/// the process does not grow while all pack theirs.
+/// Same size as a page of the chunk pool. The allocator can then reuse the pages that one shard freed for the
+/// next shard, so memory usage does not grow while all shards pack their columns.
 const PAGE: usize = chunks::PAGE_BYTES;
-/// In the place of where a column begins: it was taken out.
+/// The offset that marks a removed column.
 const TAKEN: u32 = u32::MAX;
 
-/// Columns by series id.
+/// Read-only columns by series ID.
 #[derive(Clone, Default)]
 pub(super) struct Packed {
-    /// Ascending ids, and where their floats begin, as if all pages before were full.
+    /// Series IDs in ascending order, each with the offset of its samples. Offsets assume that all earlier
+    /// pages are full.
     series: Box<[(u32, u32)]>,
     pages: Pages,
-    /// By place, up to the last column that has more than floats.
+    /// Parallel to `series`. Ends at the last column that has non-float data.
     rests: Vec<Option<Box<Rest>>>,
     taken: usize,
-    /// Whether the pages have no bits any more.
+    /// Whether the encoded samples have moved to the scratch file, leaving only column headers in the pages.
     is_spilled: bool,
 }
 
-/// The floats of a series are on one page, which is longer than the others if they need that.
+/// Pages of packed columns. A column never spans pages; an oversized column gets a larger page.
 #[derive(Clone, Default)]
 struct Pages {
     all: Vec<Vec<u8>>,
@@ -32,7 +33,7 @@ struct Pages {
 }
 
 impl Pages {
-    /// Packs floats, and notes where each begin.
+    /// Packs the columns into pages, and stores the offset of each in the accompanying reference.
     fn of<'a>(all: impl Iterator<Item = (Floats<'a>, &'a mut u32)>) -> Self {
         let (mut pages, mut bytes) = (Vec::<Vec<u8>>::new(), Vec::new());
         for (floats, begin) in all {
@@ -54,9 +55,9 @@ impl Pages {
     }
 }
 
-/// The place of an id among ascending ones.
+/// Returns the index of `id` in a list that is sorted by ID.
 pub(super) fn place_of(series: &[(u32, u32)], id: u32) -> Option<usize> {
-    // Where no series has left, ids have no gaps.
+    // IDs are contiguous unless a series was evicted.
     let guess = id.checked_sub(series.first()?.0)? as usize;
     match series.get(guess) {
         Some((known, _)) if *known == id => Some(guess),
@@ -65,13 +66,14 @@ pub(super) fn place_of(series: &[(u32, u32)], id: u32) -> Option<usize> {
 }
 
 impl Packed {
-    /// Whether so many columns in these chunks can be packed: where each begins must fit into 32 bits.
+    /// Returns whether every offset would fit in 32 bits after packing `columns` columns from `chunks`.
     pub(super) fn can_hold(columns: usize, chunks: &Chunks) -> bool {
-        // Any two pages in a row have more than fits on one.
+        // Pages are at least half full on average, because any two consecutive pages hold more than one page
+        // of data.
         2 * (chunks.bytes() + columns * Stream::PACKED_EXTRA + PAGE) < TAKEN as usize
     }
 
-    /// Packs the columns of different series, which it [can hold](Packed::can_hold).
+    /// Packs the columns, which must have distinct IDs and pass [`PackedColumns::can_hold`].
     pub(super) fn new(mut columns: Vec<(u32, Stream, Option<Box<Rest>>)>, chunks: &Chunks) -> Self {
         columns.sort_unstable_by_key(|(id, ..)| *id);
         let mut series: Box<[_]> = columns.iter().map(|(id, ..)| (*id, 0)).collect();
@@ -82,12 +84,12 @@ impl Packed {
         Self { series, pages, rests, taken: 0, is_spilled: false }
     }
 
-    /// About how much memory spilling would free.
+    /// Returns the approximate number of bytes that a spill would free.
     pub(super) fn spillable_bytes(&self) -> usize {
         if self.is_spilled { 0 } else { self.pages.bytes }
     }
 
-    /// Forgets the bits of all columns, as they were spilled.
+    /// Drops the encoded samples of all columns after they were written to the scratch file.
     pub(super) fn spilled(&mut self) {
         if !std::mem::replace(&mut self.is_spilled, true) {
             let left = self.series.iter_mut().map(|(_, begin)| begin).filter(|begin| **begin != TAKEN);
@@ -95,23 +97,23 @@ impl Packed {
         }
     }
 
-    /// How many columns are left.
+    /// Returns the number of remaining columns.
     pub(super) fn len(&self) -> usize {
         self.series.len() - self.taken
     }
 
-    /// Whether more columns were taken out than are left.
+    /// Returns whether more than half of the columns have been removed.
     pub(super) fn is_mostly_taken(&self) -> bool {
         self.taken > self.len()
     }
 
-    /// The memory that it takes, without what columns have beside floats. It stays when they are taken out.
+    /// Returns the memory usage in bytes, excluding non-float data. Removing a column does not reduce it.
     #[inline]
     pub(super) fn bytes(&self) -> usize {
         size_of_val(&*self.series) + self.pages.bytes + size_of_val(self.rests.as_slice())
     }
 
-    /// The ids of the columns that are left.
+    /// Returns the series IDs of the remaining columns.
     pub(super) fn keys(&self) -> impl Iterator<Item = &u32> {
         self.series.iter().filter(|(_, begin)| *begin != TAKEN).map(|(id, _)| id)
     }
@@ -124,13 +126,13 @@ impl Packed {
         self.find(id).is_some()
     }
 
-    /// The floats of a series, and what it has beside them.
+    /// Returns the encoded samples and the non-float data of a series.
     pub(super) fn get(&self, id: u32) -> Option<(Floats<'_>, Option<&Rest>)> {
         let place = self.find(id)?;
         Some((self.pages.floats(self.series[place].1), self.rests.get(place).and_then(Option::as_deref)))
     }
 
-    /// Takes the column of a series out; answers what it has beside floats.
+    /// Removes the column of a series and returns its non-float data.
     pub(super) fn take(&mut self, id: u32) -> Option<Box<Rest>> {
         let place = self.find(id)?;
         self.series[place].1 = TAKEN;

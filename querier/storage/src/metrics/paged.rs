@@ -1,9 +1,10 @@
-//! A list that grows page by page: nothing is copied as it grows, and little lies unused at its end.
+//! A vector that grows one page at a time, which avoids large reallocations and leaves little spare capacity.
 
-/// Items of a page. With 512 and what the allocator adds for alignment, a page would take its next size, up to a quarter more.
+/// With 512 items plus alignment padding, a page would fall into the allocator's next size class, which is up
+/// to 25% larger.
 pub(super) const PAGE: usize = 511;
 
-/// A list of items that stay where they are.
+/// A vector that stores its items in fixed-size pages.
 #[derive(Clone, Debug)]
 pub(crate) struct Paged<T> {
     pages: Vec<Vec<T>>,
@@ -16,7 +17,7 @@ impl<T> Default for Paged<T> {
 }
 
 impl<T> Paged<T> {
-    /// How many items there are.
+    /// Returns the number of items.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.pages.last().map_or(0, |last| (self.pages.len() - 1) * PAGE + last.len())
@@ -32,11 +33,11 @@ impl<T> Paged<T> {
         self.pages.get_mut(at / PAGE)?.get_mut(at % PAGE)
     }
 
-    /// Appends an item; answers its place.
+    /// Appends an item and returns its index.
     pub(crate) fn push(&mut self, item: T) -> usize {
         let at = self.len();
         if at.is_multiple_of(PAGE) {
-            // Many lists stay short.
+            // Start the first page small, because many vectors stay short.
             self.pages.push(Vec::with_capacity(if at == 0 { 1 } else { PAGE }));
         }
         self.pages[at / PAGE].push(item);
@@ -51,7 +52,7 @@ impl<T> Paged<T> {
         self.pages.iter_mut().flatten()
     }
 
-    /// Takes all items out, in their order.
+    /// Removes all items and returns them in order.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = T> + use<T> {
         std::mem::take(&mut self.pages).into_iter().flatten()
     }

@@ -1,6 +1,8 @@
-//! Where the samples of series lie on disk: first the pieces of all series are found, block by block, then each
-//! series is put together at once, with room for exactly what it has. Where the blocks become too many to hold, what was
-//! found so far is read before the next ones.
+//! Locates and decodes the samples of series on disk.
+//!
+//! A query first goes through the blocks in order and locates the sample runs of all series. It then decodes
+//! each series in one step, into a buffer of exactly the right size. If the loaded blocks exceed a memory
+//! limit, the runs found so far are decoded before more blocks are loaded.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -15,33 +17,38 @@ use crate::Error;
 use crate::window::cache::{Place, Times};
 use crate::window::disk::GenerationReader;
 
-/// Bytes of blocks that are held before what was found in them is read. Tests have small blocks, and pass it too.
+/// When the loaded blocks exceed this size, pending runs are decoded. Tests use a small limit so that they
+/// reach it too.
 const HELD_BYTES: usize = if cfg!(test) { 2 << 10 } else { 16 << 20 };
 
-/// Some samples of a series: where they are among [`Blocks`], and which of them are wanted.
+/// Consecutive samples of one series that are not decoded yet. Refers to blocks in [`LoadedBlocks`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Piece {
+    /// Index of the loaded value block, in which `slot` selects the series.
     block: u32,
     slot: u32,
+    /// Index of the loaded timestamp block, in which `column` selects the timestamps.
     times: u32,
     column: u32,
+    /// The run consists of the samples with indexes in `from..to`.
     from: u32,
     to: u32,
 }
 
 impl Piece {
-    /// How many samples it has.
+    /// Returns the number of samples.
     pub(crate) fn len(self) -> usize {
         (self.to - self.from) as usize
     }
 }
 
-/// The blocks that series are read from.
+/// The value and timestamp blocks that pending [`SampleRun`]s refer to.
 #[derive(Default)]
 pub(crate) struct Blocks {
     values: Vec<Arc<Block>>,
     times: Vec<Arc<Times>>,
-    /// Numbers of the generation at hand, and where the blocks are among those above.
+    /// This field and `time_blocks` map block numbers of the current generation to indexes in `values` and
+    /// `times`.
     value_block: Option<(u32, u32)>,
     time_blocks: FastMap<u32, u32>,
     held_bytes: usize,
@@ -49,23 +56,24 @@ pub(crate) struct Blocks {
 }
 
 impl Blocks {
-    /// What is looked for from here on lies in another generation.
+    /// Resets the block lookup. Call this before finding runs in a different generation.
     pub(crate) fn turn_to_another_generation(&mut self) {
         self.value_block = None;
         self.time_blocks.clear();
     }
 
-    /// Whether what was found should be read now, and the blocks let go of.
+    /// Returns whether the caller should decode its pending runs and release the blocks.
     pub(crate) fn are_many(&self) -> bool {
         self.held_bytes > HELD_BYTES
     }
 
-    /// Forgets all pieces so far, and lets go of their blocks.
+    /// Releases all blocks, which invalidates all runs.
     pub(crate) fn clear(&mut self) {
         *self = Self { scratch: std::mem::take(&mut self.scratch), ..Self::default() };
     }
 
-    /// Forgets all pieces so far, and lets go of their blocks but the last one of values and so many of times.
+    /// Releases all value blocks but the current one, and all timestamp blocks if there are more than
+    /// `max_time_blocks`. This invalidates all runs.
     pub(crate) fn let_go(&mut self, most_times: usize) {
         if let Some((_, at)) = &mut self.value_block {
             self.values.drain(..*at as usize);
@@ -77,8 +85,9 @@ impl Blocks {
         }
     }
 
-    /// Finds the samples of a series between two times, both included; of one with histograms those before, too, as
-    /// their hints hang on them. Series should come in ascending order, so that each block is opened once.
+    /// Finds the samples of a series in `[from_ms, until_ms]`. For a series with histograms, the run also
+    /// includes the earlier samples, because counter reset hints depend on them. Pass series in ascending
+    /// order, so that each block is loaded once.
     pub(crate) fn find(
         &mut self,
         disk: &GenerationReader<'_>,
@@ -100,7 +109,7 @@ impl Blocks {
         Ok((from < to).then_some(Piece { block, slot: place.slot, times, column, from, to }))
     }
 
-    /// What is left of a piece outside of some ranges of time.
+    /// Returns the parts of a run that are outside the deleted ranges.
     pub(crate) fn without(&self, piece: Piece, ranges: &Ranges) -> Result<SmallVec<[Piece; 4]>, Error> {
         let kept = ranges.kept(self.t_ms(piece)?);
         Ok(kept
@@ -112,13 +121,13 @@ impl Blocks {
             .collect())
     }
 
-    /// The times of a piece, in milliseconds, ascending.
+    /// Returns the timestamps of a run in milliseconds, in ascending order.
     pub(crate) fn t_ms(&self, piece: Piece) -> Result<&[i64], Error> {
         let all = self.times(piece.times, piece.column)?;
         all.get(piece.from as usize..piece.to as usize).ok_or_else(lost)
     }
 
-    /// Appends the samples of a series out of its pieces, which come in the order of the log.
+    /// Decodes the runs of one series into `merger`. The runs must be in WAL order.
     pub(crate) fn read(&mut self, pieces: &[Piece], all: &mut Pieces) -> Result<(), Error> {
         all.make_room(pieces.iter().map(|piece| piece.len()).sum());
         let mut scratch = std::mem::take(&mut self.scratch);

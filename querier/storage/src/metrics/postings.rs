@@ -1,4 +1,4 @@
-//! Which series in memory have which labels.
+//! The inverted index of the head, from label pairs to series IDs.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -13,24 +13,26 @@ use tricord_model::{Labels, MatchOp, Matcher};
 
 use super::label_sets::{LabelSet, LabelSets};
 
-/// About what a pair takes beside its value, and what it takes for each of its series.
+/// Approximate memory per label pair, excluding the bytes of its value.
 const PAIR_BYTES: usize = 360;
+/// Approximate memory per label of a series.
 const POSTING_BYTES: usize = 5;
-/// Up to so many ids lie in a bitmap as a list.
+/// A roaring container stores up to this many IDs as a sorted array, and more as a bitset.
 const FEW: u64 = 4096;
 
-/// The numbers of a series' pairs.
+/// The label pair IDs of one series.
 type Numbers = SmallVec<[u32; 32]>;
 
-/// The series of a tenant, by their labels.
+/// The labels and postings of one tenant's series in a shard.
 #[derive(Default)]
 pub(crate) struct Postings {
     all: RoaringBitmap,
     sets: LabelSets,
-    /// The series of each pair, by its number.
+    /// The postings list of each pair, indexed by pair ID.
     series: Vec<RoaringBitmap>,
-    /// The numbers of pairs, to find one and to list them in order.
+    /// Pair IDs, hashed by name and value for point lookups.
     by_text: HashTable<u32>,
+    /// Pair IDs by name and then by value, for sorted iteration.
     by_name: BTreeMap<Arc<str>, BTreeMap<Arc<str>, u32>>,
     hasher: RandomState,
     bytes: usize,
@@ -41,22 +43,22 @@ fn as_bytes<'a>((name, value): (&'a str, &'a str)) -> (&'a [u8], &'a [u8]) {
 }
 
 impl Postings {
-    /// The labels of the series.
+    /// Returns the pool that stores the label sets.
     pub(crate) fn sets(&self) -> &LabelSets {
         &self.sets
     }
 
-    /// An estimate of the memory that it takes, in bytes.
+    /// Returns the estimated memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The names of labels, sorted.
+    /// Returns the label names in sorted order.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.by_name.keys().map(|name| &**name)
     }
 
-    /// The values of a label with their series, sorted.
+    /// Returns the values of a label in sorted order, each with its series.
     pub(crate) fn values(&self, name: &str) -> impl Iterator<Item = (&str, &RoaringBitmap)> {
         let values = self.by_name.get(name).into_iter().flatten();
         values.map(|(value, number)| (&**value, &self.series[*number as usize]))
@@ -81,14 +83,15 @@ impl Postings {
         number
     }
 
-    /// Puts a series in, with its labels sorted by name.
+    /// Adds a series. `pairs` must be sorted by name.
     pub(crate) fn add<'a>(&mut self, id: u32, pairs: impl Iterator<Item = (&'a str, &'a str)>) -> LabelSet {
         let numbers: Numbers =
             pairs.map(|pair| self.find(as_bytes(pair)).unwrap_or_else(|| self.add_pair(pair))).collect();
         self.add_numbers(id, &numbers)
     }
 
-    /// The same with labels as [`Labels::encode`] wrote them. Mostly all pairs are known, and so need no check.
+    /// Adds a series whose labels are in the format of [`Labels::encode`]. Usually all pairs are already
+    /// interned, so they need no validation.
     pub(crate) fn add_encoded(&mut self, id: u32, labels: &[u8]) -> Result<LabelSet, CodecError> {
         match self.known(labels) {
             Some(numbers) => Ok(self.add_numbers(id, &numbers)),
@@ -96,7 +99,7 @@ impl Postings {
         }
     }
 
-    /// The numbers of encoded labels, where these are well-formed and all have one.
+    /// Returns the pair IDs of encoded labels, or `None` if the labels are malformed or any pair is new.
     #[inline]
     fn known(&self, labels: &[u8]) -> Option<Numbers> {
         let (mut input, mut numbers, mut before) = (Reader::new(labels), Numbers::new(), None);
@@ -108,7 +111,8 @@ impl Postings {
     }
 
     fn add_numbers(&mut self, id: u32, numbers: &[u32]) -> LabelSet {
-        // Ids mostly ascend. Where they are many, they lie as bits, of which the last would have to be looked for.
+        // IDs usually ascend, so appending is fastest. For a bitset container, though, `try_push` would have
+        // to search for the highest bit.
         let put = |ids: &mut RoaringBitmap| ids.len() < FEW && ids.try_push(id).is_ok() || ids.insert(id);
         put(&mut self.all);
         for number in numbers {
@@ -118,7 +122,7 @@ impl Postings {
         self.sets.add(numbers)
     }
 
-    /// Takes a series out. The few bytes of its set stay until the registry is compacted.
+    /// Removes a series. The few bytes of its label set stay allocated until the registry is compacted.
     pub(crate) fn remove(&mut self, id: u32, set: LabelSet) {
         self.all.remove(id);
         for number in self.sets.numbers(set).collect::<Numbers>() {
@@ -145,8 +149,8 @@ impl Postings {
         }
     }
 
-    /// The series that satisfy all matchers. `labels` has those of a series: where few are left, looking at them takes less than
-    /// looking at all values of a label.
+    /// Returns the series that satisfy all matchers. `labels` returns the label set of a series: if few
+    /// candidates remain, checking their labels is cheaper than scanning all values of a label.
     pub(crate) fn select(
         &self,
         matchers: &[Matcher],
@@ -186,7 +190,7 @@ impl Postings {
     }
 
     fn matching(&self, matcher: &Matcher) -> RoaringBitmap {
-        // Where series without the label match, what does not match is taken away.
+        // If series without the label match, subtract the non-matching series from all series.
         let takes_empty = matcher.matches_empty();
         let values = self.values(&matcher.name).filter(|(value, _)| matcher.matches(value) != takes_empty);
         let touched = values.map(|(_, ids)| ids).union();
@@ -201,7 +205,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Whatever is looked at, it is what the matchers say of each series.
+        /// Every selection strategy must give the same result as testing the matchers on each series.
         #[test]
         fn series_are_selected_by_their_labels(
             series in prop::collection::vec((0u8..4, 0u8..12), 0..40),

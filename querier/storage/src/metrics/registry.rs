@@ -1,4 +1,4 @@
-//! The series of a shard that are in memory: by fingerprint, by id, and by label.
+//! The registry of a shard's in-memory series, with lookups by fingerprint, ID and label.
 
 mod second;
 mod series;
@@ -19,68 +19,69 @@ use super::postings::Postings;
 use crate::shard::idle::Idle;
 pub(crate) use series::{Flag, Series};
 
-/// About what the totals of a series take in memory.
+/// Approximate memory used by the running totals of one delta series.
 const TOTALS_BYTES: usize = 400;
-/// What a series takes beside its labels: its slot, and its places in two tables.
+/// Memory per series, excluding labels: its slot and its entries in two hash tables.
 const SERIES_BYTES: usize = size_of::<Option<Series>>() + 16;
 
-/// A hash map that is fast for keys nobody chose with ill intent: ids, and fingerprints that are hashes themselves.
+/// A fast hash map without protection against collision attacks. Use it only for keys that clients cannot
+/// choose, such as IDs and fingerprints.
 pub(crate) type FastMap<K, V> = HashMap<K, V, FixedState>;
 
-/// A hash of an id for tables: ids of neighbours must not fall together.
+/// Hashes a series ID so that consecutive IDs are spread over the table.
 #[inline]
 pub(crate) fn hash_id(id: u32) -> u64 {
     u64::from(id).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-/// A hash of a fingerprint for tables: any part of it is one.
+/// Truncates a fingerprint, which is already a hash, for use in a hash table.
 #[inline]
 fn hash_fingerprint(fingerprint: u128) -> u64 {
     fingerprint as u64
 }
 
-/// A tenant in a shard.
+/// The series indexes of one tenant in a shard.
 #[derive(Default)]
 struct TenantSeries {
     name: Tenant,
-    /// Slots of series that are not forgotten.
+    /// Slots of the series that are not evicted.
     by_fingerprint: HashTable<u32>,
     postings: Postings,
 }
 
-/// All series of a shard. A series stays in its slot until they are compacted; slots are given in the order in which series
-/// first come, and again once they are free.
+/// All in-memory series of a shard. Slots are assigned in arrival order and reused once they are free. A
+/// series keeps its slot until the registry is compacted.
 #[derive(Default)]
 pub(crate) struct Registry {
     tenants: Vec<TenantSeries>,
-    /// The places of tenants. People choose their names, so the hashes have a key of this process.
+    /// Indexes into `tenants`. Clients choose tenant names, so this map uses a randomly keyed hash.
     numbers: HashMap<Tenant, u32>,
     slots: Paged<Option<Series>>,
     free: Vec<u32>,
-    /// The id that belongs in the first slot. Until a series leaves, ids and slots mostly ascend together.
+    /// The ID that corresponds to slot 0. Until a series is removed, the slot of a series is usually its ID
+    /// minus this value.
     first_id: u32,
-    /// The slots of series for which that is not so.
+    /// Slots of the series whose slot cannot be derived from `first_id`.
     by_id: HashTable<u32>,
-    /// Of series of increments, by id.
+    /// Running totals of delta series, by series ID.
     totals: FastMap<u32, Box<Totals>>,
-    /// What [`Registry::encode`] writes of series that have left before their rows were written, by id: entries that are
-    /// replayed may name them.
+    /// The encoded state rows of series that were removed before their rows were written, by series ID. The
+    /// rows are still needed, because replayed WAL entries may refer to these series.
     left: FastMap<u32, Vec<u8>>,
-    /// Series that have left since it was compacted.
+    /// Number of series removed since the registry was last compacted.
     removed: usize,
     next_id: u32,
-    /// Of the postings of all tenants.
+    /// Memory used by the postings of all tenants.
     label_bytes: usize,
 }
 
-/// The series in a slot.
 #[inline]
 fn at(slots: &Paged<Option<Series>>, slot: u32) -> Option<&Series> {
     slots.get(slot as usize)?.as_ref()
 }
 
 impl Registry {
-    /// The number of a tenant, given on first sight; numbers are of this process only.
+    /// Returns the number of a tenant, and assigns one on first use. Numbers are not persisted.
     pub(crate) fn tenant(&mut self, name: &Tenant) -> u32 {
         if let Some(at) = self.find_tenant(name) {
             return at;
@@ -91,28 +92,29 @@ impl Registry {
         number
     }
 
-    /// The number of a tenant that was seen.
+    /// Returns the number of a tenant, or `None` if it has none yet.
     pub(crate) fn find_tenant(&self, name: &Tenant) -> Option<u32> {
         self.numbers.get(name).copied()
     }
 
-    /// How many series of a tenant are in use.
+    /// Returns the number of a tenant's series that are not evicted.
     pub(crate) fn series_of(&self, tenant: u32) -> u64 {
         self.tenants.get(tenant as usize).map_or(0, |of| of.by_fingerprint.len() as u64)
     }
 
-    /// The tenants that have series in use, with how many.
+    /// Returns the tenants that have active series, with their series counts.
     pub(crate) fn series_by_tenant(&self) -> impl Iterator<Item = (&Tenant, u64)> {
         let tenants = self.tenants.iter().map(|of| (&of.name, of.by_fingerprint.len() as u64));
         tenants.filter(|(_, series)| *series > 0)
     }
 
-    /// A tenant's name.
+    /// Returns the name for a tenant number.
     pub(crate) fn tenant_name(&self, tenant: u32) -> Option<&Tenant> {
         self.tenants.get(tenant as usize).map(|tenant| &tenant.name)
     }
 
-    /// The slot of a series that is not forgotten. `guess` is where it is looked for first: senders mostly keep an order.
+    /// Returns the slot of a series that is not evicted. Checks the slot `guess` first, because clients
+    /// usually send series in the same order.
     #[inline]
     pub(crate) fn find(&self, tenant: u32, fingerprint: u128, guess: u32) -> Option<u32> {
         let of = self.tenants.get(tenant as usize)?;
@@ -126,7 +128,7 @@ impl Registry {
         of.by_fingerprint.find(hash_fingerprint(fingerprint), is_it).copied()
     }
 
-    /// The slot of an id. `guess` is where it is looked for first.
+    /// Returns the slot of a series ID. Checks the slot `guess` first.
     #[inline]
     pub(crate) fn slot(&self, id: u32, guess: u32) -> Option<u32> {
         let is_it = |slot: &u32| at(&self.slots, *slot).is_some_and(|series| series.id == id);
@@ -134,33 +136,33 @@ impl Registry {
         likely.or_else(|| self.by_id.find(hash_id(id), is_it).copied())
     }
 
-    /// The series in a slot.
+    /// Returns the series in a slot.
     #[inline]
     pub(crate) fn in_slot(&mut self, slot: u32) -> Option<&mut Series> {
         self.slots.get_mut(slot as usize)?.as_mut()
     }
 
-    /// The label sets of a tenant that was seen.
+    /// Returns the label sets of a tenant. Panics if the tenant number is unknown.
     pub(crate) fn label_sets(&self, tenant: u32) -> &LabelSets {
         self.tenants[tenant as usize].postings.sets()
     }
 
-    /// The labels of a series, put together.
+    /// Builds the labels of a series.
     pub(crate) fn labels(&self, series: &Series) -> Labels {
         self.label_sets(series.tenant).labels(series.labels)
     }
 
-    /// The same of the series in a slot.
+    /// Builds the labels of the series in a slot.
     pub(crate) fn labels_in(&self, slot: u32) -> Option<Labels> {
         at(&self.slots, slot).map(|series| self.labels(series))
     }
 
-    /// The totals of a series of increments, begun where there are none.
+    /// Returns the running totals of a delta series, and creates them if necessary.
     pub(crate) fn totals(&mut self, slot: u32) -> Option<&mut Totals> {
         Some(self.totals.entry(at(&self.slots, slot)?.id).or_default())
     }
 
-    /// The totals of a series, where it has any.
+    /// Returns the running totals of a series, if it has any.
     pub(crate) fn known_totals(&self, slot: u32) -> Option<&Totals> {
         self.totals.get(&at(&self.slots, slot)?.id).map(|totals| &**totals)
     }
@@ -173,22 +175,22 @@ impl Registry {
         self.slots.len() - self.free.len()
     }
 
-    /// An estimate of the memory that it takes, in bytes.
+    /// Returns the estimated memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.len() * SERIES_BYTES + self.label_bytes + self.totals.len() * TOTALS_BYTES
     }
 
-    /// The id that the next new series gets.
+    /// Returns the ID for the next new series.
     pub(crate) fn next_id(&self) -> u32 {
         self.next_id
     }
 
-    /// Ids below this one are used up.
+    /// Marks all IDs below `next_id` as used.
     pub(crate) fn raise_next_id(&mut self, next_id: u32) {
         self.next_id = self.next_id.max(next_id);
     }
 
-    /// Puts a series in under an id; answers its slot.
+    /// Inserts a series under `id` and returns its slot.
     pub(crate) fn insert(
         &mut self,
         id: u32,
@@ -203,8 +205,8 @@ impl Registry {
         })
     }
 
-    /// As [`Registry::insert`], with labels as [`Labels::encode`] wrote them: those of a known series are not read.
-    /// `guess` is where it is looked for first.
+    /// Like [`SeriesRegistry::insert`], but takes labels in the format of [`Labels::encode`], and decodes
+    /// them only for a new series. Checks the slot `guess` first.
     pub(crate) fn insert_encoded(
         &mut self,
         id: u32,
@@ -221,17 +223,18 @@ impl Registry {
         Ok(labels.map(|labels| self.put(Series::new(id, tenant, labels, fingerprint, epoch))))
     }
 
-    /// Takes note that a known series was introduced again; answers its slot.
+    /// Records that a WAL entry repeats the labels of an existing series, and returns its slot. Returns
+    /// `None` if the series must be inserted.
     fn announce(&mut self, id: u32, tenant: u32, fingerprint: u128, epoch: Epoch, guess: u32) -> Option<u32> {
         let slot = self.slot(id, guess)?;
         let known = self.in_slot(slot)?;
         if known.fingerprint != fingerprint || known.tenant != tenant {
-            // The id belonged to a series of an entry that was cut.
+            // The ID was assigned by a WAL entry that has since been truncated.
             self.remove(slot);
             return None;
         }
         if known.is(Flag::Evicted) && epoch <= known.announced {
-            // An entry that comes before the one which forgets it: nobody may find it for writing again.
+            // This entry precedes the entry that evicts the series, so writes must not find the series again.
             return Some(slot);
         }
         known.announced = known.announced.max(epoch);
@@ -240,7 +243,7 @@ impl Registry {
         Some(slot)
     }
 
-    /// Lets a fingerprint lead to a slot.
+    /// Points the tenant's fingerprint index at `slot`.
     fn name(&mut self, tenant: u32, fingerprint: u128, slot: u32) {
         let Self { tenants, slots, .. } = self;
         let Some(of) = tenants.get_mut(tenant as usize) else { return };
@@ -253,7 +256,7 @@ impl Registry {
         }
     }
 
-    /// Takes back that a fingerprint leads to a slot, where it does.
+    /// Removes a fingerprint from the tenant's index if it points at `slot`.
     fn unname(&mut self, tenant: u32, fingerprint: u128, slot: u32) {
         let Some(of) = self.tenants.get_mut(tenant as usize) else { return };
         if let Ok(entry) = of.by_fingerprint.find_entry(hash_fingerprint(fingerprint), |known| *known == slot)
@@ -262,7 +265,7 @@ impl Registry {
         }
     }
 
-    /// Changes the postings of a tenant.
+    /// Updates the postings of a tenant and keeps `label_bytes` in sync.
     fn index<R>(&mut self, tenant: u32, change: impl FnOnce(&mut Postings) -> R) -> Option<R> {
         let postings = &mut self.tenants.get_mut(tenant as usize)?.postings;
         self.label_bytes -= postings.bytes();
@@ -271,7 +274,7 @@ impl Registry {
         Some(changed)
     }
 
-    /// Puts a new series in; answers its slot.
+    /// Inserts a new series and returns its slot.
     fn put(&mut self, series: Series) -> u32 {
         let Series { id, tenant, fingerprint, .. } = series;
         self.next_id = self.next_id.max(id.saturating_add(1));
@@ -294,7 +297,8 @@ impl Registry {
         slot
     }
 
-    /// Gives back the room of series that have left, once they are more than those that are there. Slots change.
+    /// Rebuilds the registry to free memory if more series have been removed than remain. This changes the
+    /// slots.
     pub(crate) fn compact(&mut self) {
         if self.removed <= self.len() {
             return;
@@ -325,9 +329,11 @@ impl Registry {
         }
     }
 
-    /// Lets nobody find a series for writing any more, before the entry of this epoch that forgets it: entries before that
-    /// one may use it, and even introduce it, so it stays where it is. Only where a later epoch introduces it, that entry
-    /// was cut.
+    /// Hides a series from new writes before its eviction entry, which belongs to `epoch`, is applied.
+    ///
+    /// The series stays in its slot, because earlier entries may still use it or even introduce it. It
+    /// becomes writable again only if a later epoch introduces it, which means that the eviction entry was
+    /// truncated.
     pub(crate) fn retire(&mut self, id: u32, epoch: Epoch) {
         let Some(slot) = self.slot(id, u32::MAX) else { return };
         let Some(series) = self.in_slot(slot) else { return };
@@ -338,7 +344,7 @@ impl Registry {
         self.unname(tenant, fingerprint, slot);
     }
 
-    /// Forgets a series for writing; it stays readable while parts in memory hold samples of it.
+    /// Evicts a series. It accepts no more writes, but stays readable while any memtable holds its samples.
     pub(crate) fn evict(&mut self, id: u32, epoch: Epoch) {
         self.retire(id, epoch);
         let Some(slot) = self.slot(id, u32::MAX) else { return };
@@ -347,7 +353,7 @@ impl Registry {
         }
     }
 
-    /// A part in memory of a window does not hold samples of the series any more.
+    /// Records that a memtable of the given window no longer holds samples of the series.
     pub(crate) fn release(&mut self, id: u32, window_ms: i64) {
         let Some(slot) = self.slot(id, u32::MAX) else { return };
         let Some(series) = self.in_slot(slot) else { return };
@@ -365,7 +371,8 @@ impl Registry {
             self.encode(id, &mut Writer::new(&mut row));
             self.left.insert(id, row);
         }
-        // The tables first: they find their way by what lies in the slots.
+        // Update the hash tables before clearing the slot, because their hashes are derived from its
+        // contents.
         self.unname(tenant, fingerprint, slot);
         if let Ok(entry) = self.by_id.find_entry(hash_id(id), |known| *known == slot) {
             entry.remove();
@@ -377,7 +384,8 @@ impl Registry {
         self.index(tenant, |postings| postings.remove(id, series.labels));
     }
 
-    /// Writes tenant and labels of a series that is there or has left without its row; `None` for any other.
+    /// Encodes the tenant and labels of a series that is in memory or in `pending_rows`. Returns `None` for
+    /// any other ID.
     pub(crate) fn encode(&self, id: u32, out: &mut Writer<'_>) -> Option<()> {
         let Some(series) = self.get(id) else { return self.left.get(&id).map(|row| out.raw(row)) };
         out.str(self.tenant_name(series.tenant)?.as_str());
@@ -385,12 +393,12 @@ impl Registry {
         Some(())
     }
 
-    /// Whether series have left before their rows were written.
+    /// Returns whether any removed series still needs its state row written.
     pub(crate) fn keeps_rows(&self) -> bool {
         !self.left.is_empty()
     }
 
-    /// Notes that the rows of some series are written.
+    /// Records that the state rows of these series have been written.
     pub(crate) fn rows_written(&mut self, ids: impl Iterator<Item = u32>) {
         let mut guess = u32::MAX;
         for id in ids {
@@ -402,7 +410,7 @@ impl Registry {
         self.left.shrink_to(2 * self.left.len());
     }
 
-    /// The series of a tenant that satisfy all matchers.
+    /// Returns the IDs of a tenant's series that satisfy all matchers.
     pub(crate) fn select(&self, tenant: u32, matchers: &[Matcher]) -> RoaringBitmap {
         let labels = |id| self.get(id).map(|series| series.labels);
         self.tenants
@@ -410,7 +418,8 @@ impl Registry {
             .map_or_else(RoaringBitmap::new, |of| of.postings.select(matchers, labels))
     }
 
-    /// Series that are idle. One that was not used since the process began counts as used now.
+    /// Returns the IDs of the idle series. A series without a write since startup is treated as written at
+    /// `now_ms`.
     pub(crate) fn idle(&mut self, idle: Idle, now_ms: i64) -> Vec<u32> {
         let mut found = Vec::new();
         for series in self.slots.iter_mut().flatten() {
@@ -423,12 +432,12 @@ impl Registry {
         found
     }
 
-    /// Whether a series is idle, and was last used before a time.
+    /// Returns whether a series is idle and was last written before `before_ms`.
     pub(crate) fn is_idle(&self, id: u32, idle: Idle, before_ms: i64) -> bool {
         self.get(id).is_some_and(|series| idle.is(series) && series.used_ms() < before_ms)
     }
 
-    /// Label names of a tenant with their values and series.
+    /// Returns the inverted index of a tenant.
     pub(crate) fn postings(&self, tenant: u32) -> Option<&Postings> {
         self.tenants.get(tenant as usize).map(|of| &of.postings)
     }

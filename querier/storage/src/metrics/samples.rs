@@ -1,4 +1,4 @@
-//! Samples and exemplars by matchers and time.
+//! Selects samples and exemplars by label matchers and time range.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -23,36 +23,38 @@ use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::window::cache::{Kind, Row};
 
-/// From so many generations of a shard on it is remembered which of them have anything for some matchers.
+/// If a query covers at least this many generations of a shard, the set of generations with matching series
+/// is cached.
 const MANY: usize = 4;
-/// The same for shards. The batches of a fragment have fewer, and other ones from time to time.
+/// If a query covers at least this many shards, the set of shards with matching series is cached. The shard
+/// batches of a fragment are smaller and vary over time.
 const MANY_SHARDS: usize = if cfg!(test) { 2 } else { 20 };
 
-/// What is to be read of a shard on disk.
+/// The generations that a query must read in one shard.
 struct InShard {
     id: ShardId,
-    /// Where its generations are among those of all.
+    /// The shard's range in the list of generations of all shards.
     generations: std::ops::Range<usize>,
     deletes: Deletes,
 }
 
-/// One series: what is on disk comes before what is in memory, in the order of the log.
+/// The samples collected for one series. Samples on disk precede samples in the head in WAL order.
 struct Series {
     labels: Labels,
-    /// Pieces that are still to be read, and what was read before them.
+    /// Runs that are not decoded yet. They follow the samples in `decoded`.
     found: SmallVec<[Piece; 8]>,
     read: Pieces,
     head: Vec<Points>,
 }
 
-/// What one query has gathered.
+/// Collects the series of one query and enforces its sample limit.
 struct Gathered {
     by_fingerprint: FastMap<u128, u32>,
     series: Vec<Series>,
     blocks: Blocks,
     samples: u64,
     max_samples: u64,
-    /// No series behind this one is wanted.
+    /// Series whose labels sort after this label set are skipped.
     last: Option<Labels>,
 }
 
@@ -71,7 +73,7 @@ impl Gathered {
         self.series.get(*at as usize).map(|series| series.labels.clone())
     }
 
-    /// The series of a fingerprint, which gets so many more samples.
+    /// Counts `samples` against the query limit and returns the series, creating it if necessary.
     fn series(&mut self, fingerprint: u128, samples: usize, labels: &Labels) -> Result<&mut Series, Error> {
         self.samples += samples as u64;
         if self.samples > self.max_samples {
@@ -94,15 +96,14 @@ impl Gathered {
         self.series.get_mut(at as usize).ok_or_else(|| Error::corrupt("a series was lost while it was read"))
     }
 
-    /// Takes a piece of a series.
     fn found(&mut self, row: &Row, piece: Piece, range: Range) -> Result<(), Error> {
         let samples = range.count(self.blocks.t_ms(piece)?);
         self.series(row.fingerprint, samples, &row.labels)?.found.push(piece);
         Ok(())
     }
 
-    /// Takes what deletes have left of a piece. They are there where they may hide something of the generation, which has
-    /// those up to an entry carried out.
+    /// Adds the parts of a run that are not deleted. `deletes` is `None` if no tombstone affects the
+    /// generation, which already has the deletes up to `applied_through` applied.
     fn take(
         &mut self,
         row: &Row,
@@ -119,12 +120,12 @@ impl Gathered {
         Ok(())
     }
 
-    /// Reads what was found so far where the blocks become too many to hold.
+    /// Decodes the pending runs if the loaded blocks use too much memory.
     fn bound(&mut self) -> Result<(), Error> {
         if self.blocks.are_many() { self.read_found() } else { Ok(()) }
     }
 
-    /// Reads the pieces that were found so far, and lets go of their blocks.
+    /// Decodes the pending runs and releases their blocks.
     fn read_found(&mut self) -> Result<(), Error> {
         for Series { found, read, .. } in self.series.iter_mut().filter(|series| !series.found.is_empty()) {
             self.blocks.read(found, read)?;
@@ -136,13 +137,13 @@ impl Gathered {
 }
 
 impl Reader {
-    /// Series that satisfy all matchers, with their samples after `after_ms` and up to `until_ms` (included), sorted
-    /// by labels; series without a sample in the range are left out. Histograms have the hints of [`set_reset_hints`];
-    /// what lies in the same window before the range counts for them.
+    /// Returns the series that satisfy all matchers, sorted by labels, with their samples in
+    /// `(after_ms, until_ms]`. Omits series without samples in the range. Histograms get counter reset hints
+    /// from [`set_reset_hints`], which also considers earlier samples in the same window.
     ///
     /// # Errors
-    /// [`Error::Limit`] when more than `max_samples` would be read, [`Error::Corrupt`] when stored data is damaged,
-    /// [`Error::Cancelled`].
+    /// [`Error::Limit`] if the query would read more than `max_samples`, [`Error::Corrupt`] if stored data is
+    /// corrupt, or [`Error::Cancelled`] if the query is canceled.
     pub fn select(
         &self,
         matchers: &[Matcher],
@@ -155,7 +156,7 @@ impl Reader {
         Ok(series)
     }
 
-    /// As [`Reader::select`], but in no order that means anything.
+    /// Like [`StoreReader::select`], but returns the series in unspecified order.
     pub fn select_unsorted(
         &self,
         matchers: &[Matcher],
@@ -166,7 +167,8 @@ impl Reader {
         self.select_up_to(matchers, (after_ms, until_ms), max_samples, None)
     }
 
-    /// As [`Reader::select_unsorted`], without the series whose labels sort behind `last`: their samples are not read.
+    /// Like [`StoreReader::select_unsorted`], but skips series whose labels sort after `last`, without
+    /// reading their samples.
     pub fn select_up_to(
         &self,
         matchers: &[Matcher],
@@ -210,8 +212,8 @@ impl Reader {
         self.put_together(gathered, range)
     }
 
-    /// The key of which of these generations, or of their shards, have series that satisfy all matchers. Mostly few have, which
-    /// is then asked once and not for each.
+    /// Returns the cache key for the subset of these generations, or of their shards, that has matching
+    /// series. The subset is usually small, so one cache lookup replaces a lookup per generation.
     fn having<'g>(
         &self,
         kind: Kind,
@@ -225,7 +227,9 @@ impl Reader {
         key.finish()
     }
 
-    /// Reads those items that had anything when the same was last asked under a key, or else all; `read` tells whether one has.
+    /// Calls `read` for the items that had matching series according to the cache entry `key`. Without such
+    /// an entry, calls it for all items and caches the outcome. `read` returns whether the item has matching
+    /// series.
     fn each_having<T>(
         &self,
         key: Option<u128>,
@@ -245,7 +249,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads the pieces that were found, and leaves out series without samples.
+    /// Decodes the pending runs and merges them with the samples from the head. Omits series without samples.
     fn put_together(&self, gathered: Gathered, range: Range) -> Result<Vec<(Labels, Points)>, Error> {
         let Gathered { series, mut blocks, .. } = gathered;
         let mut all = Vec::with_capacity(series.len());
@@ -265,7 +269,8 @@ impl Reader {
         Ok(all)
     }
 
-    /// Gathers what a shard has in memory, and adds the generations that it has on disk at that moment.
+    /// Collects the samples in a shard's head, and appends the shard's generations to `generations` under the
+    /// same lock.
     fn select_head(
         &self,
         handle: &ShardHandle,
@@ -283,7 +288,7 @@ impl Reader {
         }
         let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(deletes) };
         let mut files = ReadAhead::default();
-        // Ids ascend in the order of the log, and so do the parts of a window.
+        // Series IDs and the memtables of a window are both in WAL order.
         for id in shard.registry.select(tenant, matchers) {
             let series = shard.registry.get(id).filter(|series| series.parts() > 0);
             let Some(series) = series else { continue };
@@ -298,7 +303,7 @@ impl Reader {
                     if column.is_spilled() {
                         self.patience.need_files()?;
                     }
-                    // With what precedes the range, for the hints of histograms.
+                    // Counter reset hints also need the histograms before the range.
                     let from_ms = if column.has_histograms() { *window_ms } else { range.from_ms };
                     let points = column.points(&mut files, *window_ms, from_ms, range.until_ms)?;
                     if !points.is_empty() {
@@ -311,8 +316,8 @@ impl Reader {
         Ok(deletes)
     }
 
-    /// Answers whether the generation has any such series, in whatever time. `deletes` are there where they may hide
-    /// something of it.
+    /// Collects the sample runs of a generation. Returns whether it has any matching series, regardless of
+    /// the time range. `deletes` is `None` if no tombstone affects the generation.
     fn select_disk(
         &self,
         shard: ShardId,
@@ -337,7 +342,7 @@ impl Reader {
                     let Some(piece) =
                         gathered.blocks.find(&disk, found.place, range.from_ms, range.until_ms)?
                     else {
-                        // Many blocks may have nothing in the range.
+                        // Blocks without samples in the range still count toward the memory limit.
                         return gathered.bound();
                     };
                     let row = found.row_with(&mut |fingerprint| gathered.labels(fingerprint))?;
@@ -361,7 +366,8 @@ impl Reader {
         Ok(!rows.is_empty())
     }
 
-    /// Looks whether to go on, now and then. No lock may be held.
+    /// On every 32nd iteration, calls the pause hook and checks for cancellation. The caller must not hold a
+    /// lock.
     fn check_cancel_at(&self, at: usize) -> Result<(), Error> {
         if !at.is_multiple_of(32) {
             return Ok(());
@@ -370,11 +376,12 @@ impl Reader {
         self.check_cancel()
     }
 
-    /// Exemplars between `start_ms` and `end_ms` (both included) of the series that satisfy any of the alternatives
-    /// (all series where none is given), sorted by labels and then by time; at most `limit` series (0: no bound).
+    /// Returns the exemplars in `[start_ms, end_ms]` of the series that match any selector, sorted by labels
+    /// and then by time. An empty `matchers` selects all series. Returns at most `limit` series; 0 means
+    /// unlimited.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when stored data is damaged, [`Error::Cancelled`].
+    /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`] if the query is canceled.
     pub fn exemplars(
         &self,
         matchers: &[Vec<Matcher>],
@@ -447,13 +454,13 @@ impl Reader {
     }
 }
 
-/// The alternatives, or one that matches everything where there are none.
+/// Returns the selectors, or a single selector that matches all series if there are none.
 pub(super) fn alternatives(matchers: &[Vec<Matcher>]) -> impl Iterator<Item = &[Matcher]> {
     const ALL: &[Matcher] = &[];
     matchers.iter().map(Vec::as_slice).chain(matchers.is_empty().then_some(ALL))
 }
 
-/// A limit as a number of items, where 0 means no bound.
+/// Converts a limit, in which 0 means unlimited, to an item count.
 pub(super) fn bound(limit: u64) -> usize {
     if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) }
 }

@@ -1,4 +1,4 @@
-//! Label sets, in their order and no further than they are asked for, and what reading their samples would cost.
+//! Lists series in label order, reading no more than the limit requires, and estimates the cost of a query.
 
 use foldhash::HashSet;
 use roaring::{MultiOps, RoaringBitmap};
@@ -16,11 +16,12 @@ use crate::signal::Signal;
 use crate::window::disk::GenerationReader;
 
 impl Reader {
-    /// Label sets of series that satisfy any of the alternatives (all series where none is given) and that have
-    /// something in a window that overlaps the range, sorted: the first `limit` (0: no bound), and none behind `until`.
+    /// Returns the sorted label sets of the series that match any selector and have data in a window that
+    /// overlaps the range. An empty `matchers` selects all series. The result ends at `until` and has at most
+    /// `limit` entries; 0 means unlimited.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when stored data is damaged, [`Error::Cancelled`].
+    /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`] if the query is canceled.
     pub fn series(
         &self,
         matchers: &[Vec<Matcher>],
@@ -80,11 +81,11 @@ impl Reader {
         Ok(found)
     }
 
-    /// What reading the samples of such series would cost, from the index: in each window a series is taken to have as
-    /// many samples as the others, evenly over the window.
+    /// Estimates from the index how many series and samples a query would read. Assumes that all series in a
+    /// window have the same number of samples, spread evenly over the window.
     ///
     /// # Errors
-    /// As [`Reader::series`].
+    /// Same as [`StoreReader::series`].
     pub fn estimate(&self, matchers: &[Vec<Matcher>], start_ms: i64, end_ms: i64) -> Result<Estimate, Error> {
         let Some(range) = self.range(start_ms, end_ms) else { return Ok(Estimate::default()) };
         let window_ms = self.core.config.window_ms.max(1);
@@ -123,7 +124,7 @@ impl Reader {
                 samples += of.1.records[Signal::Metrics] as f64 / all
                     * ids.len() as f64
                     * overlap(of.0, self.span_ms(&of.1));
-                // Mostly the same series in each window.
+                // Take the maximum instead of the sum, because the windows mostly contain the same series.
                 most = most.max(ids.len());
             }
             series += most;
@@ -131,14 +132,14 @@ impl Reader {
         Ok(Estimate { series, samples: samples.round() as u64 })
     }
 
-    /// Series in memory that match and have something in a window that overlaps the range.
+    /// Returns the matching series in the head that have data in a window that overlaps the range.
     fn in_head(&self, shard: &Shard, matchers: &[Vec<Matcher>], range: Range) -> RoaringBitmap {
         let matched = self.matched_in_head(shard, matchers, range);
         matched.map(|(_, ids, has)| ids.into_iter().filter(|id| has(*id)).collect()).unwrap_or_default()
     }
 
-    /// The tenant's postings, the series in memory that match, and whether one has something in a window that overlaps the
-    /// range; `None` where none can have.
+    /// Returns the tenant's postings, the IDs of the matching series in the head, and a predicate for whether
+    /// a series has data in a window that overlaps the range. Returns `None` if no series can qualify.
     pub(super) fn matched_in_head<'s>(
         &self,
         shard: &'s Shard,
@@ -157,8 +158,9 @@ impl Reader {
     }
 }
 
-/// Adds the series of a generation that satisfy any of the alternatives where those are few: their labels are read once
-/// for many questions, and are soon sorted. `seen` has the fingerprints of those that other generations have added.
+/// Adds the matching series of a generation to `result` if there are few of them, and returns whether it did.
+/// The labels of a small selection are cached across queries and cheap to sort. `seen` holds the fingerprints
+/// that were already added.
 fn few(
     disk: &GenerationReader<'_>,
     matchers: &[Vec<Matcher>],
@@ -179,10 +181,10 @@ fn few(
     Ok(true)
 }
 
-/// Sorts a list of more than so many, and cuts it to its first ones, each once.
+/// Sorts and deduplicates the list and truncates it to `limit`, if it is longer than `threshold`.
 fn keep_first(all: &mut Vec<Labels>, more_than: usize, first: usize) {
     if all.len() > more_than {
-        // It has sorted runs, which this merges.
+        // The stable sort takes advantage of the sorted runs in the list.
         all.sort();
         all.dedup();
         all.truncate(first);

@@ -1,7 +1,9 @@
-//! The beginnings of a memtable's rows of bits, in a scratch file. The kernel keeps it in its page cache as long as it has room.
+//! Scratch files, which hold the older encoded samples of a memtable. The kernel keeps them in the page cache
+//! while memory is available.
 //!
-//! The file has no name and is never synced: it goes with the memtable or the process, and the log has all that is in it. It is
-//! never changed either, but replaced by a longer one, so that a series lies in one piece.
+//! A scratch file has no name and is never synced, because the WAL contains the same data. It disappears with
+//! the memtable or the process. The file is immutable: each spill replaces it with a longer one, so that
+//! every series stays contiguous.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -13,27 +15,27 @@ use super::chunks::RowBytes;
 use super::packed::place_of;
 use crate::Error;
 
-/// So much is written at a time, and read ahead at most.
+/// Size of the write buffer, and maximum size of a readahead.
 const BUFFER_BYTES: usize = 64 << 10;
-/// What follows the bytes of a row that has any.
+/// Size of the checksum that follows each non-empty row.
 pub(super) const CHECKSUM_BYTES: usize = size_of::<u32>();
 
-/// Bytes by series id.
+/// A scratch file and the location of each series in it.
 #[derive(Clone)]
 pub(super) struct Spilled {
     scratch: Arc<Scratch>,
-    /// Ascending ids, and where their bytes end.
+    /// Series IDs in ascending order, each with the end offset of its row.
     series: Box<[(u32, u32)]>,
 }
 
 struct Scratch {
     file: File,
     len: usize,
-    /// Why it could not be read for the first time.
+    /// The first read error.
     damage: OnceLock<Error>,
 }
 
-/// What the file has of one series.
+/// The location of one series in a scratch file.
 #[derive(Clone, Copy)]
 pub(super) struct Part<'a> {
     scratch: &'a Scratch,
@@ -43,8 +45,8 @@ pub(super) struct Part<'a> {
 }
 
 impl Spilled {
-    /// Writes a file in a directory. For each of the ascending ids it has what a former file had, where that still counts, and
-    /// what a function appends.
+    /// Writes a new scratch file in `dir`. `rows` must be sorted by series ID. Each item has the series' row
+    /// in the previous file, if it is still valid, and a function that appends the new bytes.
     pub(super) fn write<'a>(
         dir: &Path,
         rows: impl ExactSizeIterator<Item = (u32, Option<Part<'a>>, impl FnOnce(&mut RowBytes))>,
@@ -75,23 +77,23 @@ impl Spilled {
         })
     }
 
-    /// The memory that it takes.
+    /// Returns the memory usage of the index in bytes.
     #[inline]
     pub(super) fn bytes(&self) -> usize {
         size_of_val(&*self.series)
     }
 
-    /// The length of the file.
+    /// Returns the size of the file in bytes.
     pub(super) fn file_bytes(&self) -> usize {
         self.scratch.len
     }
 
-    /// Damage that a read has met.
+    /// Returns the first error that occurred while reading the file.
     pub(super) fn damage(&self) -> Option<&Error> {
         self.scratch.damage.get()
     }
 
-    /// What it has of a series, where that is anything.
+    /// Returns the row of a series, or `None` if it is missing or empty.
     pub(super) fn part(&self, id: u32) -> Option<Part<'_>> {
         let place = place_of(&self.series, id)?;
         let begin = place.checked_sub(1).map_or(0, |before| self.series[before].1);
@@ -111,15 +113,16 @@ fn checksum(id: u32, bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
     crc32c::crc32c_append(id, bytes).to_le_bytes()
 }
 
-/// Reads parts of files. Where they follow each other, as the series of a target's metric do, it reads more and more at a time.
+/// Reads rows from scratch files. The readahead grows while reads are sequential, as they are for the series
+/// of one metric of a target.
 #[derive(Default)]
 pub(crate) struct ReadAhead<'a> {
-    /// For each file, where the last read began and what it gave.
+    /// For each file, the offset and contents of the last read.
     last: Vec<(&'a Scratch, usize, Vec<u8>)>,
 }
 
 impl<'a> ReadAhead<'a> {
-    /// The bytes of a part.
+    /// Returns the bytes of a row after verifying its checksum.
     pub(super) fn read(&mut self, part: Part<'a>) -> Result<&[u8], Error> {
         let (scratch, begin, end) = (part.scratch, part.begin as usize, part.end as usize);
         let known = self.last.iter().position(|(of, ..)| std::ptr::eq(*of, scratch));

@@ -1,9 +1,15 @@
-//! Times and floats of one series in a row of bits: written as they arrive, read from the start.
+//! The in-memory encoding of the timestamps and floats of one series. Samples are appended to a row of bits
+//! and decoded from its start.
 //!
-//! Most values are decimal numbers with few digits, and are written as the difference of integers; all others as the XOR
-//! with the one before. A sample that keeps the step of time and fits the [`Layout`] of the one before is a zero bit and
-//! that difference. Any other has a one bit, two bits for how its time is given, a bit for whether a layout follows, then
-//! time, layout and difference. This lives no longer than its process: blocks on disk have codecs of their own.
+//! Most values are decimals with few digits, and are stored as the difference between scaled integers. Any
+//! other value is stored as the XOR with the previous value. A sample has one of two forms:
+//!
+//! - If the time step is unchanged and the value fits the current [`ValueLayout`]: a zero bit, then the
+//!   difference.
+//! - Otherwise: a one bit, two bits for the step encoding, and one bit for whether a new layout follows. Then
+//!   come the step, the layout and the difference.
+//!
+//! This encoding never outlives the process. Blocks on disk use different codecs.
 
 use tricord_model::codec::{Reader, Writer};
 
@@ -12,59 +18,62 @@ use crate::block::bits::{BitReader, PEEK_BITS, mask, width};
 use crate::block::floats::POWERS;
 use crate::block::integers::{fold, unfold};
 
-/// Times (offsets in milliseconds) with floats, in the order of arrival; times may go back.
+/// Encodes the samples of one series in arrival order. Timestamps are millisecond offsets and may be out of
+/// order.
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(Rust, packed(4))]
 pub(crate) struct Stream {
-    /// The last value, as its layout has it.
+    /// The last value, as a scaled integer or as float bits, depending on the layout.
     last: u64,
     len: u32,
-    /// The last time.
+    /// The last timestamp offset.
     offset: u32,
-    /// The difference of the last two times.
+    /// The difference between the last two timestamps.
     step: u32,
     row: Row,
     layout: Layout,
-    /// About how many bits a narrower layout would have saved of late.
+    /// Approximate number of bits that a narrower layout would have saved recently.
     waste: u8,
-    /// Whether times do not ascend strictly.
+    /// Whether any timestamp is out of order or duplicated.
     is_unsorted: bool,
-    /// Whether its row begins in a scratch file.
+    /// Whether the start of the row is in a scratch file.
     is_spilled: bool,
 }
 
-/// How values are written.
+/// The parameters for encoding value differences.
 #[derive(Clone, Copy, Debug, Default)]
 struct Layout {
-    /// Digits behind the point, or [`XOR`].
+    /// Number of decimal places, or [`XOR_SCALE`].
     scale: u8,
-    /// Bits of a difference.
+    /// Number of bits per difference.
     width: u8,
-    /// Of decimals, 1 where differences have a sign; of others, the low bits that are left out as they are zero.
+    /// For decimals, 1 if differences are signed. For XOR encoding, the number of trailing zero bits that are
+    /// omitted.
     shift: u8,
 }
 
-/// The scale of what is no decimal number.
+/// The scale that selects XOR encoding, for values that are not decimals.
 const XOR: u8 = POWERS.len() as u8;
 const SCALE_BITS: u32 = 4;
 const WIDTH_BITS: u32 = 7;
-/// So many unused bits of a difference are usual, as differences vary.
+/// Unused bits per sample that do not count as waste, because differences vary in size.
 const USUAL_WASTE: u32 = 3;
-/// From so many more on, another layout is worth its bits.
+/// When the accumulated waste exceeds this value, a new layout is worth its encoding cost.
 const MAX_WASTE: u8 = 32;
 
-/// The step is that of the sample before.
+/// The time step is unchanged.
 const SAME_STEP: u32 = 0;
-/// The step's change follows, signed.
+/// The change of the step follows as a signed byte.
 const NEAR_STEP: u32 = 1;
-/// The step follows, in few bits or in all.
+/// The step follows in 16 bits.
 const SHORT_STEP: u32 = 2;
+/// The step follows in 32 bits.
 const LONG_STEP: u32 = 3;
-/// The bits that follow for each of these.
+/// Number of bits that follow for each step encoding.
 const TIME_BITS: [u32; 4] = [0, 8, 16, 32];
 
 impl Layout {
-    /// The integer that is nearest to a value, or its bits.
+    /// Returns the nearest scaled integer, or the float's bits for XOR encoding.
     #[inline]
     fn nearest(self, value: f64) -> u64 {
         let power = POWERS.get(usize::from(self.scale));
@@ -77,13 +86,14 @@ impl Layout {
         power.map_or(f64::from_bits(number), |power| number.cast_signed() as f64 / power)
     }
 
-    /// The number of a value, where that gives it back to the bit.
+    /// Converts a value like [`Self::to_nearest_number`], but returns `None` unless it round-trips exactly.
     #[inline]
     fn number(self, value: f64) -> Option<u64> {
         Some(self.nearest(value)).filter(|number| self.value(*number).to_bits() == value.to_bits())
     }
 
-    /// What is written for a number. What does not fit the shift comes out wide.
+    /// Returns the difference to encode. A difference that does not suit `shift` becomes very wide, which
+    /// forces a new layout.
     #[inline]
     fn difference(self, last: u64, number: u64) -> u64 {
         match (self.scale, self.shift) {
@@ -93,7 +103,7 @@ impl Layout {
         }
     }
 
-    /// The way back from [`Layout::difference`].
+    /// The inverse of [`ValueLayout::difference`].
     #[inline]
     fn next(self, last: u64, difference: u64) -> u64 {
         match (self.scale, self.shift) {
@@ -114,28 +124,30 @@ impl Layout {
 }
 
 impl Stream {
-    /// What [`Floats::pack`] writes beside the chunks at most: two counts, and the bits that are pending.
+    /// Maximum bytes that [`EncodedSamples::pack`] writes in addition to the chunks: two varints and the
+    /// pending bits.
     pub(crate) const PACKED_EXTRA: usize = 14;
 
-    /// How many samples there are.
+    /// Returns the number of samples.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.len as usize
     }
 
-    /// Its samples, to be read.
+    /// Returns a readable view of the samples.
     #[inline]
     pub(crate) fn floats<'a>(&self, chunks: &'a Chunks) -> Floats<'a> {
         let Self { len, is_unsorted, is_spilled, row, .. } = *self;
         Floats { len, is_unsorted, is_spilled, bits: Bits::Chunked(row, chunks) }
     }
 
-    /// Forgets its chunks, as [what is settled](Floats::settled) was spilled.
+    /// Detaches the row from its chunks after its [complete bytes](EncodedSamples::copy_complete_bytes) were
+    /// spilled.
     pub(crate) fn spilled(&mut self) {
         (self.row, self.is_spilled) = (self.row.without_words(), true);
     }
 
-    /// Empties it.
+    /// Removes all samples and releases their chunks.
     pub(crate) fn clear(&mut self, chunks: &mut Chunks) {
         chunks.release(std::mem::take(self).row);
     }
@@ -156,7 +168,8 @@ impl Stream {
         self.len += 1;
     }
 
-    /// Moves on to a value where the layout suits it; answers the difference.
+    /// Advances to `value` and returns the difference to encode. Returns `None` if the current layout does
+    /// not fit the value or wastes too many bits.
     #[inline]
     fn fit(&mut self, value: f64) -> Option<u64> {
         let number = self.layout.number(value)?;
@@ -165,7 +178,7 @@ impl Stream {
         if self.layout.scale == XOR {
             unused += difference.trailing_zeros() % u64::BITS;
         }
-        // Of a constant every bit is wasted.
+        // For a constant value, every bit counts as waste.
         let usual = if difference == 0 && unused > 0 { 0 } else { USUAL_WASTE };
         let waste = (u32::from(self.waste) + unused).saturating_sub(usual);
         if waste > u32::from(MAX_WASTE) {
@@ -175,10 +188,10 @@ impl Stream {
         Some(difference)
     }
 
-    /// Moves on to a value with the layout that suits it best; answers the difference.
+    /// Advances to `value` with the layout that fits it best, and returns the difference to encode.
     fn refit(&mut self, value: f64) -> u64 {
         let old = self.layout;
-        // A series whose last digit is zero for once keeps its scale.
+        // Try the current scale first, so that an occasional trailing zero does not change it.
         let scales = [old.scale % XOR].into_iter().chain(0..XOR);
         let mut decimals = scales.map(|scale| Layout { scale, ..old });
         let mut new =
@@ -190,11 +203,13 @@ impl Stream {
         };
         let difference = new.difference(last, number);
         new.width = width(difference) as u8;
-        // The first value says nothing of the differences behind it.
+        // The first value does not predict the size of later differences, so let its layout be replaced
+        // early.
         (self.layout, self.last, self.waste) = (new, number, if self.len == 0 { MAX_WASTE } else { 0 });
         difference
     }
 
+    /// Appends a sample that changes the step or the layout, or whose difference is at least 32 bits wide.
     fn push_change(&mut self, chunks: &mut Chunks, step: u32, value: f64, fitted: Option<u64>) {
         let (kind, time) = match i8::try_from(step.wrapping_sub(self.step).cast_signed()) {
             Ok(0) => (SAME_STEP, 0),
@@ -218,25 +233,25 @@ impl Stream {
     }
 }
 
-/// The samples of a stream, wherever its bits lie.
+/// A read-only view of the encoded samples of a growing or packed column.
 #[derive(Clone, Copy)]
 pub(crate) struct Floats<'a> {
     len: u32,
     is_unsorted: bool,
     is_spilled: bool,
-    /// Those that are in memory.
+    /// The bits that are in memory.
     bits: Bits<'a>,
 }
 
 #[derive(Clone, Copy)]
 enum Bits<'a> {
     Chunked(Row, &'a Chunks),
-    /// The first so many of some bytes.
+    /// The length of the column in bytes, and a slice that starts with the column.
     Packed(usize, &'a [u8]),
 }
 
 impl<'a> Floats<'a> {
-    /// Appends all that [`Floats::packed`] needs.
+    /// Appends the packed form, which [`EncodedSamples::from_packed`] reads, to `buffer`.
     pub(crate) fn pack(&self, into: &mut Vec<u8>) {
         let (out, mut bytes) = (&mut Writer::new(into), RowBytes::new());
         match self.bits {
@@ -247,7 +262,7 @@ impl<'a> Floats<'a> {
         out.bytes(&bytes);
     }
 
-    /// Those that [`Floats::pack`] has written at the beginning of some bytes.
+    /// Returns a view of the samples that [`EncodedSamples::pack`] wrote at the start of `bytes`.
     pub(crate) fn packed(bytes: &'a [u8]) -> Self {
         let mut input = Reader::new(bytes);
         let (head, own) = (input.u64().unwrap_or(0), input.u64().unwrap_or(0));
@@ -255,7 +270,7 @@ impl<'a> Floats<'a> {
         Self { len: (head >> 2) as u32, is_spilled: head & 2 != 0, is_unsorted: head & 1 != 0, bits }
     }
 
-    /// Appends the bytes in memory that no later sample will change.
+    /// Appends the in-memory bytes that later samples cannot change to `buffer`.
     pub(crate) fn settled(&self, into: &mut RowBytes) {
         match self.bits {
             Bits::Chunked(row, chunks) => chunks.words(row, into),
@@ -263,34 +278,36 @@ impl<'a> Floats<'a> {
         }
     }
 
-    /// What is left of packed ones once they were spilled.
+    /// Returns the view of a packed column after all of its bytes were spilled.
     pub(crate) fn all_spilled(self) -> Self {
         Self { is_spilled: true, bits: Bits::Packed(0, &[]), ..self }
     }
 
-    /// Whether their bits begin in a scratch file.
+    /// Returns whether the start of the row is in a scratch file.
     #[inline]
     pub(crate) fn is_spilled(&self) -> bool {
         self.is_spilled
     }
 
-    /// How many samples there are.
+    /// Returns the number of samples.
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.len as usize
     }
 
-    /// Whether times go back or repeat.
+    /// Returns whether any timestamp is out of order or duplicated.
     #[inline]
     pub(crate) fn is_unsorted(&self) -> bool {
         self.is_unsorted
     }
 
-    /// Hands the samples to `each` in the order of arrival, until it answers `false`. `joined` has what was spilled of them.
+    /// Calls `visit` with each offset and value in arrival order, until it returns `false`. `buffer` must
+    /// contain the spilled bytes, if there are any.
     #[inline]
     pub(crate) fn read(&self, joined: &mut RowBytes, mut each: impl FnMut(u32, f64) -> bool) {
         let bytes = match self.bits {
-            // What follows them does no harm, and their last bits are read as quickly as all others.
+            // The bytes after the column are harmless, and let the bit reader use its fast path up to the
+            // last sample.
             Bits::Packed(_, bytes) if joined.is_empty() => bytes,
             Bits::Packed(..) => {
                 self.settled(joined);
@@ -364,7 +381,7 @@ mod tests {
     }
 
     proptest! {
-        /// Streams share their chunks, also those that one has given back.
+        /// The encoders share one pool and reuse each other's released chunks.
         #[test]
         fn what_is_pushed_is_read(
             samples in prop::collection::vec((0usize..3, any_time(), any_value(), 1usize..4, 0..60), 0..600),
@@ -411,7 +428,7 @@ mod tests {
         }
     }
 
-    /// Bytes of a window's samples.
+    /// Returns the chunk memory used by 120 samples, which is one window at a 15-second interval.
     fn bytes(value: impl Fn(u32) -> f64) -> usize {
         let (mut stream, mut chunks) = (Stream::default(), Chunks::default());
         (0..120).for_each(|n| stream.push(&mut chunks, n * 15_000, value(n)));

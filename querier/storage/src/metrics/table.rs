@@ -1,4 +1,4 @@
-//! Samples and exemplars of one window in memory, by series.
+//! The in-memory samples and exemplars of one window, by series.
 
 use roaring::RoaringBitmap;
 use tricord_model::{Exemplar, Sample};
@@ -7,24 +7,24 @@ use super::columns::Columns;
 use crate::Error;
 use crate::shard::payload::Single;
 
-/// What a memtable has of metrics.
+/// The metrics part of a memtable.
 #[derive(Clone, Default)]
 pub(crate) struct Table {
-    /// Samples by series id.
+    /// Samples by series ID.
     pub(crate) columns: Columns,
-    /// How many samples there are.
+    /// Total number of samples.
     pub(crate) samples: u64,
 }
 
 impl Table {
-    /// An estimate of the memory that it takes, in bytes.
+    /// Returns the estimated memory usage in bytes.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.columns.bytes()
     }
 
-    /// Appends samples of a series; answers whether the series is new to the table. `guess` is as in
-    /// [`Columns::place`].
+    /// Appends samples to a series and returns whether the series is new to the table. See
+    /// [`MemtableColumns::slot_of`] for `guess`.
     #[inline]
     pub(crate) fn push(
         &mut self,
@@ -39,7 +39,8 @@ impl Table {
         Ok(is_new)
     }
 
-    /// Appends a float without a start timestamp to a series that the table has already; answers whether it has.
+    /// Appends a float without a start timestamp if the series already has a growing column. Returns whether
+    /// it did.
     #[inline]
     pub(crate) fn push_known(&mut self, window_ms: i64, single: Single, guess: &mut usize) -> bool {
         let Some(place) = self.columns.place(single.id, guess) else { return false };
@@ -48,7 +49,7 @@ impl Table {
         true
     }
 
-    /// Appends an exemplar; answers whether the series is new to the table.
+    /// Appends an exemplar and returns whether the series is new to the table.
     pub(crate) fn push_exemplar(
         &mut self,
         id: u32,
@@ -60,8 +61,8 @@ impl Table {
         Ok(is_new)
     }
 
-    /// Removes samples and exemplars of some series between two times, both included. Series of which nothing is left
-    /// go, and are added to `released`. Answers how many samples went.
+    /// Removes the samples and exemplars of the series `ids` in an inclusive time range, and returns the
+    /// number of samples removed. Series that become empty are removed and appended to `released`.
     pub(crate) fn delete(
         &mut self,
         window_ms: i64,

@@ -1,4 +1,5 @@
-//! Names and values of labels, out of the postings: series are looked at only where few of them are asked for.
+//! Lists label names and label values. They come from the postings, unless the selection is so small that
+//! reading the labels of each series is cheaper.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,17 +17,17 @@ use crate::signal::Signal;
 use crate::window::cache::Kind;
 use crate::window::disk::GenerationReader;
 
-/// So many values of a label are looked at for each series before the series are looked at instead.
+/// After scanning this many label values per selected series, reading the series themselves is cheaper.
 const VALUES_PER_SERIES: u64 = 4;
 
-/// A shard's part of a generation.
+/// One generation of one shard.
 type Part = (ShardId, (i64, ManifestEntry));
 
-/// Which texts are wanted.
+/// Collects the result of a label names or label values query.
 struct Wanted<'a> {
-    /// Values of this label; names of labels where it is not there.
+    /// The label whose values are collected, or `None` to collect label names.
     only: Option<&'a str>,
-    /// None behind this one.
+    /// Strings that sort after this one are skipped.
     until: Option<&'a str>,
     found: BTreeSet<String>,
 }
@@ -44,11 +45,12 @@ impl Wanted<'_> {
 }
 
 impl Reader {
-    /// Names of the labels of series that satisfy any of the alternatives (all series where none is given) and that have
-    /// something in a window that overlaps the range, sorted: the first `limit` (0: no bound), and none behind `until`.
+    /// Returns the sorted label names of the series that match any selector and have data in a window that
+    /// overlaps the range. An empty `matchers` selects all series. The result ends at `until` and has at most
+    /// `limit` entries; 0 means unlimited.
     ///
     /// # Errors
-    /// As [`Reader::series`].
+    /// Same as [`StoreReader::series`].
     pub fn label_names(
         &self,
         matchers: &[Vec<Matcher>],
@@ -60,10 +62,11 @@ impl Reader {
         self.texts(wanted, matchers, (start_ms, end_ms), limit)
     }
 
-    /// Values of one label of such series, sorted; limited likewise.
+    /// Returns the sorted values of the label `name`. Series are selected and the result is limited as in
+    /// [`StoreReader::label_names`].
     ///
     /// # Errors
-    /// As [`Reader::series`].
+    /// Same as [`StoreReader::series`].
     pub fn label_values(
         &self,
         name: &str,
@@ -84,7 +87,7 @@ impl Reader {
         limit: u64,
     ) -> Result<Vec<String>, Error> {
         let Some(range) = self.range(start_ms, end_ms) else { return Ok(Vec::new()) };
-        // Generations of which all series count, and others with those that do.
+        // Separate the generations in which every series is selected, because their results are cached.
         let (mut whole, mut parts) = (Vec::with_capacity(self.handles.len()), Vec::new());
         let mut generations = Vec::new();
         for handle in self.handles.iter() {
@@ -131,8 +134,8 @@ impl Reader {
         Ok(wanted.found.into_iter().take(bound(limit)).collect())
     }
 
-    /// The places of the series of a generation that satisfy any of the alternatives and that deletes have left something
-    /// of; `None` where those are all.
+    /// Returns the positions of the series in a generation that match any selector and are not fully deleted.
+    /// Returns `None` if that is every series.
     pub(super) fn places(
         &self,
         disk: &GenerationReader<'_>,
@@ -153,11 +156,11 @@ impl Reader {
         Ok((!is_whole).then_some(all))
     }
 
-    /// All values of a label, or all names, in some generations. Those of each one are kept too: when another has come, it
-    /// alone is read.
+    /// Returns all values of `label`, or all label names, in these generations. The result for each single
+    /// generation is cached too, so that only the new generation is read after a flush.
     fn all_texts(&self, only: Option<&str>, all: &[Part]) -> Result<Arc<Vec<String>>, Error> {
         let mut key = self.core.cache.key(Kind::Texts);
-        // No label has an empty name.
+        // The empty name is a safe key for the list of names, because no label has it.
         key.bytes(only.unwrap_or_default().as_bytes());
         key.bytes(self.tenant.as_str().as_bytes());
         all.iter().for_each(|(shard, of)| _ = key.generation(*shard, of));
@@ -176,7 +179,8 @@ impl Reader {
                     texts.push(text.clone());
                 }
             }
-            // Generations mostly have the same ones: what is kept stays within twice of what there is.
+            // Generations mostly have the same strings. Deduplicate whenever the list has doubled, to limit
+            // its size.
             if texts.len() >= 2 * sorted {
                 texts.sort();
                 texts.dedup();
@@ -189,10 +193,9 @@ impl Reader {
         Ok(texts)
     }
 
-    /// Those of series in memory.
     fn texts_in_head(&self, shard: &Shard, matchers: &[Vec<Matcher>], range: Range, wanted: &mut Wanted<'_>) {
         let Some((postings, ids, has)) = self.matched_in_head(shard, matchers, range) else { return };
-        // The first series with a text mostly tells: the others need not be looked at.
+        // The first series of a postings list usually qualifies, so stop at the first match.
         let is_there = |of: &RoaringBitmap| match matchers {
             [] => of.iter().any(&has),
             _ => !of.is_disjoint(&ids) && (of & &ids).iter().any(&has),
@@ -216,7 +219,7 @@ impl Reader {
     }
 }
 
-/// All values of a label, or all names, in the index of a generation, sorted.
+/// Reads all values of `label`, or all label names, from the index of a generation, in sorted order.
 fn stored_texts(only: Option<&str>, disk: &GenerationReader<'_>) -> Result<Vec<String>, Error> {
     let mut texts = Vec::new();
     let mut take = |text: &str| {
@@ -231,7 +234,7 @@ fn stored_texts(only: Option<&str>, disk: &GenerationReader<'_>) -> Result<Vec<S
     Ok(texts)
 }
 
-/// Adds those of some series of a generation.
+/// Collects the label names or values of the series at `positions`.
 fn texts_of(
     wanted: &mut Wanted<'_>,
     disk: &GenerationReader<'_>,
@@ -270,7 +273,7 @@ fn texts_of(
     if are_many { texts_of_series(wanted, disk, places) } else { Ok(()) }
 }
 
-/// The same, from the labels of the series themselves.
+/// Like [`collect_from_generation`], but reads the labels of each series instead of the postings.
 fn texts_of_series(
     wanted: &mut Wanted<'_>,
     disk: &GenerationReader<'_>,

@@ -1,6 +1,8 @@
-//! Blocks of values: many series of one window, sorted by name and then by labels, behind a directory.
+//! Value blocks. A block has a directory followed by the values of up to 64 series of one window, sorted by
+//! metric name and labels.
 //!
-//! A series' times lie in the blocks of [`crate::block::times`], named by number.
+//! Timestamps are stored separately, in the blocks of [`crate::block::times`]. Each series refers to its
+//! timestamp column by number.
 
 mod dense;
 
@@ -15,29 +17,30 @@ use crate::Error;
 use crate::block::{floats, pack, pack_at, unpack};
 use dense::{Dense, DenseBuilder};
 
-/// A series' floats are one column.
+/// The floats of a series are a single column.
 const VERSION: u8 = 1;
-/// A series' floats are columns of [`SLICE`] each behind their lengths, so that a part of a long series is read alone.
+/// The floats of a series are split into slices, preceded by their lengths, so that part of a long series can
+/// be decoded on its own.
 const SLICED: u8 = 2;
-/// A block of version [`SLICED`], and behind it the digits of the series that are [`dense`].
+/// A block of [`SLICED_VERSION`], followed by the digits of its [`dense`] columns.
 const DENSE: u8 = 3;
 const SLICE: usize = 256;
-/// The zstd level of sliced blocks, which are written once and for long.
+/// The zstd level of sliced blocks. It is high because they are written once and kept for a long time.
 const SLICED_LEVEL: i32 = 9;
-/// A block is closed when it has so many series …
+/// A block is full when it has this many series.
 pub const SERIES_PER_BLOCK: usize = 64;
-/// … or so many bytes before compression, which only long series reach. Smaller blocks make narrow questions faster that
-/// find nothing in memory, as a block is read and unpacked whole: at 128 KiB they take half as long again, and the files
-/// are as large.
+/// A block is also full at this uncompressed size, which only long series reach. Blocks are read and
+/// decompressed entirely, so small blocks speed up narrow queries on a cold cache. At 128 KiB, such queries
+/// take 50% longer and the files are no smaller.
 const BLOCK_BYTES: usize = 32 << 10;
 
 const HAS_FLOATS: u8 = 1;
 const HAS_HISTOGRAMS: u8 = 2;
 const HAS_STARTS: u8 = 4;
-/// In the place of [`HAS_FLOATS`].
+/// Set instead of [`HAS_FLOATS`] for a dense column.
 const IS_DENSE: u8 = 8;
 
-/// Puts blocks together.
+/// Builds value blocks.
 #[derive(Default)]
 pub struct BlockBuilder {
     directory: Vec<(u32, usize)>,
@@ -47,17 +50,18 @@ pub struct BlockBuilder {
 }
 
 impl BlockBuilder {
-    /// A builder of blocks with long series.
+    /// Creates a builder that splits floats into slices, for the long series of compacted windows.
     pub fn sliced() -> Self {
         Self { sliced: true, ..Self::default() }
     }
 
-    /// The same for a cluster in which all builds read dense columns.
+    /// Like [`Self::sliced`], but also writes dense columns. Every node in the cluster must be able to read
+    /// them.
     pub fn dense() -> Self {
         Self { dense: Some(DenseBuilder::default()), ..Self::sliced() }
     }
 
-    /// Adds a series, whose times have this number.
+    /// Adds a series. `times_number` is the number of its timestamp column.
     pub fn push(&mut self, times: u32, points: &Points) {
         let start = self.data.len();
         encode_floats(points, self.sliced, &mut self.data);
@@ -71,24 +75,24 @@ impl BlockBuilder {
         self.directory.push((times, self.data.len() - start));
     }
 
-    /// How many series the block has.
+    /// Returns the number of series in the current block.
     pub fn len(&self) -> usize {
         self.directory.len()
     }
 
-    /// Whether there are none.
+    /// Returns whether the current block has no series.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Whether the next series should go into another block.
+    /// Returns whether the next series should start a new block.
     pub fn is_full(&self) -> bool {
         let dense = self.dense.as_ref().map_or(0, DenseBuilder::size);
         self.directory.len() >= SERIES_PER_BLOCK || self.data.len() + dense >= BLOCK_BYTES
     }
 
-    /// The block; the builder is empty afterwards.
+    /// Returns the encoded block and resets the builder.
     pub fn finish(&mut self) -> Result<Vec<u8>, Error> {
         let mut body = Vec::with_capacity(self.data.len() + self.directory.len() * 6);
         let out = &mut Writer::new(&mut body);
@@ -108,7 +112,7 @@ impl BlockBuilder {
     }
 }
 
-/// A block that is being read.
+/// A decompressed value block.
 pub struct Block {
     sliced: bool,
     body: Vec<u8>,
@@ -117,18 +121,18 @@ pub struct Block {
     bytes: usize,
 }
 
-/// A series in the directory.
+/// The directory entry of one series.
 struct Listed {
-    /// The number of its times.
+    /// The number of the series' timestamp column.
     times: u32,
-    /// Its part of the body.
+    /// The range of the block body that holds the series.
     bytes: Range<usize>,
-    /// The number of its floats among the dense ones.
+    /// The index of the series' dense column, if it has one.
     dense: Option<u8>,
 }
 
 impl Block {
-    /// Inflates a block and reads its directory.
+    /// Decompresses a block and parses its directory.
     pub fn open(block: &[u8]) -> Result<Self, Error> {
         let (block, mut dense) = match block.split_first() {
             Some((&DENSE, rest)) => {
@@ -163,13 +167,14 @@ impl Block {
         Ok(Self { sliced, body, directory, dense, bytes })
     }
 
-    /// The number of the times of a series.
+    /// Returns the number of the timestamp column of the series in `slot`.
     #[inline]
     pub fn times(&self, slot: usize) -> Result<u32, Error> {
         self.entry(slot).map(|listed| listed.times)
     }
 
-    /// Appends samples of a series, by their places, to earlier ones; `times` are those of all its samples.
+    /// Decodes the samples with indexes in `range` of the series in `slot`, and appends them to `out`.
+    /// `times` must hold all timestamps of the series.
     #[inline]
     pub fn append(
         &self,
@@ -188,14 +193,14 @@ impl Block {
         column.append(times, places.start, places.end, scratch, into)
     }
 
-    /// Whether any sample of a series is a histogram.
+    /// Returns whether the series in `slot` has any histogram samples.
     pub fn has_histograms(&self, slot: usize) -> Result<bool, Error> {
         Ok(self.body[self.entry(slot)?.bytes.clone()]
             .first()
             .is_some_and(|flags| flags & HAS_HISTOGRAMS != 0))
     }
 
-    /// Bytes of the block before compression.
+    /// Returns the size of the decompressed block in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -206,7 +211,7 @@ impl Block {
     }
 }
 
-/// The flags of a series, and its floats.
+/// Encodes the flags byte and the floats of a series.
 fn encode_floats(points: &Points, sliced: bool, out: &mut Vec<u8>) {
     let has_floats = points.histograms.len() < points.len();
     let flag = |set: bool, bit: u8| if set { bit } else { 0 };
@@ -222,7 +227,7 @@ fn encode_floats(points: &Points, sliced: bool, out: &mut Vec<u8>) {
     }
 }
 
-/// What follows the floats of a series.
+/// Encodes the histograms and start timestamps, which follow the floats of a series.
 fn encode_others(points: &Points, out: &mut Vec<u8>) {
     if !points.histograms.is_empty() {
         let writer = &mut Writer::new(out);
@@ -235,7 +240,7 @@ fn encode_others(points: &Points, out: &mut Vec<u8>) {
         }
     }
     if !points.start_ms.is_empty() {
-        // Starts repeat until a counter is reset.
+        // Store differences, because a start timestamp repeats until the counter resets.
         let writer = &mut Writer::new(out);
         let mut previous = 0i64;
         for start in &points.start_ms {
@@ -245,14 +250,14 @@ fn encode_others(points: &Points, out: &mut Vec<u8>) {
     }
 }
 
-/// Room for a whole column of which a part is wanted.
+/// Reusable buffers for decoding a column of which only a part is needed.
 #[derive(Default)]
 pub struct Scratch {
     floats: Vec<f64>,
     integers: Vec<i64>,
 }
 
-/// The lengths of all slices, then the slices.
+/// Encodes the lengths of all slices, followed by the slices.
 fn encode_slices(values: &[f64], out: &mut Vec<u8>) {
     let mut slices = Vec::new();
     let mut writer = Writer::new(out);
@@ -264,7 +269,7 @@ fn encode_slices(values: &[f64], out: &mut Vec<u8>) {
     writer.raw(&slices);
 }
 
-/// The bytes of a series.
+/// The bytes of one series in a block.
 struct Column<'b> {
     bytes: &'b [u8],
     sliced: bool,
@@ -282,10 +287,10 @@ impl Column<'_> {
         let input = &mut Reader::new(self.bytes);
         let flags = input.u8()?;
         let (count, at) = (times.len(), into.len());
-        // Of floats alone what comes after the range need not be read.
+        // If the series has only floats, decoding can stop at the end of the range.
         let wanted = if flags == HAS_FLOATS { to } else { count };
         if flags & IS_DENSE != 0 {
-            // Its block has read these.
+            // Skip the header of the dense column, which the block has already parsed.
             input.bytes()?;
         } else if flags & HAS_FLOATS == 0 {
             into.floats.resize(at + to - from, 0.0);
@@ -315,7 +320,8 @@ impl Column<'_> {
     }
 }
 
-/// Appends some floats of a column of `count`, of which the first `wanted` are read.
+/// Decodes the first `decode_count` floats of a column of `count`, and appends the floats in `range` to
+/// `out`.
 fn append_floats(
     input: &mut Reader<'_>,
     count: usize,
@@ -333,7 +339,7 @@ fn append_floats(
     Ok(())
 }
 
-/// Appends some floats of slices; only those that have some are read.
+/// Appends the floats in `from..to` to `out`, decoding only the slices that overlap that range.
 fn append_slices(
     input: &mut Reader<'_>,
     count: usize,

@@ -1,7 +1,9 @@
-//! Looking at a store that nobody has open: everything in it is read, decoded and compared, and nothing is written.
+//! Offline verification of a store, for `tricord check`. It reads, decodes and cross-checks all data, and
+//! writes nothing.
 //!
-//! What is damaged becomes a [`Finding`], which says what is lost and what to do; the check goes on behind it as far as
-//! it can. Memory is bounded by a segment of the log, a block of a window, and the lists of them.
+//! Each problem becomes a [`CheckFinding`] that describes the lost data and the remedy, and the check then
+//! continues as far as possible. Memory usage is limited to one WAL segment, one block, and the lists of
+//! segments and generations.
 
 mod log;
 mod rows;
@@ -18,83 +20,83 @@ use crate::{Error, StoreConfig, format};
 pub use log::read_entry;
 pub(crate) use windows::{StoredTenant, is_whole};
 
-/// Findings that are kept; more are counted.
+/// Maximum number of findings in a report. Further findings are only counted.
 const MAX_FINDINGS: usize = 1000;
-/// RocksDB's block cache while a store is looked at, in bytes: everything is read once.
+/// Size of RocksDB's block cache during a check. It is small because every block is read only once.
 const CACHE_BYTES: usize = 16 << 20;
 
-/// What to do about what can only be had from elsewhere.
+/// The remedy for corruption that affects the entire store.
 const RESTORE: &str = "restore the directory from a copy, or give this node a new data directory so that its shards are \
                        copied again from other replicas";
-/// What to do about a window or a shard alone.
+/// The remedy for corruption that affects only one window or shard.
 const REPLACE: &str =
     "all else goes on; let another replica copy the shard here, or restore the directory from a copy";
 
-/// Something that is damaged.
+/// Corrupt or missing data that a check found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// The file, or the directory where the file is not known.
+    /// The affected file, or its directory if the file is unknown.
     pub place: String,
-    /// What is wrong.
+    /// Description of the problem.
     pub what: String,
-    /// The shard that lacks something; none where all of them do, or where nothing is lost.
+    /// The shard that is missing data, or `None` if the problem is not specific to one shard.
     pub shard: Option<u32>,
-    /// From when on its data is concerned, in milliseconds since 1970.
+    /// Start of the affected time range, in Unix milliseconds.
     pub from_ms: Option<i64>,
-    /// Until when, that time excluded.
+    /// Exclusive end of the affected time range, in Unix milliseconds.
     pub until_ms: Option<i64>,
-    /// What is lost.
+    /// Description of the lost data.
     pub lost: String,
-    /// What to do.
+    /// The recommended remedy.
     pub advice: String,
 }
 
-/// What was looked at.
+/// Counts of the items that a check verified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Looked {
-    /// Segments of the log.
+    /// WAL segments.
     pub log_segments: u64,
-    /// Entries in them.
+    /// WAL entries.
     pub log_entries: u64,
-    /// Shards with rows.
+    /// Shards that have state rows.
     pub shards: u64,
-    /// Rows of shards.
+    /// State rows.
     pub rows: u64,
-    /// Generations of windows, each counted for each of its shards.
+    /// Generations, counted once per shard.
     pub windows: u64,
-    /// Series in them.
+    /// Series in those generations.
     pub series: u64,
-    /// Samples in them.
+    /// Samples in those generations.
     pub samples: u64,
-    /// Spans in them.
+    /// Spans in those generations.
     pub spans: u64,
-    /// Log records in them.
+    /// Log records in those generations.
     pub logs: u64,
 }
 
-/// What a check has found.
+/// The result of a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct CheckReport {
-    /// What is damaged.
+    /// The problems found, up to a limit.
     pub findings: Vec<Finding>,
-    /// Findings beyond those.
+    /// Number of further problems that are not listed.
     pub more_findings: u64,
-    /// What was looked at.
+    /// Counts of the verified items.
     pub looked: Looked,
 }
 
-/// How far a check is.
+/// The progress of one phase of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckProgress {
-    /// What is looked at.
+    /// The kind of item being checked, as a plural noun.
     pub what: &'static str,
-    /// How many of them are done.
+    /// Number of items checked so far.
     pub done: u64,
-    /// How many there are.
+    /// Total number of items.
     pub total: u64,
 }
 
-/// A check at work.
+/// The state of a running check.
 struct Check<'c> {
     dir: &'c Path,
     window_ms: i64,
@@ -103,10 +105,10 @@ struct Check<'c> {
     progress: &'c dyn Fn(CheckProgress),
 }
 
-/// Looks at a store. `progress` is called again and again.
+/// Verifies the store in `dir`, which must not be open. Calls `progress` repeatedly.
 ///
 /// # Errors
-/// [`Error`] when it cannot be looked at: there is none, it is of a newer build, or it cannot be read.
+/// [`Error`] if the check cannot run because the store does not exist, has a newer format, or cannot be read.
 pub fn check(dir: &Path, progress: &dyn Fn(CheckProgress)) -> Result<CheckReport, Error> {
     let window_ms = StoreConfig::new(dir).window_ms;
     let report = CheckReport::default();
@@ -133,7 +135,7 @@ pub fn check(dir: &Path, progress: &dyn Fn(CheckProgress)) -> Result<CheckReport
 }
 
 impl Check<'_> {
-    /// Looks at the format; answers whether there must be a manifest copy.
+    /// Verifies the `FORMAT` file and returns whether the store must have a ledger.
     fn format(&mut self) -> Result<bool, Error> {
         let place = self.dir.join("FORMAT").display().to_string();
         let advice =

@@ -1,5 +1,7 @@
-//! What is known to be damaged of the windows on disk. A window that is lost fences its time in its shard; one in which a
-//! block could not be read goes on answering where that block is not needed. The rest of the store is not concerned.
+//! Tracks the generations that are known to be corrupt or lost.
+//!
+//! A lost generation fences its time range in its shard. A generation with an unreadable block keeps serving
+//! the queries that do not need that block. The rest of the store is unaffected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -10,48 +12,49 @@ use tricord_model::{ShardId, moment};
 use crate::Error;
 use crate::shard::ManifestEntry;
 
-/// More is counted, and not remembered, but for what is lost: a disk that fails may show damage everywhere.
+/// Beyond this limit, corruption is only counted, because a failing disk can produce errors everywhere. Lost
+/// generations are always tracked.
 const MAX_REMEMBERED: usize = 100_000;
 
-/// Shard, start of the window in milliseconds, number of the generation, and its retention class.
+/// Shard, window start in milliseconds, generation number and retention class.
 type Place = (ShardId, i64, u32, u8);
 
-/// A damaged generation of a shard.
+/// A corrupt or lost generation of a shard.
 struct Damage {
     span_ms: i64,
-    /// The manifest entry of a generation that is not there any more.
+    /// The manifest entry, if the entire generation is lost.
     lost: Option<ManifestEntry>,
     why: String,
 }
 
-/// What is damaged, as far as it is known.
+/// The known corruption in a store.
 #[derive(Default)]
 pub(crate) struct Damages {
     known: Mutex<BTreeMap<Place, Damage>>,
     lost: AtomicUsize,
     found: AtomicU64,
-    /// Whether nobody is told: a check reports by itself.
+    /// Suppresses logging. An offline check reports corruption in its own output.
     is_quiet: bool,
 }
 
-/// Counts of damage.
+/// Corruption statistics for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DamageCounts {
-    /// Windows of shards in which something is damaged or lost.
+    /// Windows with corrupt or lost data, counted once per shard.
     pub(crate) windows: u64,
     /// Shards that have such windows.
     pub(crate) shards: u64,
-    /// How often damage was met since the start.
+    /// Number of times that corruption was detected since startup.
     pub(crate) found: u64,
 }
 
 impl Damages {
-    /// Of which the log says nothing.
+    /// Creates a registry that does not log.
     pub(crate) fn quiet() -> Self {
         Self { is_quiet: true, ..Self::default() }
     }
 
-    /// Notes a generation of which something could not be read; answers the error that says where.
+    /// Records that part of a generation is unreadable. Returns an error that names the shard and time range.
     pub(crate) fn meet(
         &self,
         shard: ShardId,
@@ -67,7 +70,7 @@ impl Damages {
         error(shard, window_ms, span_ms, why)
     }
 
-    /// Notes a generation that must be there and is not.
+    /// Records that a generation is lost.
     pub(crate) fn lose(&self, shard: ShardId, window_ms: i64, listed: ManifestEntry, span_ms: i64) {
         let why = format!(
             "it was written out ({}) and RocksDB does not have it any more: its MANIFEST is an older \
@@ -80,7 +83,7 @@ impl Damages {
         );
     }
 
-    /// Counts damage that is not of a window.
+    /// Counts corruption that does not belong to a generation.
     pub(crate) fn count(&self) {
         self.found.fetch_add(1, Ordering::Relaxed);
     }
@@ -90,7 +93,7 @@ impl Damages {
         let (shard, window_ms, generation, _) = place;
         let mut known = self.known.lock();
         match known.get(&place) {
-            // What could not be read before is now gone as a whole.
+            // A generation that was partly unreadable is now lost entirely.
             Some(before) if before.lost.is_none() && damage.lost.is_some() => {}
             None if damage.lost.is_some() || known.len() < MAX_REMEMBERED => {}
             _ => return,
@@ -108,7 +111,7 @@ impl Damages {
         known.insert(place, damage);
     }
 
-    /// Refuses a range of time, both ends included, in which a shard has lost something.
+    /// Fails if the shard has lost a generation that overlaps `[from_ms, until_ms]`.
     pub(crate) fn check(&self, shard: ShardId, from_ms: i64, until_ms: i64) -> Result<(), Error> {
         if self.lost.load(Ordering::Relaxed) == 0 {
             return Ok(());
@@ -128,21 +131,21 @@ impl Damages {
         }
     }
 
-    /// Whether anything of a shard in a range of time, its end excluded, is damaged.
+    /// Returns whether the shard has a corrupt or lost generation that overlaps `[from_ms, end_ms)`.
     pub(crate) fn touches(&self, shard: ShardId, from_ms: i64, end_ms: i64) -> bool {
         let known = self.known.lock();
         let mut of_shard = known.range((shard, i64::MIN, 0, 0)..(shard, end_ms, 0, 0));
         of_shard.any(|((_, window_ms, ..), damage)| window_ms.saturating_add(damage.span_ms) > from_ms)
     }
 
-    /// The generations that a shard has lost.
+    /// Returns the lost generations of a shard.
     pub(crate) fn lost_of(&self, shard: ShardId) -> Vec<(i64, ManifestEntry)> {
         let known = self.known.lock();
         let of_shard = known.range((shard, i64::MIN, 0, 0)..=(shard, i64::MAX, u32::MAX, u8::MAX));
         of_shard.filter_map(|((_, window_ms, ..), damage)| Some((*window_ms, damage.lost?))).collect()
     }
 
-    /// What is damaged of a shard, for people; `None` where nothing is known to be.
+    /// Returns an error that describes the shard's earliest corrupt or lost generation, if it has one.
     pub(crate) fn of_shard(&self, shard: ShardId) -> Option<Error> {
         let known = self.known.lock();
         let mut of_shard = known.range((shard, i64::MIN, 0, 0)..=(shard, i64::MAX, u32::MAX, u8::MAX));
@@ -150,12 +153,13 @@ impl Damages {
         Some(error(shard, *window_ms, damage.span_ms, damage.why.clone()))
     }
 
-    /// Forgets a shard, which is not here any more or was copied again.
+    /// Clears the records of a shard that was removed or resynced.
     pub(crate) fn forget_shard(&self, shard: ShardId) {
         let _ = self.retain(|(of, ..), _| *of != shard);
     }
 
-    /// Forgets what ended before a time in a retention class: it is past retention. Answers whether there was anything.
+    /// Clears the records of a retention class that end at or before `horizon_ms`. Returns whether there were
+    /// any.
     pub(crate) fn forget_before(&self, class: u8, kept_from_ms: i64) -> bool {
         self.retain(|(_, window_ms, _, of), damage| {
             *of != class || window_ms.saturating_add(damage.span_ms) > kept_from_ms
@@ -170,7 +174,7 @@ impl Damages {
         known.len() < before
     }
 
-    /// Counts for metrics.
+    /// Returns the counts for metrics.
     pub(crate) fn counts(&self) -> DamageCounts {
         let known = self.known.lock();
         let windows: BTreeSet<(ShardId, i64)> =

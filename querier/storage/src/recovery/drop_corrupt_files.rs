@@ -1,8 +1,8 @@
 //! Drops missing and corrupt SST files, which block later writes to their key range.
 //!
-//! Several shards share a file, so the other shards' generations in it are fenced, and the ledger is written, before the
-//! file is dropped. A corrupt file stays while it serves another shard and does not block reads of the removed shard. If
-//! it does block them, the readable data of the other shards is rewritten first.
+//! Several shards share a file, so the other shards' generations in it are fenced, and the ledger is written,
+//! before the file is dropped. A corrupt file stays while it serves another shard and does not block reads of
+//! the removed shard. If it does block them, the readable data of the other shards is rewritten first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -138,8 +138,8 @@ fn fence_and_drop(
     ledger.write()?;
     remove_lost_manifest_entries(core)?;
     drop_files(core, &files)?;
-    // RocksDB keeps level 0 files until the next start. Record them only after deleting the data that they
-    // shadowed, because startup does not look for it.
+    // RocksDB keeps level 0 files until the next startup. Record them only after deleting the data that they
+    // shadowed, because startup does not check for that data.
     let kept: BTreeSet<String> =
         files.into_iter().filter(|file| file.level == 0).map(|file| file.name).collect();
     if kept.is_empty() { Ok(()) } else { LostFiles::note_let_go(&core.config, kept) }

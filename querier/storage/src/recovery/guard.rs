@@ -1,5 +1,7 @@
-//! Opening RocksDB so that nothing which the manifest copy expects is lost silently, or for good: RocksDB makes an
-//! empty database where its `CURRENT` is gone, and removes files that its list does not name.
+//! Opens RocksDB without silently or permanently losing data that the ledger lists.
+//!
+//! A plain open would create an empty database if `CURRENT` is missing, and would delete SST files that
+//! RocksDB's file list does not contain.
 
 use std::path::{Path, PathBuf};
 
@@ -11,10 +13,10 @@ use crate::window::keys;
 use crate::window::manifest::Manifest;
 use crate::{Error, StoreConfig};
 
-/// Files are moved here that RocksDB would have removed, though something is missing.
+/// The directory that preserves corrupt or unlisted SST files for manual recovery.
 pub(crate) const LOST: &str = "lost";
 
-/// How the database is opened.
+/// Returns the RocksDB options of a store.
 pub(crate) fn options(config: &StoreConfig, create: bool) -> Options {
     Options {
         families: keys::FAMILIES.to_vec(),
@@ -26,10 +28,12 @@ pub(crate) fn options(config: &StoreConfig, create: bool) -> Options {
     }
 }
 
-/// Opens the database of a store, and answers what it was opened without. Nobody else may have it open.
+/// Opens the database of a store, and also returns the level 0 files that had to be dropped. The database
+/// must not be open elsewhere.
 ///
 /// # Errors
-/// [`Error::Corrupt`] or [`Error::Rocks`] where its logs or its list of files are damaged: nothing is changed then.
+/// [`Error::Corrupt`] or [`Error::Rocks`] if RocksDB's WAL or file list is corrupt. Nothing is changed in
+/// that case.
 pub(crate) fn open(config: &StoreConfig, manifest_copy: &ManifestCopy) -> Result<(Rocks, LostFiles), Error> {
     let dir = directory(&config.dir);
     if tricord_rocks::is_new(&dir)? {
@@ -50,7 +54,7 @@ pub(crate) fn open(config: &StoreConfig, manifest_copy: &ManifestCopy) -> Result
     Ok((Rocks::open(&dir, &options(config, false))?, lost))
 }
 
-/// Where the database of a store lies.
+/// Returns the RocksDB directory of a store.
 pub(crate) fn directory(store: &Path) -> PathBuf {
     store.join("rocks")
 }
@@ -61,7 +65,8 @@ fn names(dir: &Path) -> Result<Vec<String>, Error> {
     entries.map(|entry| Ok(entry.map_err(failed)?.file_name().to_string_lossy().into_owned())).collect()
 }
 
-/// Where windows are missing, moves files away that the database does not name: they may be what is missing.
+/// If any generation is missing, moves the SST files that RocksDB does not list to [`LOST_DIR`], because they
+/// may hold the missing data.
 fn save_what_is_not_listed(
     config: &StoreConfig,
     dir: &Path,
@@ -84,7 +89,7 @@ fn save_what_is_not_listed(
     Ok(())
 }
 
-/// Links a damaged file into the directory of files that may be wanted yet, as far as it is there.
+/// Hard-links a corrupt file into `lost_dir`, if the file exists. Failures are only logged.
 pub(crate) fn keep_aside(path: &Path, lost: &Path) {
     let Some(name) = path.file_name().filter(|_| path.exists()) else { return };
     let kept = std::fs::create_dir_all(lost).and_then(|()| std::fs::hard_link(path, lost.join(name)));

@@ -1,4 +1,4 @@
-//! Writes the ledger (`ManifestCopy`, the file `LEDGER`) and tracks whether it is stale.
+//! Writes the [`Ledger`] to the file `LEDGER` and tracks whether that file is stale.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

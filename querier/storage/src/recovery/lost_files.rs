@@ -1,10 +1,12 @@
-//! Sorted files of RocksDB's first level that are gone or damaged. RocksDB never lets go of one, and everything in its
-//! family fails to be read as long as it is listed. So such files are taken out of RocksDB's list before it is opened.
+//! Recovery from missing or corrupt level 0 SST files.
 //!
-//! What was in them is lost, and what they had hidden may be seen again: removed data, and manifest entries of what was
-//! replaced. So whatever counts of any shard between their first and their last keys is read, and fenced where it is
-//! not whole. A file beside the manifest copy says that this is to be done, from before the list is changed until the
-//! manifest copy has it.
+//! RocksDB never drops such a file, and all reads of its column family fail while it is listed. The file is
+//! therefore removed from RocksDB's file list before the database is opened.
+//!
+//! The contents of the file are lost, and keys that it deleted can reappear: removed data, and the manifest
+//! entries of replaced generations. Every live generation in the file's key range is therefore read, and
+//! fenced if it is incomplete. The file `UNLISTED` records this pending work. It is written before the file
+//! list changes, and removed once the ledger has the outcome.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,39 +22,39 @@ use crate::store_core::StoreCore;
 use crate::window::keys::{self, Generation};
 use crate::{Error, StoreConfig, durable};
 
-/// The file in the store's directory.
+/// File name, relative to the store directory.
 const FILE: &str = "UNLISTED";
 const VERSION: u8 = 1;
 
-/// So much of the first level is read as a whole at each start, in a second or less.
+/// Maximum amount of level 0 data that is read completely at each startup. This takes at most a second.
 const FIRST_LEVEL_BYTES: u64 = 128 << 20;
-/// So many records are read at most to find out what is still there, which takes some ten seconds.
+/// Maximum number of records that are read to verify suspect generations. This takes about 10 seconds.
 pub(crate) const MOST_READ: u64 = 500_000_000;
 
-/// First and last key of a file.
+/// The first and last key of an SST file.
 type Range = (Vec<u8>, Vec<u8>);
 
-/// What files of the first level have taken along.
+/// The key ranges of the level 0 files that were dropped.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct LostFiles {
-    /// Where something of the family `index` may be lost, or seen again.
+    /// Ranges of the `index` column family in which keys may be lost or may have reappeared.
     index: Vec<Range>,
-    /// The same for the family `data`.
+    /// The corresponding ranges of the `data` column family.
     data: Vec<Range>,
-    /// Names of files that are to be taken out of the list, and of which all that counted is fenced already.
+    /// Names of files to unlist whose live data has already been fenced.
     let_go: BTreeSet<String>,
 }
 
-/// Whether something with a prefix may lie in a range.
+/// Returns whether the range may contain a key with this prefix.
 fn overlaps((first, last): &Range, prefix: &[u8]) -> bool {
     prefix <= last.as_slice() && keys::after(prefix) > *first
 }
 
 impl LostFiles {
-    /// Takes files of the first level that are gone or damaged out of the list of a database that nobody has open.
+    /// Removes missing and corrupt level 0 files from RocksDB's file list. The database must not be open.
     ///
     /// # Errors
-    /// Where the database cannot be opened, or the disk fails.
+    /// [`Error`] if the database cannot be opened or the disk fails.
     pub(crate) fn unlist(config: &StoreConfig, database: &Path) -> Result<Self, Error> {
         let mut lost = Self::read(&config.dir)?;
         let aside = config.dir.join("staging").join("first-level");
@@ -85,30 +87,31 @@ impl LostFiles {
         Ok(lost)
     }
 
-    /// Notes files of which all that counted is fenced, so that they are taken out of the list with the next start.
+    /// Records files whose live data is already fenced, so that the next startup unlists them.
     pub(crate) fn note_let_go(config: &StoreConfig, names: BTreeSet<String>) -> Result<(), Error> {
         let mut lost = Self::read(&config.dir)?;
         lost.let_go.extend(names);
         lost.write(&config.dir)
     }
 
-    /// Whether nothing is to be fenced.
+    /// Returns whether no key range needs verification.
     fn is_empty(&self) -> bool {
         self.index.is_empty() && self.data.is_empty()
     }
 
-    /// Whether a manifest entry may be one that was removed, or replace what it does not replace any more.
+    /// Returns whether a manifest entry may be outdated, because a dropped file may have deleted or
+    /// overwritten it.
     pub(crate) fn doubts(&self, listed: &[u8]) -> bool {
         self.data.iter().any(|(first, last)| first.as_slice() <= listed && listed <= last.as_slice())
     }
 
-    /// Whether something of a shard's generation may be lost, or seen again.
+    /// Returns whether keys of a shard's generation may be lost or may have reappeared.
     pub(crate) fn touches(&self, shard: ShardId, of: Generation) -> bool {
         let prefix = keys::shard(of, shard);
         self.index.iter().chain(&self.data).any(|range| overlaps(range, &prefix))
     }
 
-    /// Whether some of a shard's generation may be lost while the rest of the same family is there.
+    /// Returns whether a dropped file covers only part of the generation's keys in a column family.
     fn cuts(&self, shard: ShardId, of: Generation) -> bool {
         let prefix = keys::shard(of, shard);
         let end = keys::after(&prefix);
@@ -133,7 +136,7 @@ impl LostFiles {
         durable::replace(dir, FILE, &self.encode())
     }
 
-    /// A version, a checksum of the rest, and the rest.
+    /// Encodes a version byte, the CRC32C of the body, and the body.
     fn encode(&self) -> Vec<u8> {
         let mut body = Vec::new();
         let out = &mut Out::new(&mut body);
@@ -169,9 +172,9 @@ impl LostFiles {
     }
 }
 
-/// Returns whether a generation was lost with level 0 files. RocksDB's own flushes hold only deletions and span wide key
-/// ranges, so most data in a lost file's range is still intact. The generation is therefore verified by reading it, if its
-/// record count fits the budget in `room`.
+/// Returns whether a generation was lost with level 0 files. RocksDB's own flushes hold only deletions and
+/// span wide key ranges, so most data in a lost file's range is still intact. The generation is therefore
+/// verified by reading it, if its record count fits in `budget`.
 pub(crate) fn went_along(
     core: &StoreCore,
     lost: &LostFiles,
@@ -190,8 +193,8 @@ pub(crate) fn went_along(
     !check::is_whole(&core.rocks, core.config.window_ms, shard, (window_ms, listed))
 }
 
-/// Deletes the manifest entries of fenced generations, which the ledger still lists. The next start fences only generations
-/// without a manifest entry.
+/// Deletes the manifest entries of fenced generations, which the ledger still lists. The next start fences
+/// only generations without a manifest entry.
 pub(crate) fn remove_lost_manifest_entries(core: &StoreCore) -> Result<(), Error> {
     let mut batch = core.rocks.batch();
     for handle in core.shards.all() {

@@ -1,9 +1,11 @@
-//! The manifest copy: what the store must have, written down a second time, beside RocksDB and the log.
+//! The ledger: a second record, outside RocksDB and the WAL, of the data that a store must contain.
 //!
-//! RocksDB's list of files and its own log may be cut, or be an older one, so that it opens without what was written
-//! out; the log may end too early. Neither shows by itself. So the manifest copy says of each shard its manifest
-//! entries, its base and its last committed entry, and how far the log reaches. It never says more than is durable, and
-//! nothing is trimmed of the log, or removed from RocksDB, before it says so; it may say less than there is.
+//! If RocksDB's file list or its own WAL is truncated or outdated, RocksDB opens without some flushed data
+//! and reports no error. A truncated Tricord WAL looks equally valid. To detect such losses, the ledger
+//! records the end of the WAL and each shard's manifest entries, base and last committed entry.
+//!
+//! The ledger may be older than the store, but it never lists data that is not durable. It is updated before
+//! the WAL is trimmed or data is removed from RocksDB.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -18,36 +20,36 @@ use crate::window::keys::{self, Generation};
 use crate::window::manifest::Manifest;
 use crate::{Error, Position, durable};
 
-/// The file in the store's directory.
+/// File name, relative to the store directory.
 pub(crate) const FILE: &str = "LEDGER";
 const MAGIC: &[u8; 8] = b"TRCLDGR\x01";
-/// Since version 2 there are log records.
+/// Version 2 added the count of log records.
 const VERSION: u8 = 2;
 const WITHOUT_LOGS: u8 = 1;
 
-/// How far the log reaches.
+/// The durable end of the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogEnd {
-    /// The last segment's number; 0 where there was no log yet.
+    /// Number of the last segment, or 0 if there was no WAL yet.
     pub(crate) segment: u64,
-    /// Its bytes that are durable, at least.
+    /// Lower bound for the number of durable bytes in that segment.
     pub(crate) len: u64,
 }
 
-/// What a shard must have.
+/// The minimum state that a shard must have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Account {
-    /// It has seen this epoch.
+    /// The highest epoch that the shard has seen.
     pub(crate) epoch: Epoch,
-    /// Its row says at least this.
+    /// Lower bound for the WAL base in the shard's meta row.
     pub(crate) base: Position,
-    /// Its log goes up to this entry at least, or its base does.
+    /// The shard's WAL or its base must reach at least this entry.
     pub(crate) last: Seq,
-    /// Its generations, with the start of their windows.
+    /// The shard's generations, each with the start of its window.
     pub(crate) manifest: Vec<(i64, ManifestEntry)>,
 }
 
-/// What a store must have.
+/// The minimum state that a store must have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ManifestCopy {
     pub(crate) log_end: LogEnd,
@@ -55,10 +57,11 @@ pub(crate) struct ManifestCopy {
 }
 
 impl ManifestCopy {
-    /// Reads the manifest copy of a store; `None` where there is none.
+    /// Reads the ledger of a store. Returns `None` if the file does not exist.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] where the file is not what was written, [`Error::NewerFormat`], or the disk's failure.
+    /// [`Error::Corrupt`] if the file is corrupt, [`Error::NewerFormat`] if a newer version wrote it, or
+    /// [`Error::Io`] if the disk fails.
     pub(crate) fn read(dir: &Path) -> Result<Option<Self>, Error> {
         let path = dir.join(FILE);
         let bytes = match std::fs::read(&path) {
@@ -81,10 +84,11 @@ impl ManifestCopy {
         Self::decode(&unpack(version, body, "manifest copy")?, signals).map(Some)
     }
 
-    /// Writes the manifest copy of a store, durably and at once: after a crash there is the former one or this one.
+    /// Writes the ledger durably and atomically. After a crash, the file holds either the old or the new
+    /// ledger.
     ///
     /// # Errors
-    /// [`Error::Io`] when the disk is full or fails.
+    /// [`Error::Io`] if the disk is full or fails.
     pub(crate) fn write(&self, dir: &Path) -> Result<(), Error> {
         let body = pack(VERSION, &self.encode())?;
         let mut bytes = MAGIC.to_vec();
@@ -144,13 +148,13 @@ impl ManifestCopy {
         Ok(Self { log_end, shards })
     }
 
-    /// The prefixes of all generations that must be there, sorted.
+    /// Returns the key prefixes of all listed generations, sorted.
     pub(crate) fn generations(&self) -> BTreeSet<Vec<u8>> {
         let manifest = self.shards.values().flat_map(|account| &account.manifest);
         manifest.map(|(window_ms, listed)| listed.generation(*window_ms)).map(keys::generation).collect()
     }
 
-    /// Whether a shard's manifest entry is as it must be, but for how far deletes are carried out.
+    /// Returns whether the ledger lists this manifest entry, ignoring how far deletes have been applied.
     pub(crate) fn lists(&self, shard: ShardId, window_ms: i64, listed: &ManifestEntry) -> bool {
         let mut manifest = self.shards.get(&shard).into_iter().flat_map(|account| &account.manifest);
         manifest.any(|(start_ms, known)| {
@@ -158,7 +162,8 @@ impl ManifestCopy {
         })
     }
 
-    /// What must be there and is neither, nor was merged into what is there.
+    /// Returns the listed generations that are neither in `stored` nor compacted into a generation in
+    /// `stored`.
     pub(crate) fn missing(&self, found: &Manifest) -> Vec<(ShardId, i64, ManifestEntry)> {
         let mut missing = Vec::new();
         for (shard, account) in &self.shards {

@@ -1,8 +1,8 @@
-//! Repairs the `state` column family by rewriting it without its corrupt files. RocksDB never drops a corrupt file, which
-//! would prevent installing a new copy of a shard in its key range.
+//! Repairs the `state` column family by rewriting it without its corrupt files. RocksDB never drops a corrupt
+//! file, which would prevent installing a new copy of a shard in its key range.
 //!
-//! The rows of fenced shards can be omitted: the ledger lists those shards with their epochs, so they stay fenced. If the
-//! rows of any other shard are unreadable, nothing is changed.
+//! The rows of fenced shards can be omitted: the ledger lists those shards with their epochs, so they stay
+//! fenced. If the rows of any other shard are unreadable, nothing is changed.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,10 +20,12 @@ enum RowRecovery {
     LeftOut,
 }
 
-/// Rewrites the `state` column family. The caller holds the flush and row locks and has just written the ledger.
+/// Rewrites the `state` column family. The caller holds the flush and row locks and has just written the
+/// ledger.
 ///
 /// # Errors
-/// [`Error::Corrupt`] if the rows of an unfenced shard are unreadable, or an I/O error. Nothing is changed in either case.
+/// [`Error::Corrupt`] if the rows of an unfenced shard are unreadable, or an I/O error. Nothing is changed in
+/// either case.
 pub(super) fn rewrite_rows(core: &StoreCore) -> Result<(), Error> {
     let mut copied = Vec::new();
     let mut left_out = 0_usize;
@@ -79,7 +81,8 @@ fn copy_rows(core: &StoreCore, shard: ShardId, fresh: &mut Fresh<'_>) -> Result<
     })
 }
 
-/// Returns the removed shards that still have data on disk, which must not be mistaken for the data of a new copy.
+/// Returns the removed shards that still have data on disk, which must not be mistaken for the data of a new
+/// copy.
 fn void_shards(core: &StoreCore) -> Result<BTreeSet<ShardId>, Error> {
     let mut known: BTreeSet<Vec<u8>> = BTreeSet::new();
     for handle in core.handles() {
@@ -108,7 +111,7 @@ fn void_shards(core: &StoreCore) -> Result<BTreeSet<ShardId>, Error> {
     Ok(found)
 }
 
-/// Preserves the column family's remaining files in `lost`, in case the omitted rows are needed later.
+/// Preserves the column family's remaining files in `lost_dir`, in case the omitted rows are needed later.
 fn keep_files(core: &StoreCore, lost: &Path) {
     for (path, _) in core.rocks.paths(keys::STATE).unwrap_or_default() {
         keep_aside(&path, lost);

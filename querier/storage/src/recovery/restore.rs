@@ -19,7 +19,7 @@ use crate::window::keys::{self, Generation};
 use crate::window::manifest::{Manifest, Next, generations_of, walk};
 
 /// Creates the shards from their rows and manifest entries and sets their WAL bases. Fences data that the
-/// ledger lists but RocksDB lacks. Returns the shards to erase.
+/// ledger lists but that is missing from RocksDB. Returns the shards to erase.
 pub(crate) fn restore(
     core: &StoreCore,
     opened: &mut Opened,

@@ -1,4 +1,4 @@
-//! Applying entries: what the log says becomes series and records in memory, the same on every replica.
+//! Applies WAL entries to a shard's series registry and memtables. The result is the same on every replica.
 
 use bytes::Bytes;
 use tricord_model::{Epoch, Exemplar, Sample, Seq, Tenant, span_note};
@@ -13,11 +13,12 @@ use crate::signal::{EVENTS, Signal, Tables};
 use crate::traces::Note;
 use crate::{Entry, Error, Position};
 
-/// A window is packed when the next one has so many samples for each of its series: then hardly any more will come for it.
+/// A window is packed once the next window has this many samples for each of its series. Few late samples
+/// arrive after that.
 const SAMPLES_BEFORE_PACKING: u64 = 4;
 
-/// Where the series before the current one was found. Senders mostly keep an order, so the next one is looked for behind
-/// it; and most samples are of the same window.
+/// Lookup hints from the previous series of an entry. Clients usually send series in the same order, so the
+/// next position is checked first, and most samples belong to the same window.
 #[derive(Default)]
 struct Cursor {
     slot: u32,
@@ -25,12 +26,12 @@ struct Cursor {
     window: Option<OpenWindow>,
 }
 
-/// A window that an entry touches.
+/// A window for which an entry has data.
 #[derive(Clone, Copy)]
 struct OpenWindow {
     start_ms: i64,
     end_ms: i64,
-    /// Whether the entry is on disk already, as far as it touches the window.
+    /// Whether the entry's data for this window is already on disk.
     is_written: bool,
 }
 
@@ -41,15 +42,16 @@ impl OpenWindow {
     }
 }
 
-/// What became of a run of floats.
+/// The result of [`push_run`].
 struct Run {
     pushed: u64,
-    /// The one that is of another window, or of a series that the table does not have yet.
+    /// The sample that ended the run, because it belongs to another window or to a series that is not in the
+    /// table yet.
     left: Option<Single>,
 }
 
-/// Appends floats to a window as long as they are for it. It holds on to their series, which need not be looked
-/// at.
+/// Appends consecutive single samples for as long as they belong to `window` and their series are in `table`.
+/// The table already holds a reference to these series, so no registry lookup is needed.
 fn push_run(
     table: &mut metrics::Table,
     window: OpenWindow,
@@ -68,7 +70,7 @@ fn push_run(
     Ok(Run { pushed, left: Some(single) })
 }
 
-/// Where the records of an entry's section go.
+/// The interface through which a signal applies its section of an entry to a shard.
 pub(crate) struct Arrival<'s> {
     shard: &'s mut Shard,
     cursor: &'s mut Cursor,
@@ -81,8 +83,8 @@ pub(crate) struct Arrival<'s> {
 }
 
 impl Arrival<'_> {
-    /// Puts records into the memtable of a time; `push` also gets the tenant's number. Where the entry is on disk already
-    /// nothing happens.
+    /// Calls `push` with the tenant's number and the open memtable of the window that contains `time_ms`.
+    /// Does nothing if the entry's data for that window is already on disk.
     pub(crate) fn put(&mut self, time_ms: i64, records: u64, push: impl FnOnce(&mut Tables, u32)) {
         let window = self.shard.window_at(time_ms, self.seq, self.cursor);
         if !window.is_written {
@@ -92,36 +94,36 @@ impl Arrival<'_> {
         }
     }
 
-    /// A part of the entry that stays in memory.
+    /// Returns a zero-copy handle to `bytes`, which must be a subslice of the entry's payload.
     pub(crate) fn keep(&self, part: &[u8]) -> Bytes {
         self.payload.slice_ref(part)
     }
 
-    /// Notes the parts of requests that the entry has, by their hashes: should they come again, they count once.
+    /// Records the hashes of the entry's request parts, so that retries are deduplicated.
     pub(crate) fn note_parts(&mut self, parts: impl Iterator<Item = u64>) {
         let mut repeats = self.shard.repeats.of(self.tenant_name);
         parts.for_each(|part| repeats.apply(self.seq, part));
     }
 
-    /// Takes note that the entry's spans are to be counted.
+    /// Queues the entry's spans to be counted for span metrics.
     pub(crate) fn count_spans(&mut self) {
         self.shard.to_count.spans(self.seq, self.payload);
     }
 
-    /// Takes note that the entry ends a period of counting spans.
+    /// Records that the entry ends a span metrics period, and that the periods up to entry `delivered` are
+    /// stored.
     pub(crate) fn end_span_period(&mut self, sent: Seq) {
         self.shard.to_count.end(self.seq, sent);
     }
 
-    /// The length of a window, in milliseconds.
     pub(crate) fn window_len_ms(&self) -> i64 {
         self.shard.window_len_ms
     }
 }
 
 impl Shard {
-    /// Applies an entry. What is of windows that have it on disk already is skipped, which is what makes
-    /// replaying after a crash safe.
+    /// Applies an entry. Data that is already in a flushed generation is skipped, which makes replay after a
+    /// crash safe.
     pub(crate) fn apply(&mut self, entry: &Entry) -> Result<Applied, Error> {
         if entry.seq <= self.base.seq {
             return Ok(Applied::default());
@@ -180,7 +182,7 @@ impl Shard {
         Ok(applied)
     }
 
-    /// Packs the samples of the window before the newest one, once senders have moved on.
+    /// Packs the samples of the second-newest window once clients are writing to the newest one.
     fn pack_former_window(&mut self) {
         let mut open = self.windows.values_mut().rev().map(|window| window.open.as_mut());
         let (Some(Some(newest)), Some(Some(former))) = (open.next(), open.next()) else { return };
@@ -191,7 +193,8 @@ impl Shard {
         }
     }
 
-    /// Applies the following series that bring no more than one float; answers how many are new in memory.
+    /// Fast path for the upcoming series that have a single float sample. Returns the number of samples added
+    /// to memtables.
     fn apply_singles(
         &mut self,
         tenant: u32,
@@ -222,7 +225,7 @@ impl Shard {
         Ok(count)
     }
 
-    /// Answers how many samples are new in memory.
+    /// Applies one series of an entry and returns the number of samples added to memtables.
     fn apply_series(
         &mut self,
         tenant: u32,
@@ -289,13 +292,16 @@ impl Shard {
         Ok(())
     }
 
+    /// If a memtable has added a column for the series in `slot`, records that one more memtable holds that
+    /// series.
     fn count_part(&mut self, slot: u32, is_new: bool) {
         if let (true, Some(series)) = (is_new, self.registry.in_slot(slot)) {
             series.hold();
         }
     }
 
-    /// The window of a time, as an entry finds it.
+    /// Returns the window that contains `time_ms`, and whether entry `seq` is flushed there. The result is
+    /// cached in `cursor`.
     #[inline]
     fn window_at(&self, time_ms: i64, seq: Seq, cursor: &mut Cursor) -> OpenWindow {
         match cursor.window {
@@ -309,7 +315,8 @@ impl Shard {
         }
     }
 
-    /// Puts something into the open memtable of a window.
+    /// Calls `update` on the open memtable of a window, which is created if necessary, and tracks the change
+    /// in size.
     #[inline]
     fn grow<R>(&mut self, window: OpenWindow, seq: Seq, work: impl FnOnce(&mut Tables) -> R) -> R {
         let open = &mut self.windows.entry(window.start_ms).or_default().open;
@@ -317,7 +324,7 @@ impl Shard {
         memtable.change(&mut self.memtable_bytes, work)
     }
 
-    /// Takes over the totals that an entry says, and which increments are in them.
+    /// Applies an entry's running totals and increments to a delta series, and queues its state row.
     fn apply_totals(&mut self, slot: u32, totals: &[Sample], increments: &[Sample], seq: Seq) {
         let Some(id) = self.registry.in_slot(slot).map(|series| series.id) else { return };
         let Some(known) = self.registry.totals(slot) else { return };
@@ -334,7 +341,8 @@ fn is_client_data(entry: &Entry, tenant: &Tenant, others: &Others<'_>) -> bool {
     entry.epoch == Epoch(0) || !(is_internal || tenant.as_str() == Tenant::OWN)
 }
 
-/// What is on disk already needs no series, which may have been forgotten since; anything else does.
+/// The error for unflushed data of an unknown series. Flushed data is skipped instead, because its series may
+/// have been evicted.
 fn unknown(id: u32) -> Error {
     Error::corrupt(format!("series {id} is not known"))
 }

@@ -1,4 +1,5 @@
-//! Applying a delete: what is in memory goes at once, the same on every replica.
+//! Applies delete entries. Matching data is removed from memory immediately, with the same result on every
+//! replica.
 
 use std::sync::Arc;
 
@@ -12,8 +13,10 @@ use crate::metrics::deletes::{Tombstone, read_payload};
 use crate::{Entry, Error};
 
 impl Shard {
-    /// Removes the samples and exemplars that an entry deletes from memory, and keeps it in mind for what is on disk.
-    /// A memtable that is being written out meanwhile goes out as it was: its manifest entry is then before the entry.
+    /// Removes the deleted data from memory and adds a tombstone for the data on disk.
+    ///
+    /// A memtable that is being flushed concurrently is written unchanged. Its manifest entry then precedes
+    /// the delete, so the tombstone hides its data.
     pub(super) fn apply_delete(&mut self, entry: &Entry) -> Result<Applied, Error> {
         let tombstone = Arc::new(read_payload(&entry.payload, entry.seq)?);
         let deletion = &tombstone.deletion;
@@ -21,7 +24,7 @@ impl Shard {
         if tombstone.sampled.is_some() {
             self.seal_sampled(&tombstone);
         } else if tombstone.is_pin() {
-            // That is for whoever samples.
+            // A pin removes nothing. Only trace sampling reads it.
         } else if deletion.logs.is_some() {
             self.delete_logs(&tombstone)?;
         } else if let Some(tenant) = self.registry.find_tenant(&tombstone.tenant) {
@@ -36,8 +39,9 @@ impl Shard {
         Ok(applied)
     }
 
-    /// Parts what is in memory of sampled traces from what comes later. It is hidden from then on, as what is on disk, and
-    /// goes there by itself.
+    /// Seals the memtables that may hold sampled traces, to separate them from spans that arrive later. The
+    /// tombstone then hides their dropped traces as it does on disk, and they are flushed as a separate
+    /// generation.
     fn seal_sampled(&mut self, tombstone: &Tombstone) {
         let Some(tenant) = self.registry.find_tenant(&tombstone.tenant) else { return };
         let Deletion { start_ms, end_ms, .. } = tombstone.deletion;
@@ -74,7 +78,8 @@ impl Shard {
         Ok(())
     }
 
-    /// Answers how many samples went.
+    /// Removes the deleted samples and exemplars of the series `ids` from the memtables. Returns the number
+    /// of samples removed.
     fn delete(&mut self, seq: Seq, ids: &RoaringBitmap, deletion: &Deletion) -> Result<u64, Error> {
         let Deletion { start_ms, end_ms, .. } = *deletion;
         if start_ms > end_ms {

@@ -1,4 +1,5 @@
-//! A shard with its lock, and what is known of it without taking that.
+//! Shard handles and the store's registry of them. A handle has a shard's lock and the values that are
+//! readable without it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -10,16 +11,17 @@ use tricord_model::{Seq, ShardId};
 use super::Shard;
 use crate::Error;
 
-/// The shards of a store, whether they are back in memory after a start or not.
+/// All shards of a store, including those that are not replayed yet.
 #[derive(Default)]
 pub(crate) struct Shards {
     all: RwLock<All>,
-    /// Number of shards whose WAL replay has not finished. Shards added after startup need none, and a shard is replayed
-    /// before it is removed.
+    /// Number of shards whose WAL replay has not finished. Shards added after startup need none, and a shard
+    /// is replayed before it is removed.
     pending_replays: AtomicUsize,
 }
 
-/// Shards by ascending number. They seldom change, and most queries ask for all.
+/// Shards in ascending ID order. The set rarely changes and most queries read all shards, so the slice is
+/// shared.
 #[derive(Default)]
 struct All {
     ids: Vec<ShardId>,
@@ -37,7 +39,8 @@ impl All {
 }
 
 impl Shards {
-    /// Changes which there are. What is large goes when the lock is free again.
+    /// Modifies the set of shards. The previous list is dropped after the lock is released, because freeing a
+    /// shard can be slow.
     fn change(&self, change: impl FnOnce(&mut BTreeMap<ShardId, Arc<ShardHandle>>)) {
         let mut all = self.all.write();
         let mut shards = all.handles.iter().map(|handle| (handle.id, Arc::clone(handle))).collect();
@@ -46,12 +49,12 @@ impl Shards {
         drop(all);
     }
 
-    /// A shard, where it is here.
+    /// Returns a shard if this node has it.
     pub(crate) fn find(&self, shard: ShardId) -> Option<Arc<ShardHandle>> {
         self.all.read().get(shard).cloned()
     }
 
-    /// Those of some shards that are here.
+    /// Returns the requested shards that this node has.
     pub(crate) fn find_all(&self, shards: &[ShardId]) -> Arc<[Arc<ShardHandle>]> {
         let all = self.all.read();
         match all.ids == shards {
@@ -60,12 +63,12 @@ impl Shards {
         }
     }
 
-    /// All of them, ascending.
+    /// Returns all shards in ascending ID order.
     pub(crate) fn all(&self) -> Vec<Arc<ShardHandle>> {
         self.all.read().handles.to_vec()
     }
 
-    /// Whether every shard is replayed. Takes no lock.
+    /// Returns whether every shard is replayed. Takes no lock.
     pub(crate) fn are_replayed(&self) -> bool {
         self.pending_replays.load(Ordering::Acquire) == 0
     }
@@ -75,27 +78,25 @@ impl Shards {
         self.pending_replays.fetch_sub(1, Ordering::Release);
     }
 
-    /// The numbers of all of them, ascending.
+    /// Returns the IDs of all shards in ascending order.
     pub(crate) fn ids(&self) -> Vec<ShardId> {
         self.all.read().ids.clone()
     }
 
-    /// The memory of all of them as last measured, in bytes.
+    /// Returns the total memory usage of all shards, as last measured.
     pub(crate) fn memory(&self) -> u64 {
         self.all.read().handles.iter().map(|handle| handle.memory()).sum()
     }
 
-    /// Puts a shard in the place of what was there.
+    /// Inserts a shard, replacing any shard with the same ID.
     pub(crate) fn put(&self, handle: Arc<ShardHandle>) {
         self.change(|shards| _ = shards.insert(handle.id, handle));
     }
 
-    /// Puts a shard there, unless there is one.
     pub(crate) fn put_new(&self, handle: Arc<ShardHandle>) {
         self.change(|shards| _ = shards.entry(handle.id).or_insert(handle));
     }
 
-    /// Takes a shard out.
     pub(crate) fn remove(&self, shard: ShardId) {
         self.change(|shards| _ = shards.remove(&shard));
     }
@@ -107,39 +108,40 @@ impl Shards {
     }
 }
 
-/// What a start has left to be read of a shard.
+/// The data of a shard that remains to be replayed after startup.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Unread {
-    /// Whether its rows are among that.
+    /// Whether the state rows must be loaded.
     pub(crate) has_rows: bool,
-    /// The last entry.
+    /// The last WAL entry to apply.
     pub(crate) through: Seq,
-    /// Bytes of the entries.
+    /// The total size of the entries to apply.
     pub(crate) bytes: u64,
 }
 
-/// A shard with its lock.
+/// A shard with its lock, and the values that are readable without the lock.
 pub(crate) struct ShardHandle {
     pub(crate) id: ShardId,
     pub(crate) state: RwLock<Shard>,
     pub(crate) unread: Unread,
-    /// How reading that has gone, once it has.
+    /// Set once the replay has finished.
     pub(crate) read_back: OnceLock<Result<(), Error>>,
-    /// The shard's memory as last measured, so that the sum needs no locks.
+    /// The shard's memory usage as last measured. It is cached so that summing all shards takes no shard
+    /// lock.
     bytes: AtomicU64,
-    /// The entry after which a replica that lags wants the log; `u64::MAX` while none does.
+    /// A lagging replica needs the WAL entries after this one. `u64::MAX` means that no replica is lagging.
     held: AtomicU64,
-    /// The base that the manifest copy says.
+    /// The shard's base as recorded in the ledger.
     copied_base: AtomicU64,
 }
 
 impl ShardHandle {
-    /// Of a shard that is whole.
+    /// Creates a handle for a shard that needs no replay.
     pub(crate) fn new(shard: Shard) -> Arc<Self> {
         Self::of(shard, Unread::default(), Ok(()).into())
     }
 
-    /// Of a shard that is not back in memory yet.
+    /// Creates a handle for a shard that must be replayed before use.
     pub(crate) fn unread(shard: Shard, unread: Unread) -> Arc<Self> {
         Self::of(shard, unread, OnceLock::new())
     }
@@ -152,17 +154,16 @@ impl ShardHandle {
         Arc::new(handle)
     }
 
-    /// The entry after which a replica that lags wants the log.
+    /// Returns the entry after which a lagging replica needs the WAL, if there is such a replica.
     pub(crate) fn held(&self) -> Option<Seq> {
         Some(self.held.load(Ordering::Relaxed)).filter(|seq| *seq < u64::MAX).map(Seq)
     }
 
-    /// The base that the manifest copy says.
+    /// Returns the shard's base as recorded in the ledger.
     pub(crate) fn copied_base(&self) -> Seq {
         Seq(self.copied_base.load(Ordering::Acquire))
     }
 
-    /// Notes the base that the manifest copy says.
     pub(crate) fn note_manifest_copy(&self, base: Seq) {
         self.copied_base.store(base.0, Ordering::Release);
     }
@@ -171,17 +172,16 @@ impl ShardHandle {
         self.note_memory(self.state.read().bytes() as u64);
     }
 
-    /// Says after which entry a replica that lags wants the log (`None`: none lacks any).
+    /// Retains the WAL entries after `after` for a lagging replica. `None` releases them.
     pub(crate) fn hold(&self, after: Option<Seq>) {
         self.held.store(after.map_or(u64::MAX, |seq| seq.0), Ordering::Relaxed);
     }
 
-    /// The shard's memory as last measured, in bytes.
+    /// Returns the shard's memory usage as last measured.
     pub(crate) fn memory(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Notes the shard's memory.
     pub(crate) fn note_memory(&self, bytes: u64) {
         self.bytes.store(bytes, Ordering::Relaxed);
     }

@@ -1,21 +1,22 @@
-//! When a series that is in memory counts as idle, so that its primary forgets it.
+//! Determines which in-memory series are idle, so that the primary can evict them.
 
 use crate::metrics::registry::{Flag, Series};
 
-/// Which series are idle: everything of theirs is written out, and either nobody has written to them for long, or what is
-/// written by now is of a much later time than the last that they had.
+/// The cutoff times for idle series. A series is idle if all of its data is flushed and either it has not
+/// been written for a long time, or the shard's newest data is much later than the last sample of the series.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Idle {
-    /// Last written before this time, by the clock of the primary.
+    /// A series is idle if it was last written before this time, by the primary's clock.
     pub(crate) used_before_ms: i64,
-    /// Nothing in a window that begins then or later …
+    /// A series is also idle if its newest window starts before this time and it was last written before
+    /// `quiet_before_ms`.
     pub(crate) left_before_ms: i64,
-    /// … and last written before this time: who sends old data still sends it.
+    /// Keeps a series that is being backfilled from becoming idle only because its samples are old.
     pub(crate) quiet_before_ms: i64,
 }
 
 impl Default for Idle {
-    /// Nothing is idle.
+    /// Returns thresholds under which no series is idle.
     fn default() -> Self {
         Self { used_before_ms: i64::MIN, left_before_ms: i64::MIN, quiet_before_ms: i64::MIN }
     }
@@ -24,7 +25,8 @@ impl Default for Idle {
 impl Idle {
     pub(crate) fn is(self, series: &Series) -> bool {
         let is_old = series.used_ms() < self.used_before_ms;
-        // One whose forgetting was cut from the log comes up again, by the clock alone.
+        // If the eviction entry of a series was truncated from the WAL, only the wall-clock timeout selects
+        // it again.
         let is_left = series.left_ms() < self.left_before_ms
             && series.used_ms() < self.quiet_before_ms
             && !series.is(Flag::Evicted);

@@ -1,4 +1,5 @@
-//! What a shard holds of one window and has not written out: an open memtable, and sealed ones that wait to be written.
+//! The unflushed data of one shard and window: an open memtable, and sealed memtables that are waiting to be
+//! flushed.
 
 use std::sync::Arc;
 
@@ -6,23 +7,24 @@ use tricord_model::Seq;
 
 use crate::signal::Tables;
 
-/// Records of one window.
+/// In-memory records of one window.
 #[derive(Clone, Default)]
 pub(crate) struct MemTable {
     /// The records, by signal.
     pub(crate) tables: Tables,
-    /// The first entry with something for it.
+    /// The first entry with data in this memtable.
     pub(crate) from: Seq,
-    /// The shard's last applied entry when it was sealed: all up to that one is in this memtable or in earlier ones.
+    /// The shard's last applied entry when the memtable was sealed. The window's data from all entries up to
+    /// it is in this memtable or an earlier one. Zero while the memtable is open.
     pub(crate) through: Seq,
-    /// The last entry that deleted something of it.
+    /// The last entry that deleted data from this memtable.
     pub(crate) deleted: Seq,
-    /// When it was first seen by maintenance, in milliseconds of the caller's clock.
+    /// When maintenance first saw this memtable, in milliseconds of the caller's clock.
     pub(crate) seen_ms: Option<i64>,
 }
 
 impl MemTable {
-    /// Changes its tables, and a sum of bytes by what they grow or shrink.
+    /// Modifies the tables and adjusts `total_bytes` by their change in size.
     #[inline]
     pub(crate) fn change<R>(&mut self, sum: &mut usize, work: impl FnOnce(&mut Tables) -> R) -> R {
         let before = self.tables.bytes();
@@ -31,12 +33,14 @@ impl MemTable {
         result
     }
 
-    /// The last entry that has changed it, once it is sealed: before that one is committed, it must not be written out.
+    /// Returns the last entry that affects a sealed memtable. The memtable must not be flushed until that
+    /// entry is committed.
     pub(crate) fn changed(&self) -> Seq {
         self.through.max(self.deleted)
     }
 
-    /// Traces that were sampled by entries behind this one may be in it. What takes more has come later than all of them.
+    /// Returns the entry after which sampling entries apply to this memtable. None applies to an open
+    /// memtable, because applying a sampling entry seals the affected memtables.
     pub(crate) fn sampled_after(&self) -> Seq {
         if self.through == Seq(0) { Seq(u64::MAX) } else { self.through }
     }
@@ -45,19 +49,19 @@ impl MemTable {
 /// The memtables of one window.
 #[derive(Default)]
 pub(crate) struct Window {
-    /// Those that take nothing more, in the order of the log.
+    /// Memtables that accept no more writes, in WAL order.
     pub(crate) sealed: Vec<Arc<MemTable>>,
-    /// The one that takes what arrives.
+    /// The memtable that receives new data.
     pub(crate) open: Option<MemTable>,
 }
 
 impl Window {
-    /// All memtables in the order of the log.
+    /// Iterates over all memtables in WAL order.
     pub(crate) fn memtables(&self) -> impl Iterator<Item = &MemTable> {
         self.sealed.iter().map(|memtable| &**memtable).chain(&self.open)
     }
 
-    /// Seals the open memtable, where there is one.
+    /// Seals the open memtable, if there is one.
     pub(crate) fn seal(&mut self, through: Seq) {
         if let Some(mut memtable) = self.open.take() {
             memtable.through = through;
@@ -65,7 +69,7 @@ impl Window {
         }
     }
 
-    /// Whether nothing is left.
+    /// Returns whether the window has no memtables.
     pub(crate) fn is_empty(&self) -> bool {
         self.sealed.is_empty() && self.open.is_none()
     }

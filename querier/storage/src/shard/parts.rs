@@ -1,8 +1,8 @@
-//! Batches that are put together of parts, each of which counts once: what was counted elsewhere, and is sent again where
-//! nobody knows whether it has arrived.
+//! Validates idempotent batches of counter increments, such as span metrics.
 //!
-//! A part is known by its hash, as the parts of repeated requests are. So a series has one total, whoever counts for it, and
-//! one sample for everything that comes at once.
+//! Such a batch consists of parts that were counted on other shards. A part is resent if its delivery is
+//! uncertain, so it is deduplicated by its hash, like a retried request. Each series has one running total
+//! regardless of which shard counted a part, and the new parts of a batch are summed into one increment.
 
 use tricord_model::{BatchView, Exemplar, Labels, Parts, SeriesView, Tenant, Value};
 
@@ -12,7 +12,7 @@ use crate::metrics::delta;
 use crate::traces::Note;
 use crate::{Counts, Error, Validated};
 
-/// A series with what is new for it.
+/// A series with the sum of its increments in the new parts of a batch.
 struct Increment<'a> {
     series: &'a SeriesView<'a>,
     labels: Labels,
@@ -20,10 +20,10 @@ struct Increment<'a> {
 }
 
 impl Shard {
-    /// Validates a batch of parts.
+    /// Validates an idempotent batch, skipping the parts that were already accepted.
     ///
     /// # Errors
-    /// [`Error::Invalid`] where the batch contradicts itself; nothing has changed then.
+    /// [`Error::Invalid`] if the batch is inconsistent. The shard is unchanged in that case.
     pub(super) fn validate_parts(
         &mut self,
         tenant: &Tenant,
@@ -74,7 +74,8 @@ impl Shard {
         Ok(Validated { payload: payload.finish(tenant, &others), is_empty: false, counts })
     }
 
-    /// What new parts have of each series.
+    /// Sums the increments of each series over the new parts. In these batches, a sample's `t_ms` is the
+    /// index of its part.
     fn new_of<'a>(
         &mut self,
         tenant: u32,

@@ -1,7 +1,9 @@
-//! What an entry of a shard says: the validated part of a batch, with series named by their id in the shard.
+//! The payload format of a WAL entry: the accepted part of a batch, with series identified by their ID in the
+//! shard.
 //!
-//! The first use of a series under an epoch carries its labels; later ones the id alone. Series are written as they are
-//! validated and read as they are applied, one by one.
+//! The first entry that uses a series in an epoch *introduces* it by including its labels. Later entries have
+//! only the ID. Series are encoded one at a time during validation, and decoded one at a time while the entry
+//! is applied.
 
 use std::borrow::Cow;
 
@@ -16,59 +18,60 @@ pub(crate) use tricord_model::{decode_exemplars, encode_exemplars};
 use crate::Error;
 use crate::signal::EVENTS;
 
-/// The layout's version. (Entries of version 2 are deletes.)
+/// The payload format version. Version 2 denotes a delete entry.
 const VERSION: u8 = 3;
-/// That of entries which older builds have left in the log: without [`IS_NEXT`], [`IS_PLAIN`] and [`IS_SINGLE`].
+/// The format of entries that older versions left in the WAL. It has no [`IS_NEXT_ID`], [`IS_PLAIN`] or
+/// [`IS_SINGLE`].
 const OLD_VERSION: u8 = 1;
 const HAS_LABELS: u8 = 1;
 const IS_DELTA: u8 = 2;
 const HAS_EXEMPLARS: u8 = 4;
-/// The id is the one behind that of the series before.
+/// The series ID is the previous ID plus one, and is omitted.
 const IS_NEXT: u8 = 8;
-/// The samples are floats without a start.
+/// The samples are floats without start timestamps.
 const IS_PLAIN: u8 = 16;
-/// There is one sample, and it is plain and of the first time of the last plain series before.
+/// The series has one plain sample. Its timestamp is omitted, and equals the first timestamp of the preceding
+/// plain series.
 const IS_SINGLE: u8 = 32;
-/// About what a series takes: mostly its flags and one value.
+/// The approximate encoded size of a series, which is usually its flags and one value.
 const SERIES_BYTES: usize = 12;
 
-/// A series in an entry that is being written.
+/// A series to encode in a payload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PayloadSeries<'a> {
-    /// Its id in the shard.
+    /// The series ID in the shard.
     pub(crate) id: u32,
-    /// Its labels, where the entry introduces it.
+    /// The labels, if this entry introduces the series.
     pub(crate) labels: Option<&'a Labels>,
-    /// Its samples; of a delta series the resulting totals.
+    /// The samples. For a delta series, these are the resulting totals.
     pub(crate) samples: &'a [Sample],
-    /// Of a delta series what was added: start, end and increment.
+    /// For a delta series, the increments that were added, with their start and end times.
     pub(crate) increments: Option<&'a [Sample]>,
-    /// Its exemplars.
     pub(crate) exemplars: &'a [Exemplar],
 }
 
-/// The series of an entry that is being written.
+/// Encodes the payload of an entry, one series at a time.
 #[derive(Debug, Default)]
 pub(crate) struct PayloadWriter {
     series: Vec<u8>,
     count: u64,
     previous: i64,
-    /// The first time of the last plain series.
+    /// The first timestamp of the last plain series.
     t_ms: i64,
 }
 
-/// What an entry holds beside series.
+/// The contents of an entry other than its series.
 #[derive(Debug, Default)]
 pub(crate) struct Others<'a> {
-    /// Series that the shard forgets: they are idle, and everything of theirs is written out.
+    /// IDs of the series to evict. They are idle, and all of their data is flushed.
     pub(crate) evicted: Vec<u32>,
-    /// New or changed metadata by family.
+    /// New or changed metadata by metric family.
     pub(crate) metadata: Vec<(String, MetricMetadata)>,
-    /// What each of [`EVENTS`] has, in a section of its own.
+    /// One section for each of the signals in [`EVENTS`].
     pub(crate) events: [Pieces<'a>; EVENTS.len()],
 }
 
-/// What an entry has of a signal, in pieces that lie one behind the other.
+/// One signal's section of an entry, as chunks that are concatenated when the payload is encoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Pieces<'a>(pub(crate) Vec<Cow<'a, [u8]>>);
 
@@ -87,19 +90,19 @@ impl Pieces<'_> {
         self.len() == 0
     }
 
-    /// A section that was read, which is a single piece.
+    /// Returns the bytes of a decoded section, which always consists of a single chunk.
     pub(crate) fn whole(&self) -> &[u8] {
         self.0.first().map_or(&[], |piece| piece)
     }
 }
 
 impl PayloadWriter {
-    /// A writer with room for about so many series.
+    /// Creates a writer with capacity for about `series` series.
     pub(crate) fn with_capacity(series: usize) -> Self {
         Self { series: Vec::with_capacity(series * SERIES_BYTES), ..Self::default() }
     }
 
-    /// Whether no series was written.
+    /// Returns whether no series has been written.
     pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -121,7 +124,7 @@ impl PayloadWriter {
         out
     }
 
-    /// Appends a series of floats alone, at least one.
+    /// Appends a series that has only plain float samples. There must be at least one.
     #[inline]
     pub(crate) fn plain(&mut self, id: u32, labels: Option<&Labels>, samples: PlainSamples<'_>) {
         let mut all = samples.iter();
@@ -142,7 +145,7 @@ impl PayloadWriter {
         self.t_ms = samples.iter().next().map_or(self.t_ms, |(t_ms, _)| t_ms);
     }
 
-    /// Appends any series.
+    /// Appends a series of any kind.
     pub(crate) fn series(&mut self, series: &PayloadSeries<'_>) {
         let PayloadSeries { id, labels, samples, increments, exemplars } = *series;
         let flag = |set: bool, bit: u8| if set { bit } else { 0 };
@@ -157,7 +160,7 @@ impl PayloadWriter {
         }
     }
 
-    /// The payload of a tenant's entry.
+    /// Returns the complete payload.
     pub(crate) fn finish(self, tenant: &Tenant, others: &Others<'_>) -> Bytes {
         let Others { evicted, metadata, events } = others;
         let events_len: usize = events.iter().map(Pieces::len).sum();
@@ -173,7 +176,7 @@ impl PayloadWriter {
         for (family, metadata) in metadata {
             encode_metadata(family, metadata, out);
         }
-        // Builds that knew fewer signals read an entry without the later ones.
+        // Omit trailing empty sections, so that older versions with fewer signals can still decode the entry.
         let sections = events.iter().rposition(|section| !section.is_empty()).map_or(1, |last| last + 1);
         for section in events.iter().take(sections) {
             out.u64(section.len() as u64);
@@ -183,9 +186,9 @@ impl PayloadWriter {
     }
 }
 
-/// Reads what a [`PayloadWriter`] wrote.
+/// Decodes a payload that a [`PayloadWriter`] encoded.
 pub(crate) struct PayloadReader<'a> {
-    /// Whose data it is.
+    /// The tenant that owns the data.
     pub(crate) tenant: Tenant,
     evicted: Vec<u32>,
     input: Reader<'a>,
@@ -195,30 +198,29 @@ pub(crate) struct PayloadReader<'a> {
     is_old: bool,
 }
 
-/// A series in an entry that is being read.
+/// A series decoded from a payload. Its samples are returned separately.
 #[derive(Debug, Default)]
 pub(crate) struct AppliedSeries<'a> {
-    /// Its id in the shard.
+    /// The series ID in the shard.
     pub(crate) id: u32,
-    /// Its labels as [`Labels::encode`] wrote them, where the entry introduces it.
+    /// The labels in the format of [`Labels::encode`], if this entry introduces the series.
     pub(crate) labels: Option<&'a [u8]>,
-    /// Where its samples are totals, the increments that were added: start, end and increment.
+    /// For a delta series, the increments that were added, with their start and end times.
     pub(crate) increments: Option<Vec<Sample>>,
-    /// Its exemplars.
     pub(crate) exemplars: Vec<Exemplar>,
 }
 
-/// One float of a known series, without a start timestamp.
+/// One float sample of a known series, without a start timestamp.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Single {
-    /// The series' id in the shard.
+    /// The series ID in the shard.
     pub(crate) id: u32,
     pub(crate) t_ms: i64,
     pub(crate) value: f64,
 }
 
 impl<'a> PayloadReader<'a> {
-    /// Reads what comes before the series.
+    /// Decodes the fields that precede the series.
     pub(crate) fn new(bytes: &'a [u8]) -> Result<Self, Error> {
         let mut input = Reader::new(bytes);
         let is_old = match input.u8()? {
@@ -235,8 +237,9 @@ impl<'a> PayloadReader<'a> {
         Ok(Self { tenant, evicted, input, left, previous: 0, t_ms: 0, is_old })
     }
 
-    /// The next series where it brings no labels and one plain sample, as most do; `None` where [`PayloadReader::next`]
-    /// has to read it, or there is none. Nothing is put together in memory here, which would cost more than the rest.
+    /// Decodes the next series if it has no labels and one plain sample, as most do. Returns `None` if no
+    /// series remains or [`PayloadReader::next`] must decode it. This avoids building a [`DecodedSeries`],
+    /// which would cost more than the decoding.
     #[inline]
     pub(crate) fn single(&mut self) -> Result<Option<Single>, Error> {
         let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
@@ -251,14 +254,14 @@ impl<'a> PayloadReader<'a> {
         Ok(Some(Single { id: self.step(step)?, t_ms: self.t_ms, value }))
     }
 
-    /// The id that is so much more than the one before.
+    /// Adds `id_delta` to the previous series ID and returns the result.
     #[inline]
     fn step(&mut self, step: i64) -> Result<u32, Error> {
         self.previous = self.previous.wrapping_add(step);
         u32::try_from(self.previous).map_err(|_| Error::corrupt("a series id is out of range"))
     }
 
-    /// The next series; its samples replace those in `samples`.
+    /// Decodes the next series and replaces the contents of `samples` with its samples.
     #[inline]
     pub(crate) fn next(&mut self, samples: &mut Vec<Sample>) -> Result<Option<AppliedSeries<'a>>, Error> {
         let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
@@ -279,7 +282,7 @@ impl<'a> PayloadReader<'a> {
         Ok(Some(AppliedSeries { id, labels, increments, exemplars }))
     }
 
-    /// The id and the flags of the next series.
+    /// Decodes the ID and flags of the next series.
     #[inline]
     fn read_head(&mut self) -> Result<(u32, u8), Error> {
         let input = &mut self.input;
@@ -292,7 +295,7 @@ impl<'a> PayloadReader<'a> {
         Ok((self.step(step)?, flags))
     }
 
-    /// What comes after the series, all of which must have been read.
+    /// Decodes the sections that follow the series. All series must have been read.
     pub(crate) fn finish(mut self) -> Result<Others<'a>, Error> {
         let input = &mut self.input;
         let mut others = Others { evicted: self.evicted, ..Others::default() };
@@ -312,7 +315,7 @@ impl<'a> PayloadReader<'a> {
     }
 }
 
-/// Reads floats without a start; `t_ms` becomes the first one's time.
+/// Decodes plain float samples and sets `base_ms` to the timestamp of the first.
 fn read_plain(input: &mut Reader<'_>, t_ms: &mut i64, samples: &mut Vec<Sample>) -> Result<(), Error> {
     let count = input.count(9)?;
     let mut previous = *t_ms;
@@ -325,7 +328,7 @@ fn read_plain(input: &mut Reader<'_>, t_ms: &mut i64, samples: &mut Vec<Sample>)
     Ok(())
 }
 
-/// Appends a family's metadata.
+/// Encodes the metadata of a metric family.
 pub(crate) fn encode_metadata(family: &str, metadata: &MetricMetadata, out: &mut Writer<'_>) {
     out.str(family);
     out.u8(metadata.kind as u8);
@@ -333,7 +336,7 @@ pub(crate) fn encode_metadata(family: &str, metadata: &MetricMetadata, out: &mut
     out.str(&metadata.help);
 }
 
-/// Reads what [`encode_metadata`] wrote.
+/// Decodes the output of [`encode_metadata`].
 pub(crate) fn decode_metadata(input: &mut Reader<'_>) -> Result<(String, MetricMetadata), Error> {
     let family = input.str()?.to_owned();
     let kind = MetricKind::from_number(input.u8()?);
@@ -346,7 +349,7 @@ mod tests {
 
     use super::*;
 
-    /// Ids, labels where a series is introduced, samples.
+    /// The ID, labels (if the series is introduced) and samples of each series.
     type Series = Vec<(u32, Option<Labels>, Vec<Sample>)>;
 
     fn read(bytes: &[u8]) -> Result<(Series, Others<'_>), Error> {

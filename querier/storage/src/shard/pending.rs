@@ -1,4 +1,4 @@
-//! Changes of a shard's state that are in the log and not yet in its rows on disk.
+//! Changes to a shard's state that are in the WAL but not yet in its state rows.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -8,24 +8,25 @@ use tricord_model::{MetricMetadata, Seq, Tenant};
 
 use crate::metrics::delta::DeltaState;
 
-/// A row to write.
+/// A state row that must be written.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum PendingRow {
-    /// Series with these ids, as the registry has them when the rows are written.
+    /// The series with these IDs. Their labels are read from the registry when the rows are written.
     Series(RangeInclusive<u32>),
-    /// A total.
+    /// The running total of a delta series.
     Delta(u32, DeltaState),
-    /// A family's metadata.
+    /// The metadata of a metric family.
     Metadata(Tenant, String, MetricMetadata),
-    /// The delete of an entry, as long as it hides anything.
+    /// The tombstone of this entry. It is written only if it still exists.
     Tombstone(Seq),
 }
 
-/// Rows to write and to remove, in the order of the log.
+/// The state rows to write and to delete, in WAL order.
 #[derive(Default)]
 pub(crate) struct Rows {
     pending: VecDeque<(Seq, PendingRow)>,
-    /// These stay until the base has passed their entry, which may be an hour after the series have left.
+    /// Evicted series whose rows must be deleted. They stay here until the shard's base has passed their
+    /// entry, which can take an hour.
     evicted: VecDeque<(Seq, RoaringBitmap)>,
     evicted_bytes: usize,
 }
@@ -35,7 +36,8 @@ impl Rows {
         self.pending.push_back((seq, row));
     }
 
-    /// Notes the row of a series. Those that an entry introduces mostly have one id behind the other.
+    /// Queues the row of a series. An entry usually introduces consecutive IDs, which are stored as one
+    /// range.
     pub(crate) fn push_series(&mut self, seq: Seq, id: u32) {
         match self.pending.back_mut() {
             Some((of, PendingRow::Series(ids))) if *of == seq && ids.end().checked_add(1) == Some(id) => {
@@ -45,7 +47,7 @@ impl Rows {
         }
     }
 
-    /// Notes the series that an entry forgets.
+    /// Queues the deletion of the rows of the series that entry `seq` evicts.
     pub(crate) fn evict(&mut self, seq: Seq, ids: &[u32]) {
         if ids.is_empty() {
             return;
@@ -56,23 +58,25 @@ impl Rows {
         self.evicted.push_back((seq, ids));
     }
 
-    /// The rows of entries up to one. They stay until [`Rows::written`].
+    /// Iterates over the rows of the entries up to `seq`. They stay queued until
+    /// [`PendingRows::mark_persisted`] is called.
     pub(crate) fn through(&self, seq: Seq) -> impl Iterator<Item = &PendingRow> {
         self.pending.iter().take_while(move |(of, _)| *of <= seq).map(|(_, row)| row)
     }
 
-    /// The series among those rows.
+    /// Iterates over the series IDs in the rows of the entries up to `seq`.
     pub(crate) fn series_through(&self, seq: Seq) -> impl Iterator<Item = u32> {
         let ids = |row: &PendingRow| if let PendingRow::Series(ids) = row { Some(ids.clone()) } else { None };
         self.through(seq).filter_map(ids).flatten()
     }
 
-    /// Series forgotten by entries up to one.
+    /// Iterates over the series evicted by the entries up to `seq`.
     pub(crate) fn evicted_through(&self, seq: Seq) -> impl Iterator<Item = u32> + '_ {
         self.evicted.iter().take_while(move |(of, _)| *of <= seq).flat_map(|(_, ids)| ids)
     }
 
-    /// The rows of entries up to one are on disk, and the series forgotten up to another are removed from it.
+    /// Records that the rows up to entry `through` are written, and the rows of the series evicted up to
+    /// `evicted_through` are deleted.
     pub(crate) fn written(&mut self, through: Seq, evicted: Seq) {
         let count = self.pending.partition_point(|(of, _)| *of <= through);
         self.pending.drain(..count);
@@ -87,7 +91,7 @@ impl Rows {
     }
 }
 
-/// About what the series that an entry forgets take in memory.
+/// Estimates the memory used by one entry's set of evicted series.
 fn evicted_bytes(ids: &RoaringBitmap) -> usize {
     192 + ids.serialized_size()
 }

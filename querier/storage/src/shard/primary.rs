@@ -1,4 +1,5 @@
-//! What the primary lets into the log: batches, deletes, and that idle series are forgotten.
+//! The store's API for the primary: validates batches, deletes and series evictions, and returns their WAL
+//! payloads.
 
 use bytes::Bytes;
 use tricord_model::{BatchView, Deletion, ShardId, Tenant};
@@ -9,13 +10,15 @@ use crate::store::Store;
 use crate::{Error, SeriesRoom, StoreConfig, Validated};
 
 impl Store {
-    /// Validates a batch on the primary: what is too old, too new or malformed is refused, increments are added up, and
-    /// series get their ids. Must be called in the order of the entries, with the shard's epoch stored before, and
-    /// what it answers must be appended unless it is empty.
+    /// Validates a batch on the primary. Rejects data that is too old, too far in the future or malformed,
+    /// converts increments to totals, and assigns series IDs.
+    ///
+    /// The caller must store the shard's epoch first, validate batches in the order of their entries, and
+    /// append every nonempty result.
     ///
     /// # Errors
-    /// [`Error::Overloaded`] when memory is at its bound, before anything is changed; [`Error::Closed`] after an
-    /// earlier failure; [`Error::UnknownShard`].
+    /// [`Error::Overloaded`] at the memory limit, in which case nothing is changed; [`Error::Closed`] after
+    /// an earlier failure; [`Error::UnknownShard`].
     pub fn validate(
         &self,
         shard: ShardId,
@@ -26,10 +29,11 @@ impl Store {
         self.validate_within(shard, tenant, batch, None, false, now_ms)
     }
 
-    /// The same for a tenant whose series may be limited. `is_internal` marks data that the cluster generated.
+    /// Like [`Store::validate`], but enforces an optional series quota. `is_internal` marks data that the
+    /// cluster generated.
     ///
     /// # Errors
-    /// As [`Store::validate`].
+    /// Same as [`Store::validate`].
     pub fn validate_within(
         &self,
         shard: ShardId,
@@ -49,7 +53,8 @@ impl Store {
         }
         let StoreConfig { retention, future_ms, count_spans, .. } = &self.core.config;
         let (retention_ms, future_ms) = (retention.of(tenant).keep_ms, *future_ms);
-        // Metrics of Tricord's own work would be work to make metrics of.
+        // Self-monitoring spans produce no span metrics, because deriving them would cause more work to
+        // monitor.
         let counts_spans = *count_spans && *tenant != Tenant::own();
         let handle = self.core.handle(shard)?;
         let mut state = handle.state.write();
@@ -61,11 +66,12 @@ impl Store {
         )
     }
 
-    /// Validates a delete on the primary, as [`Store::validate`] does a batch.
+    /// Validates a delete or a trace pin on the primary. The caller has the same obligations as for
+    /// [`Store::validate`].
     ///
     /// # Errors
-    /// [`Error::TooManyDeletes`] and [`Error::TooManyPins`] before anything is changed; [`Error::Closed`] after an earlier failure;
-    /// [`Error::UnknownShard`].
+    /// [`Error::TooManyDeletes`] or [`Error::TooManyPins`], in which case nothing is changed;
+    /// [`Error::Closed`] after an earlier failure; [`Error::UnknownShard`].
     pub fn validate_delete(
         &self,
         shard: ShardId,
@@ -82,7 +88,8 @@ impl Store {
         }
     }
 
-    /// Validates an entry that hides something.
+    /// Validates an entry that creates a tombstone. `has_capacity` checks the limit for its kind of
+    /// tombstone.
     pub(crate) fn validate_hiding(
         &self,
         shard: ShardId,
@@ -101,8 +108,11 @@ impl Store {
         Ok(Validated { payload, ..Validated::default() })
     }
 
-    /// What forgets some of a shard's idle series, on the primary, where [`Store::maintain`] has found any. Writes carry
-    /// that along; a shard to which nobody writes, or which refuses writes for want of memory, needs an entry for it.
+    /// Returns an entry that evicts some of the idle series found by [`Store::maintain`], or an empty result
+    /// if there are none.
+    ///
+    /// Evictions are normally included in write entries. A shard needs a separate entry if it receives no
+    /// writes, or rejects them at the memory limit.
     ///
     /// # Errors
     /// [`Error::Closed`] after an earlier failure; [`Error::UnknownShard`].

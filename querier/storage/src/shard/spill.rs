@@ -1,4 +1,4 @@
-//! Which memtables of a shard move their samples to scratch files.
+//! Selects the memtables of a shard whose samples are spilled to scratch files.
 
 use std::path::Path;
 
@@ -7,10 +7,10 @@ use super::memtable::Window;
 use crate::Error;
 use crate::metrics::columns::Columns;
 
-/// So many memtables of a shard have a file at most: the window that fills, the one before it, and one that is being written
-/// out. A backfill opens many more, which are written out within minutes.
+/// The maximum number of scratch files per shard: one each for the current window, the previous window and a
+/// window that is being flushed. A backfill opens many more memtables, but they are flushed within minutes.
 const MOST_FILES: usize = 3;
-/// So much of the disk is left to the log, which takes no more writes once it has found the disk full.
+/// Disk space reserved for the WAL, which rejects all further writes once it finds the disk full.
 const SPARE_BYTES: u64 = 256 << 20;
 
 impl Shard {
@@ -18,13 +18,16 @@ impl Shard {
         self.windows.values().flat_map(Window::memtables).map(|memtable| &memtable.tables.metrics.columns)
     }
 
-    /// The length of its scratch files.
+    /// Returns the total size of the shard's scratch files.
     pub(crate) fn scratch_bytes(&self) -> u64 {
         self.columns().map(|columns| columns.file_bytes() as u64).sum()
     }
 
-    /// Spills the samples of the open memtables that have enough of them, the newest first. What fails stays in memory. A shard
-    /// with a file that cannot be read is fenced: its window would keep those of all others from being written out.
+    /// Spills the open memtables that have enough samples, newest first. Samples that cannot be spilled stay
+    /// in memory.
+    ///
+    /// A shard with an unreadable scratch file is fenced, because it would otherwise block the flush of that
+    /// window for all shards.
     pub(crate) fn spill(&mut self, dir: &Path) -> Result<(), Error> {
         if self.damage.is_some() {
             return Ok(());
@@ -48,7 +51,7 @@ impl Shard {
     }
 }
 
-/// Whether the disk can spare another file with all of some columns.
+/// Returns whether the disk has enough free space for a new file with all samples of `columns`.
 fn has_room(dir: &Path, columns: &Columns) -> bool {
     let needed = (columns.file_bytes() + columns.bytes()) as u64 + SPARE_BYTES;
     rustix::fs::statvfs(dir).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >= needed)

@@ -1,4 +1,4 @@
-//! The rows of a shard's state in RocksDB: what outlives the log and belongs to no window.
+//! A shard's state rows in RocksDB: the state that outlives the WAL and belongs to no window.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,28 +23,30 @@ use crate::window::keys::{self, Row};
 use crate::{Error, Position};
 
 const VERSION: u8 = 1;
-/// From this size on, the rows of further shards go into another batch.
+/// Once a write batch reaches this size, the rows of the remaining shards go into another batch.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// A shard's own row.
+/// The contents of a shard's meta row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Meta {
     /// The highest epoch seen.
     pub(crate) epoch: Epoch,
-    /// The entry up to which nothing of the log is needed.
+    /// The last WAL entry that is no longer needed. Replay starts after it.
     pub(crate) base: Position,
-    /// Ids below this one are used up.
+    /// All series IDs below this value have been used.
     pub(crate) next_id: u32,
-    /// No entry up to `base` came from a client. Rows of older builds lack this flag, which reads as `false`.
+    /// Whether no entry up to `base` came from a client. Rows from older versions do not have this flag, and
+    /// decode as `false`.
     pub(crate) is_internal_only: bool,
 }
 
-/// A shard as it is found when the store is opened.
+/// A shard found on disk at startup.
 pub(crate) struct StoredShard {
     pub(crate) id: ShardId,
-    /// Its own row, or why it cannot be had.
+    /// The meta row, or the error from reading it.
     pub(crate) meta: Result<Meta, Error>,
-    /// Whether it was being replaced or removed when the process ended, so that nothing of it counts.
+    /// Whether the shard was being replaced or removed when the process exited. All of its data must then be
+    /// ignored.
     pub(crate) is_void: bool,
 }
 
@@ -73,6 +75,7 @@ impl Meta {
     }
 }
 
+/// Checks the version byte of a state row and returns a reader for the remaining bytes.
 pub(crate) fn checked(bytes: &[u8]) -> Result<Reader<'_>, Error> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => Ok(Reader::new(rest)),
@@ -100,7 +103,7 @@ pub(crate) fn read_delta(bytes: &[u8]) -> Result<DeltaState, Error> {
     let total = decode_samples(input)?.pop();
     let Sample { start_ms, t_ms, value } =
         total.ok_or_else(|| Error::corrupt("the row of a total is empty"))?;
-    // Older builds do not say which intervals are in it.
+    // Rows from older versions do not list the counted intervals.
     let counted = if input.is_empty() { Intervals::whole(start_ms, t_ms) } else { Intervals::decode(input)? };
     Ok(DeltaState { start_ms, end_ms: t_ms, total: value, counted: Arc::new(counted) })
 }
@@ -110,7 +113,8 @@ pub(crate) fn id_of(key: &[u8]) -> Result<u32, Error> {
     id.ok_or_else(|| Error::corrupt("the key of a row is malformed"))
 }
 
-/// The shards that have rows, and those that must have some; what is read of rows goes by `health`.
+/// Lists the shards that have state rows, plus the `known` shards, which must have some. Corruption that the
+/// scan finds is recorded in `health`.
 pub(crate) fn stored_shards(
     rocks: &Rocks,
     known: impl Iterator<Item = ShardId>,
@@ -125,7 +129,7 @@ pub(crate) fn stored_shards(
         cursor.seek(&keys::after(&keys::state(shard)));
     }
     match cursor.status() {
-        // Those that are known are looked at one by one.
+        // The known shards can still be read individually.
         Err(error) if error.is_corruption() && !known.is_empty() => {
             tracing::error!(%error, "rows of shards cannot be read");
             let _ = health.note::<()>(Err(error.into()));
@@ -169,7 +173,7 @@ impl RowsHealth {
         read
     }
 
-    /// Whether a read has found corruption since the last repair.
+    /// Returns whether a read has found corruption since the last repair.
     pub(crate) fn is_damaged(&self) -> bool {
         self.is_damaged.load(Ordering::Acquire)
     }
@@ -198,12 +202,12 @@ impl StateRows {
         self.write_lock.lock()
     }
 
-    /// A shard as its rows say, without its windows.
+    /// Loads a shard from its state rows. The result has no memtables and no manifest.
     pub(crate) fn load(&self, id: ShardId, meta: Meta) -> Result<Shard, Error> {
         self.health.note(self.read_rows(id, meta))
     }
 
-    /// A shard as its own row says.
+    /// Creates a shard from its meta row, without reading its other rows.
     pub(crate) fn without_rows(&self, id: ShardId, meta: Meta) -> Shard {
         let mut shard = Shard::new(id, meta.base, meta.epoch, self.window_ms);
         shard.registry.raise_next_id(meta.next_id);
@@ -215,7 +219,7 @@ impl StateRows {
         let mut shard = self.without_rows(id, meta);
         let range = |row| (keys::row(id, row), keys::after(&keys::row(id, row)));
         let (from, to) = range(Row::Series);
-        // That of the row before.
+        // The tenant of the previous row.
         let mut tenant = 0;
         self.rocks.scan_once::<Error>(keys::STATE, &from, &to, &mut |key, row| {
             let input = &mut checked(row)?;
@@ -259,19 +263,20 @@ impl StateRows {
         Ok(shard)
     }
 
-    /// Marks a shard as void, durably: whatever else says so, nothing counts that is there of it.
+    /// Durably marks a shard as void, so that startup ignores all of its data regardless of any other record.
     pub(crate) fn make_void(&self, shard: ShardId) -> Result<(), Error> {
         let mut batch = self.rocks.batch();
         batch.put(keys::STATE, &keys::row(shard, Row::Installing), &[1]);
         Ok(self.rocks.write(batch, true)?)
     }
 
-    /// Whether a shard has any row: one that is not there may be void, and its removal is not done then.
+    /// Returns whether a shard has any state row. For a shard that is not in memory, this indicates an
+    /// unfinished removal or install.
     pub(crate) fn has_rows(&self, shard: ShardId) -> Result<bool, Error> {
         let prefix = keys::state(shard);
         let cursor = self.rocks.cursor(keys::STATE, &prefix, &keys::after(&prefix))?;
         match cursor.status() {
-            // What cannot be read is there.
+            // An unreadable row still exists.
             Err(error) if error.is_corruption() => {
                 let _ = self.health.note::<()>(Err(error.into()));
                 Ok(true)
@@ -280,7 +285,7 @@ impl StateRows {
         }
     }
 
-    /// Writes a shard's own row; durable on return.
+    /// Writes a shard's meta row, which is durable on return.
     pub(crate) fn write_meta(&self, handle: &ShardHandle) -> Result<(), Error> {
         let _in_order = self.lock();
         let meta = Meta::of(&handle.state.read());
@@ -289,19 +294,23 @@ impl StateRows {
         Ok(self.rocks.write(batch, true)?)
     }
 
-    /// Writes the rows of committed entries, and moves the shards' bases to what is no longer needed of their logs.
-    /// All of a shard becomes durable together: a series is only removed once no entry that names it is replayed.
+    /// Writes the state rows of committed entries, and advances each shard's base past the entries that it no
+    /// longer needs.
+    ///
+    /// All changes to a shard become durable atomically, so the row of a series is deleted only when no entry
+    /// that refers to it can be replayed.
     pub(crate) fn write_rows(&self, log: &Log, handles: &[Arc<ShardHandle>]) -> Result<(), Error> {
         let _in_order = self.lock();
         let mut handles = handles.iter();
         while self.write_batch(log, &mut handles)? >= BATCH_BYTES {
-            // A start would read them from RocksDB's log, which takes ten times as long as from a sorted file.
+            // Otherwise, startup would read these rows from RocksDB's own WAL, which is ten times slower than
+            // an SST file.
             self.rocks.flush(keys::STATE)?;
         }
         Ok(())
     }
 
-    /// Writes the rows of the next shards; answers their bytes.
+    /// Writes one batch with the rows of the next shards, and returns its size in bytes.
     fn write_batch(
         &self,
         log: &Log,
@@ -335,7 +344,8 @@ impl StateRows {
         Ok(bytes)
     }
 
-    /// Puts a shard's rows into a batch; answers up to where they go and the new base, or `None` when nothing is due.
+    /// Adds a shard's pending rows to `batch`. Returns the last entry that they cover and the new base, or
+    /// `None` if nothing needs to be written.
     fn collect_rows(
         &self,
         log: &Log,
@@ -345,7 +355,7 @@ impl StateRows {
         shard.check().ok()?;
         let through = shard.committed.min(shard.applied.seq);
         let before = batch.size_bytes();
-        // As the floor will be with these rows on disk.
+        // Find the last entry that the shard no longer needs once these rows are on disk.
         let parts = shard.windows.values().flat_map(Window::memtables);
         let floor = parts.map(|part| Seq(part.from.0.saturating_sub(1))).fold(through, Seq::min);
         let floor = shard.to_count.floor().map_or(floor, |needed| floor.min(needed));
@@ -377,7 +387,8 @@ impl StateRows {
         Some((through, base))
     }
 
-    /// What a shard's row of repeats has. Where it cannot be read, that is noted as for all rows, and it begins anew.
+    /// Reads a shard's stored deduplication hashes. If the row is unreadable, records any corruption and
+    /// returns no hashes.
     fn repeats_before(&self, shard: ShardId) -> Vec<u8> {
         let read = self.rocks.get(keys::STATE, &keys::row(shard, Row::Repeats)).map_err(Error::from);
         let row = self.health.note(read).ok().flatten();
@@ -386,8 +397,9 @@ impl StateRows {
 }
 
 impl Shard {
-    /// Whether the rows of entries up to one are of series alone that are in memory. The log has their labels: written
-    /// as they come, they would have RocksDB rewrite all earlier ones of the shard every few seconds.
+    /// Returns whether all pending rows up to `through` are for series that are still in memory. Those rows
+    /// can wait, because the WAL has their labels. Writing them on arrival would make RocksDB rewrite all
+    /// earlier series rows of the shard every few seconds.
     fn rows_can_wait(&self, through: Seq) -> bool {
         !self.registry.keeps_rows()
             && self.rows.through(through).all(|row| matches!(row, PendingRow::Series(_)))
@@ -418,14 +430,14 @@ fn put_row(batch: &mut tricord_rocks::Batch<'_>, shard: &Shard, row: &PendingRow
     }
 }
 
-/// Puts the row of a delete.
+/// Adds the state row of a tombstone to `batch`.
 pub(crate) fn put_tombstone(batch: &mut tricord_rocks::Batch<'_>, shard: ShardId, of: &Tombstone) {
     let mut value = vec![VERSION];
     deletes::encode(&of.tenant, &of.deletion, of.sampled.as_ref(), &mut Writer::new(&mut value));
     batch.put(keys::STATE, &keys::tombstone_row(shard, of.seq), &value);
 }
 
-/// The key and value of a shard's own row, for a shard that is put together elsewhere.
+/// Returns the key and value of a shard's meta row.
 pub(crate) fn meta_row(shard: ShardId, meta: Meta) -> (Vec<u8>, Vec<u8>) {
     (keys::row(shard, Row::Meta), meta.encode())
 }

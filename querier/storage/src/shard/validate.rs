@@ -1,4 +1,5 @@
-//! What the primary decides about a batch before it becomes an entry: replicas only apply.
+//! Validates a batch on the primary and encodes the accepted data as a WAL payload. Replicas apply entries
+//! without validating them.
 
 use std::ops::RangeInclusive;
 
@@ -14,51 +15,52 @@ use crate::signal::EVENTS;
 use crate::traces::Note;
 use crate::{Counts, Error, SeriesRoom, Validated};
 
-/// What is accepted.
+/// The limits and context for validating one batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
-    /// How long data is kept, in milliseconds; `None` keeps everything.
+    /// The retention period in milliseconds, or `None` for unlimited retention.
     pub(crate) retention_ms: Option<i64>,
-    /// How far ahead of the clock a time may lie, in milliseconds.
+    /// How far in the future a timestamp may be, in milliseconds.
     pub(crate) future_ms: i64,
     /// The primary's clock, in milliseconds.
     pub(crate) now_ms: i64,
-    /// Whether metrics are made of spans.
+    /// Whether span metrics are derived from the batch's spans.
     pub(crate) counts_spans: bool,
-    /// How many series the tenant may have, where that is limited.
+    /// The tenant's series quota, if it has one.
     pub(crate) series: Option<SeriesRoom>,
     /// Whether the cluster itself generated the batch.
     pub(crate) is_internal: bool,
 }
 
-/// Reasons kept for people; more would repeat them.
+/// The maximum number of rejection reasons reported per batch. Further reasons would mostly be repetitions.
 const MAX_REASONS: usize = 5;
-/// Series forgotten by one entry at most.
 const MAX_EVICTED: usize = 1000;
-/// Times further from 1970 than this (some 140,000 years) are a mistake of units.
+/// A timestamp further than this from 1970 (about 140,000 years) must be in the wrong unit.
 const MAX_TIME_MS: i64 = 1 << 52;
-/// Metric families of a shard and tenant that are described; more are left without metadata.
+/// The maximum number of metric families with metadata per shard, across all tenants. Metadata for further
+/// families is dropped.
 const MAX_FAMILIES: usize = 100_000;
 
-/// A series of a batch, as it was found before anything is changed.
+/// The result of looking up a batch's series in the registry, before anything is changed.
 enum Place {
-    /// It is known, and lies in this slot.
+    /// The series is in this registry slot.
     Known(u32),
-    /// It is new; its labels are checked.
+    /// The series is new and has these valid labels.
     New(Labels),
-    /// It is new and without labels, and no sample of it is accepted: nobody need send them for that.
+    /// The series is unknown and was sent without labels. All of its samples are rejected, so the labels need
+    /// not be resent.
     Refused,
 }
 
 impl Rules {
-    /// The times that [`Rules::refuse`] does not refuse.
+    /// Returns the range of timestamps for which [`ValidationRules::rejection_reason`] returns `None`.
     pub(crate) fn accepted(&self) -> RangeInclusive<i64> {
         let latest = self.now_ms.saturating_add(self.future_ms).min(MAX_TIME_MS);
         let horizon = self.retention_ms.map(|retention| self.now_ms.saturating_sub(retention));
         horizon.unwrap_or(i64::MIN).max(-MAX_TIME_MS)..=latest
     }
 
-    /// Why a time is refused.
+    /// Returns the reason why a timestamp is rejected, or `None` if it is accepted.
     pub(crate) fn refuse(&self, time_ms: i64) -> Option<String> {
         let Self { retention_ms, future_ms, now_ms, .. } = *self;
         if time_ms.unsigned_abs() > MAX_TIME_MS.unsigned_abs() {
@@ -82,11 +84,12 @@ pub(crate) fn give_reason(counts: &mut Counts, of: &dyn std::fmt::Display, why: 
 }
 
 impl Shard {
-    /// Validates a batch: what is accepted becomes the payload of the shard's next entry, and is in the registry at once.
+    /// Validates a batch and returns the accepted data as the payload of the shard's next entry. New series
+    /// are added to the registry immediately.
     ///
     /// # Errors
-    /// [`Error::Invalid`] where the batch contradicts itself, [`Error::UnknownSeries`] where it lacks the labels of a
-    /// series that is new here; nothing has changed then.
+    /// [`Error::Invalid`] if the batch is inconsistent; [`Error::UnknownSeries`] if it omits the labels of a
+    /// series that the shard does not have. The shard is unchanged in both cases.
     pub(crate) fn validate(
         &mut self,
         tenant: &Tenant,
@@ -102,7 +105,7 @@ impl Shard {
         let accepted = rules.accepted();
         let places = self.places(number, &series, &accepted)?;
         let (mut counts, mut others) = (Counts::default(), Others::default());
-        // Before anything changes, as this may fail.
+        // Validate spans and logs before changing any series, because this can fail.
         let mut of_events = Counts::default();
         let mut repeats = self.repeats.of(tenant);
         for ((_, signal), section) in EVENTS.into_iter().zip(&mut others.events) {
@@ -159,16 +162,17 @@ impl Shard {
         Ok(Validated { payload: payload.finish(tenant, &others), is_empty, counts })
     }
 
-    /// The payload of an entry that only forgets idle series; empty where none is left.
+    /// Returns the payload of an entry that only evicts idle series. The result is marked as empty if there
+    /// are none.
     pub(crate) fn validate_idle(&mut self, now_ms: i64) -> Validated {
         let others = Others { evicted: self.take_evictable(now_ms), ..Others::default() };
         let is_empty = others.evicted.is_empty();
-        // Ids are the shard's own: whose entry it is does not matter.
+        // Series IDs are unique within the shard, so the entry's tenant is irrelevant.
         let payload = PayloadWriter::with_capacity(0).finish(&Tenant::own(), &others);
         Validated { payload, is_empty, counts: Counts::default() }
     }
 
-    /// Looks for all series of a batch, and checks the labels of those that are new.
+    /// Looks up all series of a batch, and decodes and validates the labels of new series.
     fn places(
         &self,
         tenant: u32,
@@ -199,7 +203,7 @@ impl Shard {
         Ok(places)
     }
 
-    /// Validates what nearly every series is: a known one, with floats that are accepted.
+    /// Fast path for the most common case: a known series with plain float samples that are all accepted.
     #[inline]
     fn validate_plain(
         &mut self,
@@ -217,7 +221,8 @@ impl Shard {
         counts.samples += samples.iter().len() as u64;
     }
 
-    /// Validates any other known series of which all is accepted: nobody needs its labels either.
+    /// Encodes any other known series whose data is all accepted. No rejection reason is needed, so this also
+    /// avoids building its labels.
     fn validate_accepted(
         &mut self,
         slot: u32,
@@ -232,14 +237,15 @@ impl Shard {
         count(samples, exemplars, counts);
     }
 
-    /// Notes that the next entry has a known series; answers its id, and its labels where the entry must carry them.
+    /// Like [`Shard::mark_used`], but returns the labels if the entry must include them.
     #[inline]
     fn use_known(&mut self, slot: u32, now_ms: i64) -> Option<(u32, Option<Labels>)> {
         let (id, introduce) = self.mark_used(slot, now_ms)?;
         Some((id, if introduce { self.registry.labels_in(slot) } else { None }))
     }
 
-    /// Marks a known series as used by the next entry. Returns its ID and whether the entry must carry its labels.
+    /// Marks a known series as used by the next entry. Returns its ID and whether the entry must include its
+    /// labels.
     #[inline]
     fn mark_used(&mut self, slot: u32, now_ms: i64) -> Option<(u32, bool)> {
         let series = self.registry.in_slot(slot)?;
@@ -310,7 +316,8 @@ impl Shard {
         });
     }
 
-    /// The id of a series, and whether the entry must carry its labels.
+    /// Returns the ID of a series and whether the entry must include its labels. Registers the series if it
+    /// is new.
     pub(super) fn series_id(
         &mut self,
         tenant: u32,
@@ -331,7 +338,8 @@ impl Shard {
         (id, true)
     }
 
-    /// Replaces increments by totals; answers the increments that counted.
+    /// Replaces the increments in `samples` with running totals, and returns the increments that were
+    /// counted.
     fn add_up(
         &mut self,
         tenant: u32,
@@ -377,7 +385,7 @@ impl Shard {
         if let Some(state) = state.filter(|_| !samples.is_empty()) {
             let slot = slot.or_else(|| {
                 let id = self.registry.next_id();
-                // Under an epoch that never is, so that the entry still introduces it.
+                // No primary has epoch 0, so the entry will still include the labels.
                 self.registry.insert(id, tenant, labels, fingerprint, Epoch(0))
             });
             if let Some(totals) = slot.and_then(|slot| self.registry.totals(slot)) {
@@ -387,6 +395,8 @@ impl Shard {
         increments
     }
 
+    /// Returns whether `metadata` differs from the stored metadata, or is for a new metric family within the
+    /// limit.
     pub(super) fn is_news(&self, tenant: &Tenant, family: &str, metadata: &MetricMetadata) -> bool {
         match self.metadata.get(&(tenant.clone(), family.to_owned())) {
             Some(known) => known != metadata,
@@ -394,19 +404,22 @@ impl Shard {
         }
     }
 
-    /// Some of the series that maintenance found idle, and that are still so; none that the batch at hand has.
+    /// Takes up to [`MAX_EVICTIONS_PER_ENTRY`] candidates from the last idle scan and returns those that are
+    /// still idle. This excludes the series of the current batch.
     fn take_evictable(&mut self, now_ms: i64) -> Vec<u32> {
         let keep = self.evictable.len().saturating_sub(MAX_EVICTED);
         let candidates = self.evictable.split_off(keep);
         let is_idle = |id: &u32| self.registry.is_idle(*id, self.idle, now_ms);
         let evicted: Vec<u32> = candidates.into_iter().filter(is_idle).collect();
-        // At once, so that the next batch gives the series a new id instead of using one that this entry forgets.
+        // Retire them immediately, so that the next batch assigns a new ID instead of using an ID that this
+        // entry evicts.
         evicted.iter().for_each(|id| self.registry.retire(*id, self.epoch));
         evicted
     }
 }
 
-/// Whether a series has samples, and none of them or of its exemplars is refused. They replace those in `samples`.
+/// Returns whether a series has samples and all of its samples and exemplars are accepted. Also decodes its
+/// samples into `samples`.
 fn is_accepted(one: &SeriesView<'_>, accepted: &RangeInclusive<i64>, samples: &mut Vec<Sample>) -> bool {
     samples.clear();
     samples.extend(one.samples().iter());
@@ -414,7 +427,6 @@ fn is_accepted(one: &SeriesView<'_>, accepted: &RangeInclusive<i64>, samples: &m
     !samples.is_empty() && times.all(|t_ms| accepted.contains(&t_ms))
 }
 
-/// Counts what is accepted.
 fn count(samples: &[Sample], exemplars: &[Exemplar], counts: &mut Counts) {
     counts.exemplars += exemplars.len() as u64;
     for sample in samples {
@@ -425,7 +437,7 @@ fn count(samples: &[Sample], exemplars: &[Exemplar], counts: &mut Counts) {
     }
 }
 
-/// Counts samples of which none is accepted, and of which only a fingerprint says whose they are.
+/// Rejects all samples of an unknown series that is identified only by its fingerprint.
 fn refuse_nameless(one: &SeriesView<'_>, rules: Rules, counts: &mut Counts) {
     counts.rejected_samples += one.samples().len() as u64;
     if let Some(why) = one.samples().iter().find_map(|sample| rules.refuse(sample.t_ms)) {
@@ -433,7 +445,7 @@ fn refuse_nameless(one: &SeriesView<'_>, rules: Rules, counts: &mut Counts) {
     }
 }
 
-/// Refuses a series that would be one too many. Those that are known go on.
+/// Rejects a new series that would exceed the tenant's series limit. Existing series are not affected.
 fn refuse_new(tenant: &Tenant, one: &SeriesView<'_>, place: &Place, room: SeriesRoom, counts: &mut Counts) {
     let samples = one.samples().len() as u64;
     counts.rejected_samples += samples;
@@ -449,7 +461,8 @@ fn refuse_new(tenant: &Tenant, one: &SeriesView<'_>, place: &Place, room: Series
     }
 }
 
-/// Whether the next entry must carry the labels of a series that were last in the log under an epoch.
+/// Returns whether the next entry must include the labels of a series, given the epoch in which they were
+/// last written to the WAL.
 fn is_to_introduce(announced: Epoch, now: Epoch) -> bool {
     announced != now || now.0 == 0
 }

@@ -1,4 +1,4 @@
-//! Putting the snapshot of a shard in place, from another replica or from a backup.
+//! Installs a shard snapshot from another replica or from a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,19 +17,20 @@ use crate::wal::Kind;
 use crate::window::keys::{self, Generation, Row};
 use crate::{Entry, Error, Position, Store};
 
-/// Pairs of so many bytes go into one file.
+/// Buffered key-value pairs are ingested, and buffered entries are appended, when they reach this size.
 const FILE_BYTES: usize = 64 << 20;
-/// No window has so many generations, of which each one may have to be looked for.
+/// A sanity limit on generation numbers. No window has this many, and recovery may have to probe each number.
 const MAX_GENERATION: u32 = 1 << 20;
-/// No item may be larger: a damaged length must not allocate.
+/// The maximum size of an item, so that a corrupt length cannot cause unlimited buffering.
 const MAX_ITEM_BYTES: usize = 300 << 20;
 
 impl Store {
-    /// Replaces a shard by a snapshot that reaches `position`. A crash in between leaves no shard.
+    /// Replaces a shard with a snapshot that ends at `position`. After a crash during the install, the shard
+    /// does not exist.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when the chunks are not a snapshot of this shard up to the position; an error among the
-    /// chunks; the disk's failure. The shard is gone then.
+    /// [`Error::Corrupt`] if the chunks are not a snapshot of this shard that ends at `position`; any error
+    /// from `chunks`; or an I/O error. The shard is then removed.
     pub fn install(
         &self,
         shard: ShardId,
@@ -39,11 +40,11 @@ impl Store {
         self.put_in_place(shard, position, chunks, Origin::Replica)
     }
 
-    /// As [`Store::install`], from the snapshot of a backup that ends at entry `last`: epochs of the cluster that it was
-    /// taken from mean nothing here, so that its entries have epoch 0, under which none is ever written.
+    /// Like [`Store::install`], but for a backup snapshot that ends at entry `last`. The epochs of the source
+    /// cluster are meaningless here, so all restored entries get epoch 0, which no primary uses.
     ///
     /// # Errors
-    /// As [`Store::install`].
+    /// Same as [`Store::install`].
     pub fn install_backup(
         &self,
         shard: ShardId,
@@ -53,8 +54,8 @@ impl Store {
         self.put_in_place(shard, Position { seq: last, epoch: Epoch(0) }, chunks, Origin::Backup)
     }
 
-    /// Returns whether a shard holds anything but own telemetry and rule results. Waits for its WAL replay. A
-    /// damaged shard counts as having client data.
+    /// Returns whether a shard holds any data other than self-monitoring data and rule results. Waits for its
+    /// WAL replay. A fenced shard counts as having client data.
     #[must_use]
     pub fn has_client_data(&self, shard: ShardId) -> bool {
         self.core.find(shard).is_some_and(|handle| {
@@ -81,22 +82,23 @@ impl Store {
             self.recovery.remove_shard(shard)?;
             return result;
         }
-        // It may be counted on as soon as this is told, and rows may be lost.
+        // The cluster may rely on this replica as soon as this returns. State rows can be lost, so record it
+        // in the ledger too.
         self.ledger.write_change()
     }
 }
 
-/// Where a snapshot comes from.
+/// The source of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Origin {
     /// Another replica of this cluster.
     Replica,
-    /// A backup, perhaps of another cluster.
+    /// A backup, possibly of another cluster.
     Backup,
 }
 
 impl Origin {
-    /// The epoch of an entry as it counts here.
+    /// Maps an epoch in the snapshot to the epoch that is stored locally.
     fn epoch(self, epoch: Epoch) -> Epoch {
         match self {
             Self::Replica => epoch,
@@ -105,7 +107,7 @@ impl Origin {
     }
 }
 
-/// A snapshot that is being put in place.
+/// The state of a snapshot install in progress.
 struct Installing<'a> {
     core: &'a StoreCore,
     shard: ShardId,
@@ -114,18 +116,18 @@ struct Installing<'a> {
     rows: Vec<(Vec<u8>, Vec<u8>)>,
     index: Vec<(Vec<u8>, Vec<u8>)>,
     data: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The numbers of classes here, by those in the snapshot.
+    /// Maps the retention class numbers in the snapshot to the local numbers.
     classes: BTreeMap<u8, u8>,
     bytes: usize,
     files: u32,
     entries: Vec<Entry>,
-    /// The prefixes of the generations that have come.
+    /// The key prefixes of the generations received so far.
     generations: BTreeSet<Vec<u8>>,
     handle: Option<Arc<ShardHandle>>,
 }
 
 impl<'a> Installing<'a> {
-    /// Marks the shard as void until the end.
+    /// Marks the shard as void until the install finishes.
     fn begin(core: &'a StoreCore, shard: ShardId, origin: Origin) -> Result<Self, Error> {
         core.rows.make_void(shard)?;
         Ok(Self {
@@ -209,7 +211,8 @@ impl<'a> Installing<'a> {
         if self.bytes >= FILE_BYTES { self.ingest() } else { Ok(()) }
     }
 
-    /// Keeps the number of a key's generation from being given to another one, from its first pair on.
+    /// Reserves the generation number in `key` as soon as its first pair arrives, so that it is not allocated
+    /// again.
     fn raise_generation(&self, key: &[u8]) -> Result<Option<Generation>, Error> {
         let Some(of) = keys::parse_generation(key) else { return Ok(None) };
         if of.number > MAX_GENERATION {
@@ -244,7 +247,7 @@ impl<'a> Installing<'a> {
         if self.bytes >= FILE_BYTES { self.append() } else { Ok(()) }
     }
 
-    /// Moves the pairs gathered so far into the database.
+    /// Writes the buffered key-value pairs to RocksDB.
     fn ingest(&mut self) -> Result<(), Error> {
         let dir = self.core.staging();
         std::fs::create_dir_all(&dir).map_err(|error| Error::io("make directory", &dir, &error))?;
@@ -266,7 +269,7 @@ impl<'a> Installing<'a> {
         Ok(())
     }
 
-    /// Brings the shard to life, once everything but entries is there.
+    /// Loads and registers the shard on the first call. All items except WAL entries must have arrived.
     fn start(&mut self) -> Result<Arc<ShardHandle>, Error> {
         if let Some(handle) = &self.handle {
             return Ok(Arc::clone(handle));
@@ -322,10 +325,10 @@ impl<'a> Installing<'a> {
     }
 }
 
-/// An item with its key, its value and all its bytes.
+/// An item's kind, key, value and total encoded length.
 type Read<'a> = (Item, &'a [u8], &'a [u8], usize);
 
-/// The item at the start of a buffer and its length; `None` when it is not whole yet.
+/// Decodes the item at the start of `buffer`. Returns `None` if it is still incomplete.
 fn next_item(buffer: &[u8]) -> Result<Option<Read<'_>>, Error> {
     let input = &mut In::new(buffer);
     let read = (|| -> Result<_, CodecError> { Ok((input.u8()?, input.bytes()?, input.bytes()?)) })();

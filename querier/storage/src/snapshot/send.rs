@@ -1,8 +1,8 @@
-//! A shard as a stream of bytes, for a replica that joins or for a backup; [`Store::install`] is the way back.
+//! Streams a snapshot of a shard, for a joining replica or a backup. [`Store::install`] consumes the stream.
 //!
-//! The stream is a list of items: the shard's own row, its other rows, the pairs of its windows, and the entries that
-//! are committed and not in windows. While a stream is read nothing that it needs is removed, but with the whole shard:
-//! then it ends with an error.
+//! The stream is a sequence of items: retention class names, the shard's state rows, the key-value pairs of
+//! its generations, and the committed WAL entries after its base. Data that an open stream needs is not
+//! removed unless the entire shard is, in which case the stream ends with an error.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -20,12 +20,12 @@ use crate::window::flush::{decode_manifest_entry, encode_manifest_entry};
 use crate::window::keys;
 use crate::{Error, Position, Store};
 
-/// A shard's state in chunks of at most 1 MiB, without meaningful borders between them.
+/// A shard snapshot as chunks of at most 1 MiB. Chunk boundaries have no meaning.
 pub type SnapshotChunks = Box<dyn Iterator<Item = Result<Vec<u8>, Error>> + Send>;
 
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// A piece of a snapshot.
+/// The kind of an item in a snapshot stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Item {
@@ -33,7 +33,7 @@ pub(super) enum Item {
     Index = 2,
     Data = 3,
     Entry = 4,
-    /// The number that a retention class has in keys, and its name.
+    /// Maps a retention class number in keys to the name of the class.
     Class = 5,
 }
 
@@ -52,36 +52,37 @@ fn put(out: &mut Vec<u8>, item: Item, key: &[u8], value: &[u8]) {
     out.bytes(value);
 }
 
-/// The numbers of the classes of which there is data, but the default one.
+/// Returns the numbers of the retention classes in which a shard has data, except the default class.
 fn named_classes(shard: &Shard) -> BTreeSet<u8> {
     shard.manifest.values().flatten().map(|listed| listed.class).filter(|class| *class > 0).collect()
 }
 
-/// What is still to be sent.
+/// An iterator over the chunks of a snapshot.
 struct Sending {
     core: Arc<StoreCore>,
     _pin: Pin,
-    /// What the shard was as the snapshot began. Who removes it unmaps it first, so that what was read while it is still
-    /// mapped was there.
+    /// The shard's handle when the snapshot began. A shard is unregistered before its data is removed, so a
+    /// read was complete if this handle is still registered afterward.
     handle: Arc<ShardHandle>,
     buffer: Vec<u8>,
-    /// Family, the key to go on from, and the end of the range.
+    /// The key ranges that remain to be sent: item kind, next key and end key.
     ranges: VecDeque<(Item, Vec<u8>, Vec<u8>)>,
     after: Seq,
     last: Seq,
 }
 
 impl Store {
-    /// A shard's committed state: the position it reaches, and the chunks to hand to [`Store::install`] elsewhere.
+    /// Takes a snapshot of a shard's committed state. Returns its end position and the chunks to pass to
+    /// [`Store::install`] on another node.
     ///
     /// # Errors
-    /// [`Error::UnknownShard`], or the disk's failure; chunks may be errors too, [`Error::Removed`] where the shard is
-    /// dropped or replaced before the last one was read.
+    /// [`Error::UnknownShard`] or an I/O error. The chunks can also be errors, such as [`Error::Removed`] if
+    /// the shard is dropped or replaced before the last chunk is read.
     pub fn snapshot(&self, shard: ShardId) -> Result<(Position, SnapshotChunks), Error> {
         let core = &self.core;
         let _no_flush = core.locks.flush();
         let _no_rows = core.rows.lock();
-        // Under the lock of whoever removes shards, so that it is the one of which the rows are read.
+        // Shard removal takes the same locks, so this handle matches the rows that are read below.
         let handle = core.handle(shard)?;
         let pin = core.locks.pin();
         let mut ranges = VecDeque::new();
@@ -89,7 +90,7 @@ impl Store {
         let (position, base) = {
             let state = handle.state.read();
             state.check()?;
-            // Another replica must not come to lack what this one has lost, nor begin with what cannot be read.
+            // Do not propagate lost or unreadable data to another replica.
             core.damages.of_shard(shard).map_or(Ok(()), Err)?;
             let seq = state.committed.min(state.applied.seq).max(state.base.seq);
             for class in named_classes(&state) {
@@ -132,7 +133,7 @@ impl Store {
     /// form a snapshot that ends at the returned position. Returns `None` if the WAL no longer has them.
     ///
     /// # Errors
-    /// As [`Store::snapshot`].
+    /// Same as [`Store::snapshot`].
     pub fn snapshot_tail(
         &self,
         shard: ShardId,
@@ -148,7 +149,8 @@ impl Store {
         Ok(Some((Position { seq: through, epoch }, Box::new(sending))))
     }
 
-    /// The format that somebody must know to read the windows of a shard's snapshot; 0 where any released build does.
+    /// Returns the format version needed to read the generations in a shard's snapshot, or 0 if every
+    /// released version can read them.
     ///
     /// # Errors
     /// [`Error::UnknownShard`].
@@ -165,7 +167,7 @@ impl Store {
         Ok(needs.flatten().max().unwrap_or(0))
     }
 
-    /// The retention classes of which a shard has data, but the default one.
+    /// Returns the retention classes in which a shard has data, except the default class.
     ///
     /// # Errors
     /// [`Error::UnknownShard`].
@@ -175,22 +177,23 @@ impl Store {
         Ok(classes.map(|class| self.core.classes.name(class).unwrap_or_default().to_owned()).collect())
     }
 
-    /// What a snapshot from here is made of, which whoever takes it must know: the version of keys and values, and the
-    /// length of windows in milliseconds.
+    /// Returns the storage format version and the window length in milliseconds. The receiver of a snapshot
+    /// must support both.
     #[must_use]
     pub fn layout(&self) -> (u32, i64) {
         (FORMAT, self.core.config.window_ms)
     }
 
-    /// The retention classes of the settings, but the default one.
+    /// Returns the configured retention classes, except the default class.
     #[must_use]
     pub fn classes(&self) -> Vec<String> {
         self.core.config.retention.classes().iter().skip(1).map(|class| class.name.clone()).collect()
     }
 }
 
-/// What a manifest entry said when the entries ended at `last`, where it says something else by now: deletes that have
-/// been carried out since are none to whoever ends there, who may give their numbers to others.
+/// If the pair is a manifest entry that records deletes after `last`, returns its value with that position
+/// lowered to `last`. The receiver does not have those deletes, and may reuse their sequence numbers for
+/// other deletes.
 fn as_of(last: Seq, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, Error> {
     let of = keys::parse_manifest_entry(key).and_then(|_| keys::parse_generation(key));
     let Some(of) = of else { return Ok(None) };
@@ -203,18 +206,19 @@ fn as_of(last: Seq, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, Error> 
 }
 
 impl Sending {
-    /// Whether all that was read so far was there, and whole.
+    /// Checks that the shard was neither removed nor found corrupt, which means that all reads so far were
+    /// complete.
     fn is_there(&self) -> Result<(), Error> {
         let (core, shard) = (&self.core, self.handle.id);
         if !core.find(shard).is_some_and(|now| Arc::ptr_eq(&now, &self.handle)) {
             let (from, until) = ("its begin".to_owned(), "its end".to_owned());
             return Err(Error::Removed { shard, from, until });
         }
-        // What is found to be lost while it is sent, is not there to be found.
+        // A scan silently skips a generation that was lost during the transfer.
         core.damages.of_shard(shard).map_or(Ok(()), Err)
     }
 
-    /// Puts the next items into the buffer; answers whether there were any.
+    /// Appends the next items to the buffer. Returns `false` at the end of the snapshot.
     fn fill(&mut self) -> Result<bool, Error> {
         let core = &self.core;
         if let Some((item, from, to)) = self.ranges.pop_front() {

@@ -1,4 +1,5 @@
-//! Retention classes: each goes by itself, and a tenant that changes its class keeps what it has.
+//! Tests of retention classes. Each class expires independently, and a tenant that changes class keeps its
+//! data.
 
 use tricord_model::{HumanDuration, RetentionSettings};
 
@@ -9,7 +10,8 @@ fn tenant(name: &str) -> Tenant {
     Tenant::new(name).unwrap()
 }
 
-/// A default class of 100 windows, and others, with tenants in them.
+/// Builds retention settings with a default of 100 windows, further classes (name and windows), and each
+/// tenant's class.
 fn retention(classes: &[(&str, i64)], tenants: &[(&str, &str)]) -> Retention {
     let settings = RetentionSettings {
         classes: classes.iter().map(|(name, windows)| ((*name).to_owned(), minutes(*windows))).collect(),
@@ -32,7 +34,7 @@ fn node(tenants: &[(&str, &str)]) -> Node {
     })
 }
 
-/// A sample in each of some windows.
+/// Writes a sample and a span for the tenant `name` in each window, then flushes.
 fn fill(node: &Node, name: &str, windows: std::ops::Range<i64>, value: f64) {
     for window in windows {
         let at = DAY + window * WINDOW;
@@ -54,7 +56,7 @@ fn spans(node: &Node, name: &str) -> usize {
     count
 }
 
-/// The values of tenant `a`.
+/// Returns the sample values of tenant `a`.
 fn values(node: &Node) -> Vec<f64> {
     let store = node.store();
     let reader = store.reader(&store.shards(), &tenant("a"), i64::MIN);
@@ -112,7 +114,7 @@ fn a_tenant_in_another_class_keeps_what_it_has_until_that_is_past() {
     node.config.retention = retention(&CLASSES, &[("a", "short")]);
     node.reopen();
     fill(&node, "a", 2..4, 2.0);
-    // Late values for times that are there do not count, wherever they are.
+    // A late value for an existing timestamp is ignored, whichever class holds the first value.
     fill(&node, "a", 0..4, 3.0);
     assert_eq!(values(&node), [1.0, 1.0, 2.0, 2.0]);
     let samples = |node: &Node| stats(node).into_iter().map(|(_, samples, _)| samples).collect::<Vec<_>>();
@@ -192,7 +194,7 @@ fn classes_have_numbers_of_their_own_on_each_node() {
         let (position, mut chunks) = node.store().snapshot(ShardId(0)).unwrap();
         joiner.store().install(ShardId(0), position, &mut chunks)
     };
-    // Made with other classes first.
+    // Create the joiner with different classes, so that its class numbers differ.
     let mut joiner = Node::with(|config| config.retention = retention(&[("old", 5), ("short", 10)], &[]));
     let refused = copy_to(&joiner).unwrap_err().to_string();
     assert!(refused.contains("\"long\"") && refused.contains("retention_classes"), "{refused}");
@@ -236,7 +238,7 @@ fn numbers_that_are_gone_are_not_given_anew() {
     let path = node.config.dir.join("CLASSES");
     let bytes = std::fs::read(&path).unwrap();
     std::fs::remove_file(&path).unwrap();
-    // Either says it: the manifest copy, and the manifest entries.
+    // Both the ledger and the manifest entries reveal that other classes have data.
     for has_manifest_copy in [true, false] {
         if !has_manifest_copy {
             std::fs::remove_file(node.config.dir.join("LEDGER")).unwrap();
@@ -248,7 +250,7 @@ fn numbers_that_are_gone_are_not_given_anew() {
     std::fs::write(&path, bytes).unwrap();
     node.open().unwrap();
     assert_eq!(values(&node).len(), 2);
-    // Where only the default class has data, numbers mean nothing yet.
+    // If only the default class has data, the class numbers can safely be reassigned.
     let mut other = self::node(&[]);
     fill(&other, "a", 0..2, 1.0);
     other.store = None;

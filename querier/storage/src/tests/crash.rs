@@ -1,9 +1,9 @@
-//! Crashes at every step of a flush, power cuts, damage, and directories of other builds.
+//! Tests of crashes during a flush, power loss, corruption, and incompatible data directories.
 
 use super::*;
 use crate::wal::tests::lossy_files::LossyFiles;
 
-/// A node whose log loses what is not synced.
+/// Returns a node whose WAL loses unsynced data in a simulated power loss.
 fn lossy() -> (Node, LossyFiles) {
     let files = LossyFiles::default();
     let dir = tempfile::tempdir().unwrap();
@@ -37,7 +37,7 @@ fn everything_acknowledged_survives_a_power_cut() {
     }
 }
 
-/// Copies a directory, as a crash would leave it.
+/// Copies a directory in the state in which a crash would leave it.
 pub(super) fn copy(from: &std::path::Path, to: &std::path::Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
@@ -54,7 +54,7 @@ pub(super) fn copy(from: &std::path::Path, to: &std::path::Path) {
 fn a_crash_between_index_and_data_repeats_the_flush() {
     let mut node = Node::new();
     node.write(0, batch((0..20).map(|n| series("a", n, &[(T0, 1.0)])).collect()));
-    // Only the index of the generation that the flush will write went in.
+    // Simulate a flush that ingested only the index file of its generation.
     let core = &node.store().core;
     let path = core.config.dir.join("half.sst");
     let of = keys::Generation { class: 0, window_ms: T0, number: 1 };
@@ -78,12 +78,12 @@ fn a_crash_after_the_files_went_in_repeats_nothing() {
         node.write(0, batch(vec![series("a", 1, &[(T0 + n, n as f64), (T0 - WINDOW + n, n as f64)])]));
     }
     let log = tempfile::tempdir().unwrap();
-    // The flush would close the segment, too.
+    // Close the segment now, as the flush would.
     node.store().core.log().unwrap().roll().unwrap();
     copy(&node.config.dir.join("log"), log.path());
     node.store().flush().unwrap();
     let expected = node.all();
-    // Files are in, the log still has all entries: as after a kill right behind the flush.
+    // Simulate a kill right after the flush: the SST files are ingested, but the WAL still has all entries.
     let crashed = tempfile::tempdir().unwrap();
     copy(&node.config.dir, crashed.path());
     copy(log.path(), &crashed.path().join("log"));
@@ -188,7 +188,7 @@ fn what_a_stop_has_no_time_for_is_in_the_log() {
     assert_eq!(node.store().flush_within(std::time::Duration::ZERO).unwrap().windows, 0);
     node.reopen();
     assert_eq!(node.all(), expected);
-    // Whoever leads the shard says so again.
+    // After a restart, the primary commits the entry again.
     node.store().commit(ShardId(0), Seq(1));
     assert_eq!(node.store().flush().unwrap().samples, 2);
     assert_eq!(node.all(), expected);

@@ -1,5 +1,6 @@
-//! A bit flipped, a file cut, removed or an old one in its place, anywhere: it is found when the store is opened or read,
-//! what is read is never wrong and never silently less, and nothing panics.
+//! Corrupts a data directory by flipping a bit, or by truncating, removing or rolling back a file. The store
+//! must detect this when it opens or reads the data. It must never return incorrect or silently incomplete
+//! results, and never panic.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +15,7 @@ use super::directories::{layered, merged};
 use super::logs::{self, Record};
 use super::*;
 
-/// A window that is over, and some behind it are.
+/// The start of a window that ended long before the current one.
 const OLD: i64 = T0 - 20 * WINDOW;
 
 const THREADS: u64 = 4;
@@ -23,17 +24,17 @@ fn number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-/// How many directories are damaged at least.
+/// The minimum number of directories to corrupt.
 fn least_rounds() -> u64 {
     number("DAMAGE_ROUNDS", 600)
 }
 
-/// How long directories are damaged at least.
+/// The minimum duration of a random corruption test.
 fn least_time() -> Duration {
     Duration::from_secs(number("DAMAGE_SECONDS", 0))
 }
 
-/// The first seed; a failing round says its own.
+/// The seed of the first round. A failing round prints its seed.
 fn first_round() -> u64 {
     number("DAMAGE_SEED", 0)
 }
@@ -55,15 +56,15 @@ fn named(path: &Path, what: &str) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().contains(what))
 }
 
-/// A directory that costs no waiting for a disk, where there is one.
+/// Creates a temporary directory on tmpfs if available, to avoid waiting for the disk.
 fn directory_in_memory() -> TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
-/// Flips a bit of some file, or cuts or removes it; answers what was done.
+/// Flips a bit in a random file, or truncates or removes the file. Returns a description of the change.
 fn damage(dir: &Path, rng: &mut StdRng) -> String {
     let mut files = files(dir);
-    // There are many more segments of the log than other files.
+    // Choose the kind of file first, because WAL segments far outnumber the other files.
     let kinds = ["LEDGER", "FORMAT", "CURRENT", "MANIFEST", ".log", ".log", ".sst", ".sst", ""];
     let kind = kinds[rng.random_range(0..kinds.len())];
     let of_rocks = rng.random_bool(0.6);
@@ -72,7 +73,7 @@ fn damage(dir: &Path, rng: &mut StdRng) -> String {
     });
     let path = &files[rng.random_range(0..files.len())];
     let mut bytes = std::fs::read(path).unwrap();
-    // Ends and beginnings of files are where a cut or a flip is hardest to see.
+    // Favor the end of the file, where corruption is hardest to detect.
     let at = match rng.random_range(0..4) {
         0 => bytes.len() - 1 - rng.random_range(0..bytes.len().min(40)),
         _ => rng.random_range(0..bytes.len()),
@@ -90,7 +91,7 @@ fn damage(dir: &Path, rng: &mut StdRng) -> String {
     format!("{shown} flipped or cut at {at}, {} bytes", bytes.len())
 }
 
-/// What a shard answers.
+/// Everything that queries return for one shard.
 #[derive(PartialEq)]
 struct Answer {
     samples: Vec<(Labels, Vec<(i64, u64)>)>,
@@ -100,7 +101,7 @@ struct Answer {
 }
 
 impl Answer {
-    /// How many samples, spans, log records and label values there are.
+    /// Returns the numbers of samples, spans, log records and label values.
     fn sizes(&self) -> [usize; 4] {
         let samples = self.samples.iter().map(|(_, points)| points.len()).sum();
         [samples, self.spans, self.records.len(), self.values.len()]
@@ -124,7 +125,7 @@ fn answer(store: &Arc<Store>, shard: u32) -> Result<Answer, Error> {
     Ok(Answer { samples, spans, records: logs::read_all(&reader)?, values })
 }
 
-/// What became of a damaged directory.
+/// The results of opening and reading corrupted directories.
 #[derive(Default)]
 struct Outcomes {
     refused: u64,
@@ -141,8 +142,8 @@ impl Outcomes {
         self.wrong.extend(more.wrong);
     }
 
-    /// Opens a damaged directory some times, and each time reads everything of two shards. Then those that are damaged are
-    /// copied again, and everything must be there.
+    /// Opens a corrupted directory `open_count` times and reads both shards completely each time. Then
+    /// resyncs the corrupt shards and checks that all data is present.
     fn look(&mut self, config: &StoreConfig, whole: &Whole, times: usize, what: &str) {
         let expected = &whole.answers;
         for round in 0..times {
@@ -182,16 +183,16 @@ impl Outcomes {
     }
 }
 
-/// A directory as it was.
+/// The contents of a data directory before it was corrupted.
 struct Whole {
     answers: Vec<Answer>,
-    /// What another replica would send.
+    /// The snapshot of each shard, as another replica would send it.
     snapshots: Vec<(Position, Vec<Vec<u8>>)>,
 }
 
 impl Whole {
     fn of(store: &Arc<Store>) -> Self {
-        // A snapshot has what is committed, of which a start knows less.
+        // A snapshot has only committed entries, and the commit position is lower after a restart.
         (0..2).for_each(|shard| store.commit(ShardId(shard), store.position(ShardId(shard)).seq));
         let answers = (0..2).map(|shard| answer(store, shard).unwrap()).collect();
         let snapshot = |shard| {
@@ -201,7 +202,7 @@ impl Whole {
         Self { answers, snapshots: (0..2).map(snapshot).collect() }
     }
 
-    /// Puts damaged shards in place again, as replication does, until there are none.
+    /// Reinstalls the corrupt shards from their snapshots, as replication does, and verifies the result.
     fn heal(&self, config: &StoreConfig) -> Result<(), String> {
         let store = Store::open(config.clone(), &|_| {}).map_err(|error| format!("to open: {error}"))?;
         for _ in 0..3 {
@@ -266,13 +267,13 @@ fn damage_at_random(mut node: Node) {
             super::crash::copy(undamaged.path(), &config.dir);
             let what = format!("DAMAGE_SEED={round}, {}", damage(&config.dir, &mut rng));
             let mut found = Outcomes::default();
-            // What the first start has made of it must do, too.
+            // Sometimes open twice, to test the state that the first recovery leaves.
             found.look(&config, &whole, if round % 4 == 0 { 2 } else { 1 }, &what);
             outcomes.lock().add(found);
         }
     };
     std::thread::scope(|scope| (0..THREADS).for_each(|_| drop(scope.spawn(work))));
-    // Each of the threads has taken one more number.
+    // Each thread took one extra seed before it stopped.
     let rounds = next.into_inner() - first_round() - THREADS;
     let Outcomes { refused, fenced, harmless, wrong } = outcomes.into_inner();
     println!("{rounds} directories: {refused} refused, {fenced} fenced, {harmless} fine");
@@ -281,7 +282,8 @@ fn damage_at_random(mut node: Node) {
     assert!(is_all, "{refused} refused, {fenced} fenced, {harmless} fine");
 }
 
-/// RocksDB as it was before windows were written out, in the place of what it is: it opens, and lacks them.
+/// Restores RocksDB's `MANIFEST` from before a flush. RocksDB then opens without error, but the flushed
+/// window is missing.
 #[test]
 fn windows_that_rocksdb_forgets_are_fenced_and_the_rest_serves() {
     let mut node = Node::new();
@@ -314,7 +316,7 @@ fn windows_that_rocksdb_forgets_are_fenced_and_the_rest_serves() {
         let stats = store.stats();
         assert_eq!((stats.damaged_windows, stats.damaged_shards), (1, 1));
         assert!(store.snapshot(ShardId(0)).is_err(), "no replica may be made of what is not whole");
-        // Writing goes on, into the very window too, which stays fenced.
+        // Writes still succeed, even to the lost window, which stays fenced.
         node.write(0, batch(vec![series("a", 1, &[(OLD + 10 * WINDOW + 1, 6.0)])]));
         store.flush().unwrap();
         store.merge(T0 + 1000 * WINDOW, true, &|_| true).unwrap();
@@ -323,7 +325,7 @@ fn windows_that_rocksdb_forgets_are_fenced_and_the_rest_serves() {
     }
     let lost = files(&node.config.dir.join("lost"));
     assert!(lost.iter().any(|path| named(path, ".sst")), "what RocksDB would have removed is kept: {lost:?}");
-    // Past retention there is nothing to miss.
+    // Once the lost window has expired, it no longer counts as corrupt.
     node.config.retention = Retention::keeping(Some(WINDOW));
     node.open().unwrap();
     node.store().maintain(T0 + 10_000 * WINDOW).unwrap();
@@ -404,7 +406,7 @@ fn a_log_that_ends_too_early_and_files_that_are_gone_are_refused() {
     let segments = |dir: &Path| files(&dir.join("log"));
     let text = refused(&|dir| std::fs::remove_file(segments(dir).last().unwrap()).unwrap());
     assert!(text.contains("the segment is missing"), "{text}");
-    // At the border of a record, where nothing looks torn.
+    // Truncate at a record boundary, so that no record appears torn.
     let text = refused(&|dir| {
         let path = segments(dir).pop().unwrap();
         let bytes = std::fs::read(&path).unwrap();
@@ -415,7 +417,7 @@ fn a_log_that_ends_too_early_and_files_that_are_gone_are_refused() {
         let text = refused(&|dir| std::fs::remove_file(dir.join(name)).unwrap());
         assert!(text.contains("is missing"), "{text}");
     }
-    // Without a format and a database, the manifest copy or the log alone still say that there was a store.
+    // Without `FORMAT` and RocksDB, the ledger or the WAL is enough to show that a store existed.
     for others in [&["rocks"][..], &["rocks", "log"]] {
         let text = refused(&|dir| {
             std::fs::remove_file(dir.join("FORMAT")).unwrap();
@@ -428,19 +430,19 @@ fn a_log_that_ends_too_early_and_files_that_are_gone_are_refused() {
         std::fs::remove_dir_all(dir.join("rocks")).unwrap();
     });
     assert!(text.contains("FORMAT is missing"), "{text}");
-    // A manifest copy that names what never was here.
+    // Save a ledger that lists a shard which is then dropped.
     node.open().unwrap();
     node.store().create_shard(ShardId(7)).unwrap();
     node.reopen();
     let stale = std::fs::read(node.config.dir.join("LEDGER")).unwrap();
     node.store().drop_shard(ShardId(7)).unwrap();
     node.store = None;
-    // Without the manifest copy what is there is served, and it is written again.
+    // Without a ledger, the store serves the existing data and rewrites the ledger.
     std::fs::remove_file(node.config.dir.join("LEDGER")).unwrap();
     node.open().unwrap();
     assert_eq!(node.select(&[]).iter().map(|(_, points)| points.len()).sum::<usize>(), 40);
     assert!(node.config.dir.join("LEDGER").exists() && node.store().stats().damage_found == 1);
-    // A directory of a build that had none gets one, and one that is there does not count.
+    // A directory in a format from before the ledger gets a new ledger. Any existing ledger is ignored.
     for manifest_copy in [None, Some(stale.as_slice())] {
         node.store = None;
         let path = node.config.dir.join("LEDGER");

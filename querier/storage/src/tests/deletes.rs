@@ -1,4 +1,4 @@
-//! Deletes: their order against writes, what is on disk meanwhile, and their bound.
+//! Tests of deletes: their order relative to writes, tombstones for data on disk, and their limits.
 
 use tricord_model::Exemplar;
 
@@ -64,7 +64,7 @@ fn a_delete_survives_a_restart_and_a_move_while_it_hides_what_is_on_disk() {
         assert_eq!(reader.series(&[], (DAY, LATER), 0, None).unwrap().len(), 3);
         drop(reader);
         if round == 1 {
-            // Behind the log's begin nothing tells of it but its row.
+            // After this flush, replay skips the delete entry, and only its state row records it.
             node.store().flush().unwrap();
         }
         node.reopen();
@@ -88,7 +88,7 @@ fn cleaning_removes_samples_and_leaves_alone_what_has_none_of_them() {
     fill(&node, 0..14);
     node.store().merge(DAY + 14 * WINDOW, false, &|_| true).unwrap();
     let before = node.store().stats().deleted_samples;
-    // In the merged windows, in a single one, and in one that has no such series.
+    // Delete from a compacted window, from an uncompacted window, and with a selector that matches no series.
     node.delete(0, &of("a", DAY + 2 * WINDOW, DAY + 4 * WINDOW - 1));
     node.delete(0, &of("a", DAY + 12 * WINDOW + 60_000, DAY + 12 * WINDOW + 120_000));
     node.delete(1, &of("nothing", DAY, LATER));
@@ -140,7 +140,7 @@ fn exemplars_and_samples_are_deleted_by_their_own_times() {
     check(&node);
     clean(&node);
     check(&node);
-    // The same in memory.
+    // Repeat with the data in memory.
     let node = Node::new();
     node.write(0, batch(vec![one, series("b", 1, &[(T0, 1.0)])]));
     node.delete(0, &of("a", T0, T0 + 20));
@@ -178,7 +178,7 @@ fn deletes_are_bounded_and_cleaning_makes_room() {
     node.delete(1, &everything("a"));
     assert_eq!(clean(&node).left, 0);
     node.append_delete(0, &everything("a")).unwrap();
-    // By their size, too.
+    // The total size of the tombstones is also limited.
     let long = "x".repeat(Deletion::MAX_BYTES - 1000);
     let taken = (0..MAX_TOMBSTONES).take_while(|_| node.append_delete(1, &everything(&long)).is_ok()).count();
     assert!((32..70).contains(&taken), "{taken}");
@@ -206,7 +206,7 @@ fn whether_there_is_anything_to_delete_is_seen_in_memory_and_on_disk() {
     assert!(has_any(&everything("a")) && !has_any(&everything("b")));
     node.store().flush().unwrap();
     assert!(has_any(&everything("a")) && !has_any(&everything("b")));
-    // The series is forgotten in memory.
+    // Evict the series from memory.
     let later = NOW + 10 * WINDOW;
     for now_ms in [later, later + 61_000 + 2 * WINDOW, later + 130_000 + 4 * WINDOW] {
         node.store().maintain(now_ms).unwrap();
@@ -224,11 +224,12 @@ fn a_copy_knows_nothing_of_deletes_that_come_after_it() {
     source.write(0, batch(vec![series("a", 1, &[(T0 + 10, 1.0)]), series("b", 1, &[(T0 + 10, 2.0)])]));
     source.store().flush().unwrap();
     let (position, mut chunks) = source.store().snapshot(ShardId(0)).unwrap();
-    // It hides nothing, so that the manifest entries say at once that it is carried out, before any was read for the copy.
+    // This delete matches nothing, so cleanup only marks it as applied in the manifest entries, which the
+    // snapshot has not read yet.
     source.delete(0, &everything("nothing"));
     assert_eq!((clean(&source).left, source.store().stats().tombstones), (0, 0));
     other.store().install_backup(ShardId(0), position.seq, &mut chunks).unwrap();
-    // Its next entry has the number of that delete.
+    // The restored shard's next entry has the same sequence number as that delete.
     other.delete(0, &everything("a"));
     assert_eq!(other.store().position(ShardId(0)).seq, source.store().position(ShardId(0)).seq);
     let expected = BTreeMap::from([(labels("b", 1), vec![Sample::float(T0 + 10, 2.0)])]);

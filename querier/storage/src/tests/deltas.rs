@@ -1,10 +1,10 @@
-//! Increments (OTLP delta temporality): each counts once, in whatever order they come.
+//! Tests of increments (OTLP delta temporality). Each is counted exactly once, in any arrival order.
 
 use tricord_model::{BucketSpan, FloatHistogram, Value};
 
 use super::*;
 
-/// Increments of one series: start, end, value.
+/// Builds a batch with increments of one series, each given as start, end and value.
 fn delta(points: &[(i64, i64, f64)]) -> Batch {
     let sample =
         |(start_ms, t_ms, v): &(i64, i64, f64)| Sample { start_ms: *start_ms, ..Sample::float(*t_ms, *v) };
@@ -41,7 +41,8 @@ fn late_and_repeated_increments_count_once_over_restarts() {
     let mut node = Node::new();
     node.store().store_epoch(ShardId(0), Epoch(1)).unwrap();
     let at = |step: i64| (T0 + step * 10, T0 + step * 10 + 10, step as f64);
-    // Ten senders take batches from one queue, and what was refused for a while comes back long after.
+    // Simulate ten senders that share a queue and reorder batches. Some rejected batches are retried much
+    // later.
     let mut order: Vec<i64> = (1..=200).filter(|step| ![7, 8, 50].contains(step)).collect();
     order.chunks_mut(10).for_each(|ten| ten.rotate_left(3));
     order.extend([8, 50, 7, 120, 200]);
@@ -70,7 +71,7 @@ fn late_and_repeated_increments_count_once_over_restarts() {
     assert_eq!(sent.len(), 200);
 }
 
-/// A follower that leaves or joins begins a new epoch while entries are on their way to the disk.
+/// When a follower leaves or joins, a new epoch starts while validated entries are not yet durable.
 #[test]
 fn a_new_epoch_of_the_same_primary_goes_on_with_the_total() {
     let node = Node::new();

@@ -1,10 +1,10 @@
-//! Directories of many kinds of files, for whoever damages them.
+//! Builds data directories with many kinds of files for the corruption tests.
 
 use super::logs::Record;
 use super::merges::{DAY, LATER, fill};
 use super::*;
 
-/// Log records of a window, which do not compress to nothing.
+/// Writes log records to a window, with enough random content that they do not compress to almost nothing.
 fn log(node: &Node, shard: u32, window: i64) {
     let record = |n: i64| -> Record {
         let word = (n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(window as u32);
@@ -13,7 +13,8 @@ fn log(node: &Node, shard: u32, window: i64) {
     node.log(shard, &(0..300).map(record).collect::<Vec<_>>());
 }
 
-/// A directory with merged windows, others, data in the log alone, and rows in RocksDB's log and in its files.
+/// Builds a directory with compacted windows, uncompacted windows, data that is only in the WAL, and state
+/// rows in both RocksDB's own WAL and its SST files.
 pub(super) fn merged() -> Node {
     let mut node = Node::with(|config| config.segment_bytes = 2000);
     (0..12).for_each(|window| log(&node, (window % 2) as u32, window));
@@ -21,7 +22,7 @@ pub(super) fn merged() -> Node {
     node.store().merge(LATER, false, &|_| true).unwrap();
     (12..15).for_each(|window| log(&node, (window % 2) as u32, window));
     fill(&node, 12..15);
-    // Enough that a file has many blocks, of which one is damaged.
+    // Write enough for a file with many blocks, so that corruption affects only one of them.
     let value = |n: u32, at: i64| (f64::from(n) + at as f64).sin();
     let samples = |n| (0..20).map(|at| (DAY + 13 * WINDOW + at, value(n, at))).collect::<Vec<_>>();
     node.write(0, batch((0..2000).map(|n| series("wide", n, &samples(n))).collect()));
@@ -39,8 +40,8 @@ pub(super) fn merged() -> Node {
     node
 }
 
-/// A directory of which a shard was removed, so that RocksDB has written out its own memory, and what was written out
-/// since lies above that: many files are of the first level.
+/// Builds a directory with many level 0 (L0) files. Dropping a shard and flushing RocksDB creates an L0 file,
+/// and later SST files that overlap it are also ingested into L0.
 pub(super) fn layered() -> Node {
     let node = Node::with(|config| config.segment_bytes = 2000);
     let fill_both = |windows: std::ops::Range<i64>| {
@@ -58,7 +59,7 @@ pub(super) fn layered() -> Node {
     fill_both(0..4);
     let rocks = &node.store().core.rocks;
     let write_out = || keys::FAMILIES.iter().for_each(|family| rocks.flush(family.name).unwrap());
-    // Again a shard with the numbers of windows that it had.
+    // Reinstall the shard with the same generation numbers.
     let (position, chunks) = node.store().snapshot(ShardId(2)).unwrap();
     let chunks: Vec<_> = chunks.collect();
     node.store().drop_shard(ShardId(2)).unwrap();
@@ -69,7 +70,7 @@ pub(super) fn layered() -> Node {
     write_out();
     let levels =
         |family| rocks.files(family).unwrap().into_iter().filter(|(_, level, _)| *level == 0).count();
-    // RocksDB puts files together when it likes.
+    // RocksDB can compact L0 at any time, so retry until there are several L0 files.
     for round in 0..50 {
         fill_late(&node, round);
         if levels(keys::INDEX) > 1 && levels(keys::DATA) > 1 {
@@ -82,7 +83,7 @@ pub(super) fn layered() -> Node {
     node
 }
 
-/// Data that comes into windows which are there.
+/// Writes and flushes late data for an existing window.
 fn fill_late(node: &Node, round: i64) {
     for shard in 0..2 {
         let at = DAY + WINDOW + 1000 * round;
@@ -92,7 +93,7 @@ fn fill_late(node: &Node, round: i64) {
     node.store().flush().unwrap();
 }
 
-/// Rewrites the rows, as is done where some of them cannot be read.
+/// Rewrites the `state` column family, as the repair of unreadable rows does.
 fn renew_rows(node: &Node) {
     let core = &node.store().core;
     let mut rows = Vec::new();

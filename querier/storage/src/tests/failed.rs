@@ -1,4 +1,4 @@
-//! Failed spans lie by themselves too, and are read alone; pins keep traces until their time is sampled.
+//! Tests of the separate storage of error spans, missing roll-ups, and trace pins.
 
 use super::merges::{DAY, LATER};
 use super::sampling::{SHARD, named, sample, write};
@@ -8,13 +8,13 @@ use crate::window::keys::{self, Generation};
 
 const HOUR: i64 = 3_600_000;
 
-/// A span whose status is an error.
+/// Returns a span with an error status.
 fn failing(trace: u8, id: u8, start_ms: i64) -> SpanRecord {
     let span = named(trace, id, start_ms);
     SpanRecord { span: [&span.span[..], &[15 << 3 | 2, 2, 3 << 3, 2]].concat().into(), ..span }
 }
 
-/// Traces of four spans, of which one in so many has one that fails.
+/// Writes traces of four spans. Each trace whose number is a multiple of `one_in` has one error span.
 fn some_fail(node: &Node, traces: std::ops::Range<u8>, one_in: u8, start_ms: i64) {
     let span = |trace: u8, id: u8| match trace.is_multiple_of(one_in) && id == 2 {
         true => failing(trace, id, start_ms),
@@ -25,7 +25,7 @@ fn some_fail(node: &Node, traces: std::ops::Range<u8>, one_in: u8, start_ms: i64
     node.write(SHARD.0, Batch { spans, ..Batch::default() });
 }
 
-/// How many spans are read where only failed ones are wanted, and those that failed by trace.
+/// Runs a query for error spans. Returns the number of spans read, and the trace number of each error span.
 fn read(node: &Node) -> (usize, Vec<u8>) {
     let (mut count, mut failed) = (0, Vec::new());
     let visit = &mut |part: SpanPart<'_>, _: &Beside<'_>| {
@@ -54,7 +54,7 @@ fn failed_spans_are_read_alone() {
     assert_eq!(read(&node), (400, failed.clone()), "in memory they lie with the others");
     node.store().flush().unwrap();
     assert_eq!(read(&node), (4, failed.clone()));
-    // A window in which nothing has failed, and one in which much has.
+    // Add a window without errors and a window with many.
     some_fail(&node, 101..121, 121, DAY + WINDOW);
     (0..300).for_each(|late_ms| some_fail(&node, 121..125, 1, DAY + 2 * WINDOW + late_ms));
     node.store().flush().unwrap();
@@ -72,7 +72,7 @@ fn failed_spans_are_read_alone() {
         assert_eq!(read(&node), (2 + 4800, left.clone()), "{when}");
         node.store().clean(LATER, &|_| true).unwrap();
     }
-    // What comes late to a window that has some.
+    // Add late spans without errors to a window that has error spans.
     some_fail(&node, 1..11, 11, DAY);
     node.store().flush().unwrap();
     assert_eq!(read(&node), (2 + 4800, left));
@@ -88,7 +88,7 @@ fn a_span_counts_once_where_a_roll_up_is_missing() {
     }
     let detail = Detail { unit_ns: 60_000_000_000, names: false, service: None };
     assert_eq!(super::sampling::counted(&node, Some(&detail)), (640, 0, 0));
-    // As an older build has written the second one.
+    // Remove the roll-up of the second generation, as if an older version had written it.
     let core = &node.store().core;
     let of = Generation { class: 0, window_ms: DAY, number: 2 };
     let prefix = keys::tenant(of, SHARD, &Tenant::default());
@@ -138,7 +138,7 @@ fn pins_stay_until_their_time_is_sampled() {
     node.store().flush().unwrap();
     node.store().clean(LATER, &|_| true).unwrap();
     assert_eq!(pins(&node, time), []);
-    // Where there is nothing that old yet, it may come.
+    // A pin is kept even if its range has no data yet, because data may still arrive.
     let early = Deletion { start_ms: DAY + 90 * WINDOW, end_ms: DAY + 91 * WINDOW, ..pin };
     node.delete(SHARD.0, &early);
     write(&node, 1..11, 1..4, DAY + 100 * WINDOW);

@@ -25,7 +25,8 @@ fn idle_series_are_forgotten_and_come_back_under_a_new_id() {
     assert_eq!(node.select(&[Matcher::equal("instance", "7")])[0].1.floats, [1.0, 2.0]);
 }
 
-/// Returns a store with the series `old` in a flushed window and the series `new` in a window that is `windows` later.
+/// Returns a store with the series `old` in a flushed window and the series `new` in a window that is
+/// `windows` later.
 fn renewed(windows: i64, memory_limit_bytes: u64) -> Node {
     let node = Node::with(|config| config.memory_limit_bytes = memory_limit_bytes);
     let write = |name: &str, t_ms| {

@@ -1,4 +1,5 @@
-//! Lists of series, names and values over more series than are looked at one by one, compared with a naive list.
+//! Compares series, label name and label value queries with a naive model, using too many series for a direct
+//! scan.
 
 use std::collections::BTreeSet;
 
@@ -6,10 +7,11 @@ use tricord_model::MatchOp;
 
 use super::*;
 
-/// Series of each window and shard.
+/// The number of series per window and shard.
 const SERIES: u32 = 900;
 
-/// Some have a label that sorts before the name, some have no name, most have a value of their own.
+/// Returns the labels of series `n`. Some series have a label that sorts before `__name__`, some have no
+/// name, and most have a unique label value.
 fn label_set(shard: u32, window: i64, n: u32) -> Labels {
     let own = format!("pod-{window}-{shard}-{n}");
     let (shard, few) = (shard.to_string(), (n % 7).to_string());
@@ -20,13 +22,14 @@ fn label_set(shard: u32, window: i64, n: u32) -> Labels {
     if n % 13 == 5 {
         pairs.push(("Zone", if n.is_multiple_of(3) { "a" } else { "b" }));
     }
-    // A third is in all windows.
+    // A third of the series exist in every window.
     let of_all = format!("quiet-{n}");
     pairs.push(if n.is_multiple_of(3) { ("quiet", of_all.as_str()) } else { ("pod", own.as_str()) });
     Labels::from_pairs(pairs)
 }
 
-/// Windows on disk in several generations, the last ones partly in memory; some of it deleted.
+/// Returns a node with compacted, flushed and in-memory windows and a delete, together with the expected
+/// label sets.
 fn filled() -> (Node, BTreeSet<Labels>) {
     let node = Node::with(|config| {
         config.retention = Retention::keeping(None);

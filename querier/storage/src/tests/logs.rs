@@ -1,4 +1,5 @@
-//! Log records through log, head, files and merges: each is there once, wherever it lies.
+//! Tests of log records in the WAL, the head, flushed windows and compacted windows. Each record must be
+//! returned exactly once.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +14,10 @@ use crate::logs::{Beside, LogsNeedle, LogsQuery, LogsVisitor};
 const NS: i64 = 1_000_000;
 const DAY_MS: i64 = 48 * WINDOW;
 
-/// Stream, time in milliseconds, text.
+/// The `app` label of the stream, the timestamp in milliseconds, and the log line.
 pub(super) type Record = (&'static str, i64, String);
 
-/// A batch of log records as an ingester writes it. Each has its text as metadata, too.
+/// Encodes log records as an ingester does. Each record also has its line as structured metadata.
 fn encoded(records: &[Record]) -> Vec<u8> {
     let mut chunk = LogsWriter::new();
     for (app, time_ms, line) in records {
@@ -53,7 +54,8 @@ impl Node {
         validated.counts
     }
 
-    /// As a primary does after a restart, once its followers have said what they have.
+    /// Commits all entries, as a primary does after a restart once its followers have reported their
+    /// positions.
     fn commit_all(&self) {
         for shard in self.store().shards() {
             self.store().commit(shard, self.store().position(shard).seq);
@@ -65,7 +67,7 @@ impl Node {
     }
 }
 
-/// Records by stream and time, equal times as they arrived.
+/// Returns the matching records sorted by stream, timestamp and arrival order.
 fn read(reader: &Reader, query: &LogsQuery) -> Result<Vec<Record>, Error> {
     let mut found = Found::default();
     reader.scan_logs(query, &mut found)?;
@@ -73,12 +75,12 @@ fn read(reader: &Reader, query: &LogsQuery) -> Result<Vec<Record>, Error> {
     Ok(found.records.into_iter().map(|(_, record)| record).collect())
 }
 
-/// All records, as [`read`] gives them.
+/// Returns all records in the same order as [`read`].
 pub(super) fn read_all(reader: &Reader) -> Result<Vec<Record>, Error> {
     read(reader, &everything())
 }
 
-/// Records by stream, time and arrival.
+/// A visitor that collects records with their sort key: stream, timestamp and arrival order.
 #[derive(Default)]
 struct Found {
     app: &'static str,
@@ -120,7 +122,7 @@ fn records_stay_where_they_are_asked_for_from_arrival_to_merge() {
         let start_ms = DAY + window * WINDOW;
         let record =
             |app, after_ms: i64| (app, start_ms + after_ms, format!("request {window}-{after_ms} took 5ms"));
-        // The last one is of the window after, and comes before that.
+        // The last record belongs to the next window and arrives early.
         let records =
             vec![record("b", 7), record("a", 9), record("a", 8), record("a", 9), record("b", WINDOW + 1)];
         let counts = node.log((window % 2) as u32, &records);
@@ -260,7 +262,7 @@ fn the_newest_of_many_streams_are_in_few_blocks() {
     }
     let node = Node::new();
     let apps: Vec<&'static str> = (0..30).map(|n| &*format!("app{n}").leak()).collect();
-    // Words that differ: 4.5 MB of lines, and as much beside them.
+    // Use distinct tokens: 4.5 MB of lines and the same amount of metadata.
     let word = |n: usize| format!("{:016x} ", (n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     for part in 0..10 {
         let line = |n: usize| (0..30).map(|at| word(30 * n + at)).collect::<String>();
@@ -307,7 +309,7 @@ fn the_newest_come_first_and_a_visitor_that_has_enough_reads_no_more() {
     assert_eq!(newest.1, 10, "other windows are not read");
 }
 
-/// Deletes the records that pass a query, between two times.
+/// Returns a deletion of the records that match a LogQL query in a time range.
 fn deletion(app: &str, query: &str, start_ms: i64, end_ms: i64) -> Deletion {
     Deletion {
         selectors: vec![vec![Matcher::equal("app", app)]],
@@ -340,7 +342,7 @@ fn deleted_records_are_gone_from_memory_and_disk_and_may_come_again() {
         let line = |app, n: i64| (app, start_ms + n, format!("card {n} of {window}"));
         vec![line("a", 1), line("a", 2), line("b", 1), line("b", 2)]
     };
-    // Of the first window in files, of the second one in memory.
+    // The first window is on disk and the second is in memory.
     node.log(0, &records(0));
     node.store().flush().unwrap();
     node.log(0, &records(1));
@@ -353,7 +355,8 @@ fn deleted_records_are_gone_from_memory_and_disk_and_may_come_again() {
         assert_eq!(node.logged(&everything()), left, "{when}");
         let counts = node.reader().log_streams(&everything()).unwrap();
         assert_eq!(counts.values().map(|counts| counts.records).sum::<u64>(), left.len() as u64, "{when}");
-        // All of it, what a delete has left of a moment, and a time between two records of each stream.
+        // Query all time, one timestamp that the delete affected, and a gap between two records of each
+        // stream.
         for (start_ns, end_ns) in
             [(i64::MIN, i64::MAX), ((DAY + 1) * NS, (DAY + 1) * NS + 1), ((DAY + 1) * NS + 1, (DAY + 2) * NS)]
         {
@@ -371,7 +374,7 @@ fn deleted_records_are_gone_from_memory_and_disk_and_may_come_again() {
     let report = node.store().clean(NOW, &|_| true).unwrap();
     assert!(report.windows > 0 && report.left == 0, "{report:?}");
     check(&node, &left, "cleaned");
-    // What is sent after the delete stays.
+    // Records that arrive after the delete are kept.
     let again: Vec<Record> = vec![("a", DAY + 1, "card 1 is back".to_owned())];
     node.log(0, &again);
     let left = sorted([again, left].concat());
@@ -379,7 +382,8 @@ fn deleted_records_are_gone_from_memory_and_disk_and_may_come_again() {
     assert_eq!(node.all().len(), 0, "no series are touched");
 }
 
-/// Keeps records of one stream that say `debug` for a day, and all others for as long as the default class says.
+/// Builds retention settings with a default of 30 days and log rules, each given as a selector and a number
+/// of days.
 fn rules(periods: &[(&str, u64)]) -> Retention {
     let rule = |(selector, days): &(&str, u64)| LogRetention {
         tenant: None,
@@ -394,7 +398,7 @@ fn rules(periods: &[(&str, u64)]) -> Retention {
 const DEBUG: &str = r#"{app="a"} | copy=~"debug.*""#;
 
 impl Node {
-    /// What a query at a time finds, and how many records its streams are said to have.
+    /// Returns the records that a query at `now_ms` finds, and checks that the per-stream counts agree.
     fn logged_at(&self, now_ms: i64) -> Vec<Record> {
         let (store, tenant) = (self.store(), Tenant::default());
         let past = self.config.retention.past_logs(&tenant, now_ms);
@@ -429,7 +433,7 @@ fn records_past_a_rule_are_hidden_at_once_and_leave_the_disk_once() {
         };
         sorted(all.iter().filter(is_left).cloned().collect())
     };
-    // One half of the day in files, the other in memory.
+    // Half of the day is on disk and the other half is in memory.
     node.log_at(0, &all[..96], LATER);
     node.store().flush().unwrap();
     node.log_at(0, &all[96..], LATER);
@@ -443,7 +447,7 @@ fn records_past_a_rule_are_hidden_at_once_and_leave_the_disk_once() {
     assert_eq!(node.clean_at(midnight + 20 * WINDOW), 0, "a part of the day is not past");
     assert_eq!(node.logged_at(midnight + 20 * WINDOW), left(midnight + 20 * WINDOW));
 
-    // Once all of the day is past, it is rewritten once for each rule.
+    // After the entire day has expired, it is rewritten once for each rule.
     let (first, second) = (midnight + DAY_MS + WINDOW, midnight + 3 * DAY_MS + WINDOW);
     assert_eq!([node.clean_at(first - 1), node.clean_at(first), node.clean_at(first)], [0, 1, 0]);
     let logs = |node: &Node| node.store().class_stats()[0].logs;
@@ -452,7 +456,7 @@ fn records_past_a_rule_are_hidden_at_once_and_leave_the_disk_once() {
     assert_eq!([node.clean_at(second - 1), node.clean_at(second), node.clean_at(second)], [0, 1, 0]);
     assert_eq!((logs(&node), node.logged_at(second)), (2 * 48, left(second)));
 
-    // What comes late is as past as the rest, and goes with the next cleaning.
+    // A late record that has already expired is hidden, and the next cleanup removes it.
     node.log_at(0, &[("a", DAY + 5, "debug late".to_owned())], LATER);
     assert_eq!(node.logged_at(second), left(second));
     node.store().flush().unwrap();
@@ -494,7 +498,7 @@ fn a_rule_costs_nothing_where_it_has_nothing_to_hide() {
         reader.bytes_read()
     };
     let past = node.config.retention.past_logs(&Tenant::default(), now_ms);
-    // Headers are kept from then on.
+    // Warm the cache of block headers.
     bytes("b", &[]);
     assert_eq!(bytes("b", &past), bytes("b", &[]), "another stream");
     assert!(bytes("a", &past) > bytes("a", &[]), "texts must be looked at");

@@ -1,4 +1,5 @@
-//! What is removed under whoever reads it is no damage; what goes with a file that several shards share is.
+//! Tests of missing data. Data that is removed during a read is not corruption, but a lost file affects every
+//! shard with data in it.
 
 use std::sync::atomic::AtomicU64;
 
@@ -9,7 +10,7 @@ use crate::window::cache::ReadCache;
 use crate::window::disk::GenerationReader;
 use crate::window::keys::Generation;
 
-/// A window that is over, and some behind it are.
+/// The start of a window that ended long before the current one.
 const OLD: i64 = T0 - 20 * WINDOW;
 
 #[test]
@@ -46,7 +47,7 @@ fn a_block_that_is_missing_of_what_counts_is_damage() {
     let core = &node.store().core;
     let (cache, bytes, tenant) = (ReadCache::new(0, 0), AtomicU64::new(0), Tenant::default());
     let listed = core.find(ShardId(0)).unwrap().state.read().manifest[&T0][0];
-    // Deletes that were noted as carried out since it began to read do not make it another one.
+    // The generation is still the same if deletes were marked as applied to it after the read began.
     let older = crate::shard::ManifestEntry { deleted: Seq(0), ..listed };
     let disk = GenerationReader::new(core.read_context(), &cache, (T0, older), ShardId(0), &tenant, &bytes);
     assert!(disk.value_block(7).err().is_some_and(|error| error.is_damage()));
@@ -58,7 +59,7 @@ fn a_shared_file_that_is_given_up_fences_its_other_shards() {
     let (mut node, source) = (Node::new(), Node::new());
     for node in [&node, &source] {
         for shard in 0..3 {
-            // Shard 2 has nothing in the first window.
+            // Shard 2 has no data in the first window.
             let at = OLD + i64::from(shard / 2) * WINDOW;
             node.write(shard, batch(vec![series("a", shard, &[(at, 1.0)])]));
         }
@@ -104,8 +105,8 @@ fn a_window_without_its_index_is_fenced() {
     }
 }
 
-/// Writes out of RocksDB's memory what builds until December 2026 left there of windows that were merged, and removes the
-/// files.
+/// Writes the range deletions that versions until December 2026 left in RocksDB's memtables after a
+/// compaction. Flushes them to SST files, closes the store and removes those files.
 fn lose_removals(node: &mut Node, windows: impl Iterator<Item = i64>) {
     let rocks = &node.store().core.rocks;
     let names = || rocks.file_names().unwrap();
@@ -131,7 +132,7 @@ fn a_file_that_only_removes_takes_nothing_along() {
     assert_eq!(node.store().merge(merges::LATER, false, &|_| true).unwrap().windows, 1);
     merges::fill(&node, 12..14);
     let expected = (node.all(), node.spans());
-    // Both what was merged and the two windows behind it lie between the keys.
+    // The key range of the lost files covers both the compacted window and the two windows after it.
     lose_removals(&mut node, (0..12).chain([20]));
     for _ in 0..2 {
         node.open().unwrap();

@@ -1,12 +1,13 @@
-//! Merging windows: answers stay, what was replaced goes, whatever comes in between.
+//! Tests of compaction. Query results must not change, and replaced generations must be removed, despite
+//! concurrent reads, late data and crashes.
 
 use tricord_model::Exemplar;
 
 use super::*;
 
-/// A time at which all windows of the tests are long over.
+/// A time long after the end of all windows in the tests.
 pub(super) const LATER: i64 = T0 + 400 * WINDOW;
-/// The start of a day, so that merges begin with it.
+/// The start of a day, to which compacted windows are aligned.
 pub(super) const DAY: i64 = T0.div_euclid(48 * WINDOW) * 48 * WINDOW;
 
 fn go_on(_: u64) -> bool {
@@ -17,7 +18,7 @@ fn merge(node: &Node, now_ms: i64) -> MergeReport {
     node.store().merge(now_ms, false, &go_on).unwrap()
 }
 
-/// Five series with a sample a minute over some windows, flushed after each.
+/// Writes five series with one sample per minute, and flushes after each window.
 pub(super) fn fill(node: &Node, windows: std::ops::Range<i64>) {
     for window in windows {
         let start_ms = DAY + window * WINDOW;
@@ -29,7 +30,7 @@ pub(super) fn fill(node: &Node, windows: std::ops::Range<i64>) {
         let mut list: Vec<SeriesBatch> = list.collect();
         list[0].exemplars =
             vec![Exemplar { labels: Labels::from_pairs([("trace_id", "x")]), t_ms: start_ms, value: 1.0 }];
-        // A series that lives for one window alone, and a trace that goes on over all of them.
+        // Add a series that exists only in this window, and a trace that spans all windows.
         list.push(series("short", window as u32, &[(start_ms + 1, 1.0)]));
         let spans = vec![span(window as u8, 1, start_ms), span(200, window as u8, start_ms)];
         node.write(window as u32 % 2, Batch { series: list, spans, ..Batch::default() });
@@ -37,7 +38,7 @@ pub(super) fn fill(node: &Node, windows: std::ops::Range<i64>) {
     }
 }
 
-/// Everything that can be read.
+/// Returns the results of several kinds of queries, for comparison.
 fn answers(node: &Node) -> impl PartialEq + std::fmt::Debug + use<> {
     let reader = node.reader();
     let exemplars = reader.exemplars(&[], DAY, LATER, 0).unwrap();
@@ -81,7 +82,7 @@ fn merged_windows_answer_as_those_they_were_made_of() {
     node.reopen();
     assert_eq!(answers(&node), expected);
     assert_eq!(merge(&node, DAY + 14 * WINDOW), MergeReport::default(), "once is enough");
-    // The day takes in what was merged before.
+    // The one-day window includes the window that was compacted earlier.
     assert_eq!(merge(&node, LATER).windows, 1);
     assert_eq!(generations(&node), [(0, 48, 3)]);
     assert_eq!(answers(&node), expected);
@@ -96,7 +97,7 @@ fn late_data_comes_behind_what_is_merged_and_joins_it() {
     let mut node = Node::new();
     fill(&node, 0..12);
     merge(&node, LATER);
-    // Values for times that are there do not count, others do.
+    // Late values for existing timestamps are ignored, and those for new timestamps are kept.
     let at = DAY + 4 * WINDOW;
     for round in 0..8 {
         let t = at + 7 + round;
@@ -159,7 +160,7 @@ fn a_merge_that_is_given_up_leaves_everything_as_it_was() {
     assert_eq!(answers(&node), expected);
 }
 
-/// Copies a directory, as a crash would leave it.
+/// Opens a copy of the node's directory in the state in which a crash would leave it.
 fn crashed(node: &Node) -> Node {
     let dir = tempfile::tempdir().unwrap();
     crate::tests::crash::copy(&node.config.dir, &dir.path().join("store"));
@@ -180,7 +181,7 @@ fn a_crash_before_what_was_replaced_is_removed_leaves_nothing_twice() {
     node.store().commit(ShardId(0), node.store().position(ShardId(0)).seq);
     node.store().flush().unwrap();
     let once = crashed(&node);
-    // Again, while the first ones still wait for their reader.
+    // Compact again while the reader still holds the first replaced generations.
     node.store().merge(LATER, false, &go_on).unwrap();
     let twice = crashed(&node);
     drop(reading);
@@ -188,7 +189,7 @@ fn a_crash_before_what_was_replaced_is_removed_leaves_nothing_twice() {
         assert!(generations(&node).iter().any(|(start, long, _)| (*start, *long) == (0, windows)));
         assert_eq!(generations(&node).len(), 2, "the other shard has but one after the first merge");
         assert!(files(&node) < 9, "{}", files(&node));
-        // Late data is not taken for what was replaced.
+        // Late data must not be mistaken for a replaced generation.
         node.write(0, batch(vec![series("late", 1, &[(DAY + 3 * WINDOW, 1.0)])]));
         node.store().flush().unwrap();
         node.reopen();
@@ -248,7 +249,7 @@ fn a_merged_shard_moves_and_is_dropped_with_all_it_has() {
     let reading = node.reader();
     node.store().merge(DAY + 14 * WINDOW, false, &go_on).unwrap();
     let expected = answers(&node);
-    // The joiner has generations of its own under the same numbers, and some that a merge has replaced.
+    // The joiner has its own generations with the same numbers, including some that compaction has replaced.
     fill(&joiner, 0..14);
     let joiners = joiner.reader();
     joiner.store().merge(DAY + 14 * WINDOW, false, &go_on).unwrap();
@@ -277,7 +278,7 @@ fn a_merged_shard_moves_and_is_dropped_with_all_it_has() {
 #[test]
 fn what_a_replay_must_know_by_window_is_not_merged() {
     let node = Node::new();
-    // A window that stays open keeps the log's begin before what is written out.
+    // An unflushed window keeps the shard's base before the entries of the flushed windows.
     node.write(0, batch(vec![series("a", 1, &[(DAY + 15 * WINDOW, 1.0)])]));
     for window in 0..12 {
         node.write(0, batch(vec![series("a", 1, &[(DAY + window * WINDOW, 1.0)])]));

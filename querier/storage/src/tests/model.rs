@@ -1,4 +1,5 @@
-//! Reading compared with a naive model, over random writes, flushes, restarts and moves of shards.
+//! Compares query results with a naive reference model after random writes, deletes, flushes, compactions,
+//! restarts and shard moves.
 
 use std::collections::BTreeSet;
 
@@ -9,20 +10,20 @@ use super::*;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Samples of a series: shard, instance, times and values.
+    /// Writes samples of a series: shard, instance, and timestamps with values.
     Write(u32, u32, Vec<(i64, u8)>),
     Flush,
     Maintain(i64),
-    /// All that is over at this time, or all there is.
+    /// Compacts the windows that have ended at this time, or all windows if `None`.
     Merge(Option<i64>),
     Reopen,
-    /// A shard is copied to a fresh node, which takes over.
+    /// Copies the shards to a new node, which takes over.
     Move(u32),
-    /// A tail that is not committed is written and cut again.
+    /// Appends uncommitted entries and truncates them.
     Cut(u32, u32),
-    /// Some instances of a shard's series, by a regular expression, between two times.
+    /// Deletes series: shard, a regular expression for the instance, start and end.
     Delete(u32, &'static str, i64, i64),
-    /// What was deleted is removed from the disk.
+    /// Purges deleted data from disk.
     Clean,
 }
 
@@ -30,7 +31,7 @@ fn step() -> impl Strategy<Value = Step> {
     let samples = prop::collection::vec((-3 * WINDOW..WINDOW / 3, any::<u8>()), 1..12);
     prop_oneof![
         12 => (0u32..3, 0u32..6, samples).prop_map(|(shard, instance, list)| {
-            // Few distinct times, so that some repeat.
+            // Use few distinct timestamps, so that some are duplicates.
             let list = list.into_iter().map(|(t, v)| (T0 + t / 400_000 * 400_000, v)).collect();
             Step::Write(shard, instance, list)
         }),
@@ -43,7 +44,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0u32..3, 0u32..6).prop_map(|(shard, instance)| Step::Cut(shard, instance)),
         4 => (0u32..3, 0usize..4, -4 * WINDOW..WINDOW, 0..3 * WINDOW).prop_map(|(shard, which, from, len)| {
             let which = ["1|2", "[3-9]", ".*", "5"][which];
-            // Often just before or behind a sample.
+            // Start at a sample's timestamp or just before or after it.
             let start = T0 + from / 400_000 * 400_000 + from % 3 - 1;
             Step::Delete(shard, which, start, start + len / 400_000 * 400_000)
         }),
@@ -54,18 +55,18 @@ fn step() -> impl Strategy<Value = Step> {
 #[derive(Default)]
 struct Model {
     samples: BTreeMap<Labels, BTreeMap<i64, f64>>,
-    /// Times and values.
+    /// Timestamps and the bits of the values.
     exemplars: BTreeMap<Labels, BTreeSet<(i64, u64)>>,
 }
 
 impl Model {
-    /// Label sets of series that have samples.
+    /// Returns the label sets of the series that have samples.
     fn series(&self) -> BTreeSet<Labels> {
         self.samples.iter().filter(|(_, of)| !of.is_empty()).map(|(labels, _)| labels.clone()).collect()
     }
 }
 
-/// A series belongs to one shard.
+/// Returns a metric name that is unique to a shard, because a series belongs to only one shard.
 fn name(shard: u32) -> String {
     format!("metric_{shard}")
 }
@@ -75,7 +76,7 @@ fn run(node: &mut Node, model: &mut Model, step: &Step) {
         Step::Write(shard, instance, list) => {
             let samples: Vec<(i64, f64)> = list.iter().map(|(t, v)| (*t, f64::from(*v) / 10.0)).collect();
             let mut one = series(&name(*shard), *instance, &samples);
-            // An exemplar where a sample is, so that both are deleted together.
+            // Give the exemplar the timestamp of a sample, so that both are deleted together.
             let (t_ms, value) = samples[0];
             one.exemplars = vec![Exemplar { labels: Labels::from_pairs([("trace_id", "x")]), t_ms, value }];
             node.write(*shard, batch(vec![one]));
@@ -89,13 +90,14 @@ fn run(node: &mut Node, model: &mut Model, step: &Step) {
         Step::Flush => drop(node.store().flush().unwrap()),
         Step::Maintain(now) => drop(node.store().maintain(*now).unwrap()),
         Step::Merge(now) => {
-            // What a reader holds is removed later, or by the next opening.
+            // With an open reader, the replaced generations are removed later or at the next startup.
             let _reading = now.is_some().then(|| node.reader());
             node.store().merge(now.unwrap_or(NOW), now.is_none(), &|_| true).unwrap();
         }
         Step::Reopen => {
             node.reopen();
-            // What the primary tells when it has reconciled: until then nobody knows what is committed.
+            // The commit position is unknown after a restart, until the primary has reconciled with its
+            // followers.
             for shard in node.store().shards() {
                 node.store().commit(shard, node.store().position(shard).seq);
             }
@@ -148,7 +150,7 @@ fn deletion(shard: u32, which: &str, start_ms: i64, end_ms: i64) -> Deletion {
     }
 }
 
-/// Lists of series, of label values and of exemplars, over all time.
+/// Checks the series, label value and exemplar queries over all time.
 fn check_lists(node: &Node, model: &Model) {
     let (expected, reader) = (model.series(), node.reader());
     let found = reader.series(&[], (i64::MIN, i64::MAX), 0, None).unwrap();

@@ -1,4 +1,4 @@
-//! The samples of a window are packed when the next one fills.
+//! Tests that the samples of a window are packed once the next window receives data.
 
 use super::deletes::of;
 use super::*;
@@ -9,7 +9,8 @@ fn scrape(node: &Node, instances: std::ops::Range<u32>, t_ms: i64) {
     node.write(0, batch(instances.map(|instance| series("a", instance, &[(t_ms, t_ms as f64)])).collect()));
 }
 
-/// A node with two samples of each series in one window and four in the next; and its memory before the last ones.
+/// Returns a node with two samples per series in one window and four in the next, and its memory usage before
+/// packing.
 fn packed() -> (Node, u64) {
     let node = Node::new();
     [T0 - 30_000, T0 - 15_000, T0, T0 + 1, T0 + 2]

@@ -1,11 +1,11 @@
-//! What is counted elsewhere and sent in parts, and spans that are kept until they are counted.
+//! Tests of idempotent increment batches, and of the backlog of spans that must be counted for span metrics.
 
 use tricord_model::{BatchWriter, Parts, Receipt, Receipts, ReceiptsWriter, SeriesData, SpansView};
 
 use super::*;
 use crate::traces::{SpanEntry, receipts};
 
-/// Writes one series of increments, each of a part.
+/// Writes increments of one series, each given as a part hash and a value.
 fn write(node: &Node, parts: &[(u64, f64)]) -> Counts {
     write_at(node, NOW, parts)
 }
@@ -82,7 +82,7 @@ fn spans_are_kept_until_they_are_counted_and_repeated_requests_are_not_taken() {
     let request = || Batch { spans: spans.clone(), ..Batch::default() };
     assert_eq!(node.write(0, request()).spans, 2);
     assert!(node.store().has_spans_to_count(shard));
-    // Written out, they are still to be counted: also by whoever starts again, and takes a repeated request.
+    // After a flush and a restart, the spans are still in the backlog and a retry is still detected.
     node.store().flush().unwrap();
     node.reopen();
     let repeated = node.write(0, request());
@@ -93,7 +93,8 @@ fn spans_are_kept_until_they_are_counted_and_repeated_requests_are_not_taken() {
         panic!("{found:?}")
     };
     assert_eq!((tenant, SpansView::read(section).unwrap().count()), (&Tenant::default(), 2));
-    // Each end says that what came before it has arrived: after some periods nothing is left.
+    // Each period end confirms the delivery of the earlier periods, so the backlog is empty after a few
+    // periods.
     for seq in 2..6 {
         append(&node, node.store().span_period_end(Seq(seq)));
     }
@@ -142,7 +143,7 @@ fn receipts_are_kept_until_they_are_counted() {
             SpanEntry::End(_) => panic!("a period was ended"),
         });
         let found: Vec<_> = sections.flat_map(Receipts::new).map(Result::unwrap).collect();
-        // The last one comes from a wrong clock, as its span does.
+        // The last receipt is too far in the future and is rejected, as its span would be.
         assert_eq!(found, sent[..if counts_spans { 3 } else { 0 }]);
         assert!(node.spans().is_empty());
     }

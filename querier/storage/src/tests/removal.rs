@@ -1,8 +1,9 @@
-//! Shards that go while the disk fails or the process ends: none comes back with less than it had, and none stays fenced.
+//! Tests of shard removals that a disk failure or a crash interrupts. The shard must neither reappear with
+//! partial data nor stay fenced.
 
 use super::*;
 
-/// Makes writing the manifest copy fail until it is dropped.
+/// Guard that makes ledger writes fail until it is dropped.
 struct NoLedger(std::path::PathBuf);
 
 impl NoLedger {
@@ -19,7 +20,7 @@ impl Drop for NoLedger {
     }
 }
 
-/// A node with something of shard 0 on disk and something in its log, and something of shard 1.
+/// Returns a node with flushed data in shards 0 and 1, and unflushed data in shard 0.
 fn node() -> Node {
     let node = Node::new();
     node.write(0, batch(vec![series("a", 1, &[(T0, 1.0)])]));
@@ -36,7 +37,7 @@ fn a_shard_that_was_being_dropped_does_not_come_back() {
         let _broken = NoLedger::of(&node);
         assert!(matches!(node.store().drop_shard(ShardId(0)), Err(Error::Io(_))));
     }
-    // What the manifest copy says from now on does not name the shard.
+    // From now on, the ledger does not list the shard.
     node.store().ledger.write().unwrap();
     for _ in 0..2 {
         node.reopen();

@@ -1,8 +1,9 @@
-//! A store that is used before its shards are back in memory.
+//! Tests of a store that is used before its WAL replay has finished.
 
 use super::*;
 
-/// Three shards with a series on disk and in the log each, opened early. Also answers what they have.
+/// Returns a reopened node that has not replayed its three shards, and the expected samples. Each shard has
+/// one sample on disk and one in the WAL.
 fn opened_early() -> (Node, BTreeMap<Labels, Vec<Sample>>) {
     let mut node = Node::new();
     for at in [T0, T0 + 1] {
@@ -72,7 +73,7 @@ fn no_log_is_trimmed_of_a_shard_that_is_not_read() {
     node.store().maintain(NOW).unwrap();
     reopen_early(&mut node);
     node.store().flush().unwrap();
-    // Nor does a store lose anything that ends before it has read a shard.
+    // Closing the store before the replay loses no data either.
     reopen_early(&mut node);
     reopen_early(&mut node);
     assert_eq!(node.all(), expected);
@@ -90,7 +91,7 @@ fn threads_that_need_a_shard_at_once_all_see_all_of_it() {
     assert_eq!(node.store().stats().samples, 3);
 }
 
-/// A log of several segments, and the first one.
+/// Returns a closed node with several WAL segments, and the path of the first segment.
 fn with_closed_segments() -> (Node, std::path::PathBuf) {
     let mut node = Node::with(|config| config.segment_bytes = 1024);
     for at in 0..30 {

@@ -1,8 +1,9 @@
-//! What replication needs: equal replicas, cuts, snapshots, shards that come and go.
+//! Tests of the operations that replication needs: identical replicas, truncation, snapshots, and creating
+//! and dropping shards.
 
 use super::*;
 
-/// Hands a node's entries to another one, as replication does.
+/// Copies a shard's entries from one node to another, as replication does.
 fn replicate(from: &Node, to: &Node, shard: u32) {
     let shard = ShardId(shard);
     loop {
@@ -32,7 +33,7 @@ fn a_follower_equals_its_primary_and_can_take_over() {
     fill(&primary, 0, 0..10);
     replicate(&primary, &follower, 0);
     assert_eq!((follower.all(), follower.spans()), (primary.all(), primary.spans()));
-    // Written out at other times, they are still equal.
+    // The replicas stay identical even if they flush at different times.
     follower.store().flush().unwrap();
     fill(&primary, 0, 10..20);
     replicate(&primary, &follower, 0);
@@ -72,14 +73,14 @@ fn a_snapshot_makes_an_equal_replica() {
     source.store().flush().unwrap();
     source.store().maintain(NOW).unwrap();
     fill(&source, 1, 20..30);
-    // What the joiner had of the shard is replaced; its other shards stay.
+    // The install replaces the joiner's data for this shard and keeps its other shards.
     fill(&joiner, 1, 5..7);
     joiner.store().flush().unwrap();
     fill(&joiner, 1, 7..9);
     joiner.write(0, batch(vec![series("own", 1, &[(T0, 1.0)])]));
     let (position, mut chunks) = source.store().snapshot(ShardId(1)).unwrap();
     assert_eq!(position.seq, Seq(30));
-    // Entries of the source that come later do not matter.
+    // Entries appended after the snapshot was taken are not part of it.
     fill(&source, 1, 30..31);
     joiner.store().install(ShardId(1), position, &mut chunks).unwrap();
     drop(chunks);
@@ -130,7 +131,7 @@ fn a_crash_while_a_snapshot_goes_in_leaves_no_shard() {
     source.store().flush().unwrap();
     let (position, mut chunks) = source.store().snapshot(ShardId(1)).unwrap();
     joiner.store().install(ShardId(1), position, &mut chunks).unwrap();
-    // As if the last step were missing.
+    // Simulate a crash before the last step, which clears the install marker.
     let rocks = &joiner.store().core.rocks;
     let mut listed = rocks.batch();
     listed.put(keys::STATE, &keys::row(ShardId(1), keys::Row::Installing), &[1]);
@@ -196,7 +197,7 @@ fn a_backup_is_put_in_place_without_the_epochs_of_its_cluster() {
         assert_eq!(other.store().stored_epoch(ShardId(1)), Epoch(2), "what this replica answered under");
         other.reopen();
     }
-    // It goes on under epochs of its own, and a replica that follows learns all labels.
+    // The restored shard continues with its own epochs, and a joining replica receives all labels.
     fill(&source, 1, 30..33);
     fill(&other, 1, 30..33);
     let mut joiner = Node::new();
@@ -210,7 +211,7 @@ fn a_backup_is_put_in_place_without_the_epochs_of_its_cluster() {
         assert_eq!((node.all(), node.spans()), (source.all(), source.spans()));
     }
 
-    // One that does not reach as far as it should leaves nothing.
+    // A backup that ends before the expected entry leaves no shard.
     let (position, mut chunks) = source.store().snapshot(ShardId(1)).unwrap();
     assert!(joiner.store().install_backup(ShardId(1), position.seq.next(), &mut chunks).is_err());
     assert!(!joiner.store().shards().contains(&ShardId(1)));

@@ -1,4 +1,5 @@
-//! When rows are written; and rows that cannot be read: their shards are fenced until they are copied again, and the others keep theirs.
+//! Tests of when state rows are written, and of unreadable rows. The affected shards are fenced until they
+//! are resynced, and the other shards keep their rows.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +7,8 @@ use super::crash::copy;
 use super::*;
 use crate::recovery::check::check;
 
-/// Three shards with data in windows and in the log alone. Shard 0 has many blocks of rows.
+/// Returns a node with flushed data in three shards and some unflushed data. The state rows of shard 0 span
+/// many blocks.
 fn node() -> Node {
     let node = Node::new();
     for shard in 0..3 {
@@ -20,14 +22,14 @@ fn node() -> Node {
     node
 }
 
-/// The files of the rows.
+/// Returns the SST files of the `state` column family.
 fn files(node: &Node) -> Vec<PathBuf> {
     let files = node.store().core.rocks.paths(keys::STATE).unwrap();
     assert!(!files.is_empty());
     files.into_iter().map(|(path, _)| path).collect()
 }
 
-/// Flips bits of the first block, or of all of them.
+/// Flips bits in the first block of a file, or in the entire file.
 fn flip(path: &Path, all: bool) {
     let mut bytes = std::fs::read(path).unwrap();
     let end = if all { bytes.len() } else { 20 };
@@ -43,7 +45,7 @@ fn fenced(node: &Node) -> Vec<u32> {
     (0..3).filter(|shard| node.store().damage(ShardId(*shard)).is_some()).collect()
 }
 
-/// The shards of which a check says that their rows are damaged.
+/// Returns the shards whose state rows the offline check reports as corrupt.
 fn named(node: &Node) -> Vec<u32> {
     let found = check(&node.config.dir, &|_| {}).unwrap().findings;
     let mut shards: Vec<u32> = found.iter().filter_map(|finding| finding.shard).collect();
@@ -72,7 +74,7 @@ fn a_shard_with_a_block_of_rows_that_is_damaged_is_replaced_and_the_others_keep_
     assert_eq!(named(&node), [0]);
     node.open().unwrap();
     assert_eq!(fenced(&node), [0]);
-    // What the others get meanwhile is theirs, too.
+    // Data that other shards receive in the meantime must also survive.
     for node in [&node, &source] {
         node.write(2, batch(vec![series("new", 1, &[(T0 + 1, 7.0)])]));
         node.store().flush().unwrap();
@@ -129,7 +131,7 @@ fn an_epoch_outlives_the_rows() {
     for epoch in 7..9 {
         node.store().store_epoch(ShardId(1), Epoch(epoch)).unwrap();
         node.store().core.rocks.flush(keys::STATE).unwrap();
-        // As a crash right behind it leaves the directory.
+        // Copy the directory as if the process had crashed at this point.
         let dir = tempfile::tempdir().unwrap();
         let config = StoreConfig { dir: dir.path().join("store"), ..node.config.clone() };
         copy(&node.config.dir, &config.dir);
@@ -174,7 +176,7 @@ fn without_rows_and_a_manifest_copy_nothing_is_opened() {
     }
 }
 
-/// The ids of the series of shard 0 that have a row.
+/// Returns the IDs of the series in shard 0 that have a state row.
 fn with_rows(node: &Node) -> Vec<u32> {
     let (from, mut ids) = (keys::row(ShardId(0), keys::Row::Series), Vec::new());
     let note = &mut |key: &[u8], _: &[u8]| shard::state::id_of(key).map(|id| ids.push(id)).map(|()| true);
@@ -196,8 +198,8 @@ fn series_get_their_rows_when_a_window_is_written_out() {
     assert_eq!((node.store().series_in(ShardId(0)), node.samples_of(&Tenant::default())), (3, 4));
 }
 
-/// The primary has written a series out and forgotten it, while a follower has it in memory still. There it leaves by a delete,
-/// and its labels are in an entry before the base.
+/// The primary has flushed and evicted a series that a follower still has in memory. A delete then removes it
+/// from the follower's memory, while its labels are in an entry before the base.
 #[test]
 fn a_series_that_leaves_memory_before_its_row_is_written_gets_one() {
     let (primary, mut follower) = (Node::new(), Node::new());

@@ -1,4 +1,5 @@
-//! Sampling traces: what is left out is gone everywhere at once, is known to have been there, and is counted still.
+//! Tests of trace sampling. A dropped trace is hidden immediately, is reported as dropped in lookups by ID,
+//! and is still counted in roll-ups.
 
 use tricord_model::Threshold;
 
@@ -10,7 +11,7 @@ use crate::traces::{Beside, Detail, Rollup, Sampled, SpanPart, Wanted};
 pub(super) const SHARD: ShardId = ShardId(0);
 const MINUTE_MS: i64 = 60_000;
 
-/// A span that says a name, as roll-ups want it.
+/// Returns a span with a valid protobuf message and a name, which roll-ups require.
 pub(super) fn named(trace: u8, id: u8, start_ms: i64) -> SpanRecord {
     let message =
         [&[1 << 3 | 2, 16][..], &[trace; 16], &[2 << 3 | 2, 8], &[id; 8], &[5 << 3 | 2, 1, b'a']].concat();
@@ -24,13 +25,13 @@ pub(super) fn write(node: &Node, traces: std::ops::Range<u8>, ids: std::ops::Ran
     node.write(SHARD.0, Batch { spans: spans.collect(), ..Batch::default() });
 }
 
-/// Keeps traces with odd numbers, each for three.
+/// Returns a sampling decision that keeps the odd-numbered traces, each with a weight of 3.
 fn odd() -> Sampled {
     let kept = (0..=255u8).filter(|trace| trace % 2 == 1).map(|trace| (TraceId([trace; 16]), 3));
     Sampled::new(Threshold::NONE, kept)
 }
 
-/// Samples by the primary's rules: what is in memory has come late, and stays.
+/// Samples a time range as the primary does. Spans that are still in memory count as late and are kept.
 pub(super) fn sample(node: &Node, range_ms: (i64, i64)) {
     let store = node.store();
     let judged = store.written_through(SHARD, range_ms).unwrap();
@@ -60,7 +61,8 @@ fn traces(node: &Node) -> Vec<(u8, usize)> {
     found.into_iter().collect()
 }
 
-/// Spans that roll-ups count, and others that are read; and for how many those of blocks stand.
+/// Returns the number of spans counted from roll-ups, the number of spans read, and the total weight of the
+/// spans read.
 pub(super) fn counted(node: &Node, detail: Option<&Detail>) -> (u64, u64, u64) {
     let (mut rolled_up, mut read, mut stand_for) = (0, 0, 0);
     let of = |rollup: &Rollup| -> u64 {
@@ -91,7 +93,7 @@ pub(super) fn counted(node: &Node, detail: Option<&Detail>) -> (u64, u64, u64) {
 fn what_is_left_out_is_gone_at_once_and_counted_still() {
     let mut node = Node::new();
     node.store().store_epoch(SHARD, Epoch(1)).unwrap();
-    // Three windows of a day on disk, with spans that came late, and some that are in memory.
+    // Flush three windows of one day and some late spans, and leave other spans in memory.
     for window in 0..3 {
         write(&node, 1..41, 1..4, DAY + window * WINDOW);
         node.store().flush().unwrap();
@@ -137,7 +139,7 @@ fn what_is_left_out_is_gone_at_once_and_counted_still() {
     node.reopen();
     check(&node, "opened once more");
 
-    // What comes later stays.
+    // Spans that arrive after sampling are kept.
     write(&node, 2..3, 9..10, DAY + MINUTE_MS);
     assert_eq!(traces(&node).len(), 31);
     node.store().flush().unwrap();
@@ -155,7 +157,7 @@ fn a_generation_of_which_all_is_left_out_counts_still() {
     node.store().flush().unwrap();
     sample(&node, (DAY, DAY + WINDOW - 1));
     assert!(traces(&node).is_empty());
-    // Only what the log is no more needed for is carried out.
+    // Flush first, because cleanup applies only the entries up to the shard's base.
     node.store().flush().unwrap();
     node.store().clean(LATER, &|_| true).unwrap();
     let detail = Detail { unit_ns: 60_000_000_000, names: true, service: None };
@@ -171,7 +173,7 @@ fn a_replica_that_has_it_all_in_memory_samples_the_same() {
     append(&node, deletes::sampling(&Tenant::default(), (DAY, DAY + WINDOW - 1), &odd()));
     let kept = vec![(1, 3), (3, 3), (5, 3), (7, 3), (9, 3)];
     assert_eq!(traces(&node), kept);
-    // What comes behind the entry stays, also where it goes out together with the rest.
+    // Spans after the sampling entry are kept, even if they are flushed together with the earlier spans.
     write(&node, 2..3, 9..10, DAY);
     let all = [&[kept[0], (2, 1)], &kept[1..]].concat();
     assert_eq!(traces(&node), all);
@@ -204,7 +206,7 @@ fn what_was_written_out_meanwhile_is_looked_at_again() {
 fn a_large_trace_is_found_by_its_id_after_cleaning() {
     let node = Node::new();
     node.store().store_epoch(SHARD, Epoch(1)).unwrap();
-    // One that fills blocks, in two parts, between small ones.
+    // Write a trace that spans several blocks, in two flushes and between small traces.
     let part = |ids: std::ops::Range<u8>| {
         let large = ids.map(|id| {
             let text = [&[b'x'; 60_000][..], &[id]].concat();

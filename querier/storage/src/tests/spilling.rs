@@ -1,4 +1,4 @@
-//! The samples of a large memtable move to a scratch file.
+//! Tests of spilling the samples of large memtables to scratch files.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -7,10 +7,10 @@ use super::deletes::of;
 use super::*;
 
 const SERIES: u32 = 500;
-/// Enough samples of each series for a file.
+/// Enough samples per series to trigger a spill.
 const MANY: i64 = 150;
 
-/// Without a pattern: it takes eight bytes.
+/// Returns an incompressible value, which takes eight bytes.
 fn value(instance: u32, t_ms: i64) -> f64 {
     (f64::from(instance) + (t_ms - T0) as f64 * 0.7).sin()
 }
@@ -26,13 +26,13 @@ fn check(node: &Node, times: impl Iterator<Item = i64> + Clone) {
     assert!(node.all() == (0..SERIES).map(|instance| (labels("a", instance), samples(instance))).collect());
 }
 
-/// Has maintenance done; answers the memory that is left for each series.
+/// Runs maintenance and returns the remaining memory usage per series.
 fn maintained(node: &Node) -> u64 {
     assert_eq!(node.store().maintain(NOW).unwrap(), FlushReport::default());
     node.store().memory() / u64::from(SERIES)
 }
 
-/// The files without a name that this process has open in a node's directory.
+/// Returns the descriptors of the unlinked files that this process has open in a node's directory.
 fn scratch_files(node: &Node) -> Vec<PathBuf> {
     let dir = node.config.dir.canonicalize().unwrap();
     let is_scratch = |to: PathBuf| to.parent() == Some(&dir) && to.to_string_lossy().ends_with("(deleted)");

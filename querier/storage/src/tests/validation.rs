@@ -47,7 +47,8 @@ fn a_batch_that_contradicts_itself_changes_nothing() {
     let store = node.store();
     let mut bytes = batch(vec![series("good", 1, &[(T0, 1.0)])]).encode();
     let bad = batch(vec![series("bad", 1, &[(T0, 1.0)])]).encode();
-    // Put both series in one batch and give the second a wrong fingerprint, which follows the version, item kind and flags.
+    // Put both series in one batch and give the second a wrong fingerprint, which follows the version, item
+    // kind and flags.
     bytes.pop();
     let at = bytes.len() + 2;
     bytes.extend_from_slice(&bad[1..]);

@@ -1,4 +1,4 @@
-//! Readers that may not wait.
+//! Tests of nonblocking readers, which cancel a query instead of waiting for disk I/O or past a deadline.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ fn in_a_minute() -> Instant {
     Instant::now() + Duration::from_secs(60)
 }
 
-/// Samples, label sets, values and names; some of them by a matcher.
+/// Queries samples, label sets, label values and label names, with and without a matcher.
 fn answers(reader: &Reader) -> [Result<String, Error>; 5] {
     let (of_a, all) = ([vec![Matcher::equal("__name__", "a")]], (i64::MIN, i64::MAX));
     [
@@ -38,7 +38,7 @@ fn memory_and_caches_answer_and_files_do_not() {
     assert_eq!(answers(&node.reader().without_waiting(in_a_minute())).map(Result::unwrap), expected);
     node.store().flush().unwrap();
     assert!(are_all_given_up(&node.reader().without_waiting(in_a_minute())));
-    // Shard by shard, as the batches of a fragment have them.
+    // Warm the cache shard by shard, as the batches of a fragment do.
     for shard in 0..3 {
         for has_needed_files in [true, false] {
             let reader = node.store().reader(&[ShardId(shard)], &Tenant::default(), i64::MIN);

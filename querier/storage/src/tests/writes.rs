@@ -1,4 +1,4 @@
-//! What is written comes back: from memory, from disk, from both, and after opening again.
+//! Tests that written data can be read from memory, from disk, from both, and after a restart.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ fn samples_come_back_from_memory_and_disk() {
     assert_eq!(bits(&node.select(&[])), bits(&before));
     node.reopen();
     assert_eq!(bits(&node.select(&[])), bits(&before));
-    // Later samples of the same window join what is on disk.
+    // Later samples in the same window are merged with those on disk.
     node.write(0, batch(vec![series("up", 1, &[(T0 + 30_000, 3.0)])]));
     let found = node.select(&[Matcher::equal("instance", "1")]);
     assert_eq!(found[0].1.t_ms, [T0, T0 + 15_000, T0 + 30_000]);
@@ -99,7 +99,7 @@ fn histograms_are_hinted_alike_in_memory_and_on_disk_wherever_a_range_begins() {
         Sample { t_ms: T0 + at, start_ms: 0, value: Value::Histogram(Arc::new(histogram)) }
     };
     let mut written = series("h", 1, &[]);
-    // The third one comes late, the fourth tells of a reset.
+    // The third sample by timestamp arrives late, and the fourth is a counter reset.
     written.samples = vec![sample(0, 1.0), sample(1, 2.0), sample(3, 1.0), sample(4, 3.0), sample(2, 2.0)];
     node.write(0, Batch { series: vec![written], ..Batch::default() });
     use tricord_model::CounterResetHint::{NotReset, Unknown};
@@ -209,7 +209,7 @@ fn spans_are_found_by_trace_and_by_time() {
     let spans: Vec<SpanRecord> =
         (0..40).flat_map(|trace| (0..5).map(move |id| span(trace, id, T0 + i64::from(trace)))).collect();
     node.write(0, Batch { spans: spans.clone(), ..Batch::default() });
-    // Sent again, and a late one of a trace that is there.
+    // Resend some spans, and prepare a late span for an existing trace.
     node.write(0, Batch { spans: spans[..10].to_vec(), ..Batch::default() });
     let late = span(3, 9, T0 - WINDOW);
     let check = |node: &Node, late_too: bool| {

@@ -1,4 +1,4 @@
-//! Blocks of spans: the columns that messages have in common, by trace and from the roots down.
+//! Columnar span blocks. Spans are grouped by trace, and each trace is stored in depth-first order.
 
 mod filter;
 mod message;
@@ -16,7 +16,8 @@ pub use read::{SpanBlock, SpanContext, SpanHead};
 pub(crate) use sampled::{Left, sampled};
 pub(crate) use write::{Encoded, encode, encode_sampled};
 
-/// Whether the first trace of a block began in the one before it, and whether the last one goes on in the next.
+/// Indicates whether a block's first trace starts in the previous block, and whether its last trace continues
+/// in the next block.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cut {
     pub(crate) before: bool,
@@ -24,15 +25,15 @@ pub(crate) struct Cut {
 }
 
 impl Cut {
-    /// Where nobody has told.
+    /// For legacy blocks, which have no flags: both traces may cross the boundary.
     pub(crate) const MAYBE: Self = Self { before: true, behind: true };
 }
 
-/// Blocks of version 1 have whole messages, see [`spans`](super::spans).
+/// Version of columnar blocks. Version 1 stores complete protobuf messages; see [`spans`](super::spans).
 pub(crate) const VERSION: u8 = 2;
-/// That of blocks with traces that stand for others, which sampling has left out.
+/// Version of columnar blocks that also store a sampling weight for each trace.
 pub(crate) const SAMPLED: u8 = 3;
-/// The earliest and the latest start, before the version.
+/// Size of the earliest and latest start time, which precede the version byte.
 pub(crate) const BOUNDS_BYTES: usize = 16;
-/// The zstd level of blocks: they are written once and read often.
+/// Compression level for blocks, which are written once and read often.
 const LEVEL: i32 = 3;

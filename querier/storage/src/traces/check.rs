@@ -1,4 +1,4 @@
-//! Checking spans of a generation, and that each trace begins where the index says.
+//! Verifies the spans and the trace index of a generation for `tricord check`.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,10 +9,10 @@ use crate::Error;
 use crate::recovery::check::StoredTenant;
 use crate::window::keys::BLOCKS_PER_WINDOW;
 
-/// Blocks of spans whose trace ids are remembered: traces in the order of their ids mostly begin in the same ones.
+/// Maximum number of blocks whose trace IDs are cached. Many index entries point to the same block.
 const MAX_SPAN_BLOCKS: usize = 128;
 
-/// Reads all spans, and answers how many there are.
+/// Decodes all spans, verifies that each starts within its window, and returns their count.
 pub(super) fn spans(of: &StoredTenant<'_>) -> Result<u64, Error> {
     let (disk, mut count) = (of.disk(), 0);
     for place in 0..of.listed.windows {
@@ -32,7 +32,7 @@ pub(super) fn spans(of: &StoredTenant<'_>) -> Result<u64, Error> {
     Ok(count)
 }
 
-/// Looks whether each trace begins where the index says.
+/// Verifies that each block listed in the trace index contains the trace.
 pub(super) fn traces(of: &StoredTenant<'_>) -> Result<(), Error> {
     let (disk, listed) = (of.disk(), of.listed);
     let mut blocks: HashMap<u32, HashSet<TraceId>> = HashMap::new();

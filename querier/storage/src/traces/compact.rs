@@ -1,5 +1,5 @@
-//! Merging spans of several generations: blocks are taken over as they lie, those of older builds in today's form, and the
-//! indexes of traces become one.
+//! Compacts spans. Blocks are copied unchanged, except that legacy blocks are converted to the columnar
+//! format and pending sampling is applied. The trace indexes are merged.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +17,8 @@ use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, BLOCKS_PER_WINDOW, Section};
 
 impl Builder<'_, '_> {
-    /// Takes a tenant's spans over as they lie, the blocks of each window under numbers of their own, since a search
-    /// mostly wants a short time. Only what sampling leaves out goes, but for its counts.
+    /// Copies a tenant's span blocks. Each window keeps its own range of block numbers, because most searches
+    /// cover a short time range. Traces that sampling drops are removed, but stay counted in the roll-ups.
     pub(crate) fn spans(&mut self, part: &ShardSources, tenant: &Tenant) -> Result<(), Error> {
         let prefix = keys::tenant(self.of, part.handle.id, tenant);
         let (core, rocks) = (self.core, &self.core.rocks);
@@ -93,7 +93,8 @@ impl Builder<'_, '_> {
         }
         for (window, mut sum) in rollups.into_iter().enumerate() {
             if sum.lacks_some() {
-                // Spans tell as much, and which are there twice, unless sampling has left some out: these are nowhere else.
+                // Without a roll-up, queries count and deduplicate the spans themselves. That is not possible
+                // after sampling has dropped spans, so build the missing roll-up in that case.
                 let start_ms = self.plan.start_ms.saturating_add(core.config.window_ms * window as i64);
                 if sampled_until_ms.is_none_or(|until_ms| until_ms < start_ms) {
                     continue;
@@ -122,7 +123,7 @@ impl Builder<'_, '_> {
                 next = source.id()?.into_iter().chain(next).min();
             }
             let Some(id) = next else { return Ok(()) };
-            // Of a trace that is left out the id stays, without any place.
+            // A trace that sampling dropped keeps its index entry, with an empty block list.
             let mut value = Vec::new();
             for (source, moved) in &mut sources {
                 if source.id()?.as_ref() != Some(&id) {
@@ -154,7 +155,7 @@ impl Builder<'_, '_> {
     }
 }
 
-/// The trace ids of a source with their first blocks.
+/// Cursor over a generation's trace index, in trace ID order.
 pub(crate) struct TraceIds<'a> {
     cursor: Cursor<'a>,
     prefix: usize,
@@ -167,7 +168,7 @@ impl<'a> TraceIds<'a> {
         Ok(Self { cursor, prefix: prefix.len() })
     }
 
-    /// The next trace id; `None` at the end.
+    /// Returns the current trace ID, or `None` at the end.
     pub(crate) fn id(&self) -> Result<Option<Vec<u8>>, Error> {
         match self.cursor.item() {
             Some((key, _)) => Ok(Some(key.get(self.prefix..).unwrap_or_default().to_vec())),
@@ -175,7 +176,7 @@ impl<'a> TraceIds<'a> {
         }
     }
 
-    /// The first blocks of that trace.
+    /// Returns the first block of each run of the current trace's spans, and advances the cursor.
     pub(crate) fn take(&mut self) -> Result<Vec<u32>, Error> {
         let mut firsts = Vec::new();
         if let Some((_, value)) = self.cursor.item() {

@@ -1,4 +1,4 @@
-//! Who spans come from, told without reading them.
+//! Lists the resources and scopes of spans, where possible without decoding the spans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,15 +15,16 @@ use crate::window::cache::{Contexts, Kind};
 use crate::window::disk::GenerationReader;
 use crate::window::keys;
 
-/// Takes a resource and a scope.
+/// Receives a resource and a scope.
 pub type ContextVisitor<'v> = &'v mut dyn FnMut(Sent<'_>, Sent<'_>);
 
-/// A message as it was sent, with a hash that tells it from all others: the same few come again and again.
+/// An encoded resource or scope with its hash. The same few messages recur often, and the hash lets callers
+/// skip them.
 #[derive(Clone, Copy, Debug)]
 pub struct Sent<'a> {
-    /// The message.
+    /// The protobuf message as the client sent it.
     pub bytes: &'a [u8],
-    /// Its hash.
+    /// The 128-bit XXH3 hash of `bytes`.
     pub hash: u128,
 }
 
@@ -33,7 +34,7 @@ impl<'a> From<&'a [u8]> for Sent<'a> {
     }
 }
 
-/// The same, kept in memory.
+/// An owned [`RawMessageRef`].
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Kept {
     pub(crate) bytes: Vec<u8>,
@@ -51,11 +52,11 @@ impl Kept {
 }
 
 impl Reader {
-    /// Visits who the spans come from that start between `start_ns` and `end_ns` (both included), some more than once. Of
-    /// blocks that lie in the range nothing else is read.
+    /// Visits the resource and scope of the spans that start in `[start_ns, end_ns]`. A pair may be visited
+    /// more than once. Spans are decoded only for legacy blocks and blocks that are partly outside the range.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when stored data is damaged, [`Error::Cancelled`].
+    /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`].
     pub fn span_contexts(
         &self,
         (start_ns, end_ns): (u64, u64),
@@ -76,7 +77,7 @@ impl Reader {
                     continue;
                 }
                 Source::Counted(..) => continue,
-                // Who sent what sampling leaves out is known still.
+                // Pending sampling is ignored, so the contexts of dropped traces are still listed.
                 Source::Disk(handle, of, place, _) => (handle, of, place),
             };
             let disk = self.disk(*of, handle.id);
@@ -113,7 +114,8 @@ impl Reader {
 }
 
 impl GenerationReader<'_> {
-    /// Who its spans come from, each once, or those of merged windows that lie at a place; kept for the next query.
+    /// Returns the distinct contexts of the generation, or of one window of a compacted generation. The
+    /// result is cached.
     fn known_span_contexts(&self, place: Option<u16>) -> Result<Arc<Contexts>, Error> {
         let mut key = self.key(Kind::SpanContexts);
         key.number(place.map_or(u64::MAX, u64::from));
@@ -142,7 +144,7 @@ impl GenerationReader<'_> {
     }
 }
 
-/// Neighbours mostly come from the same.
+/// Visits the contexts of the spans that start in the range. Skips consecutive duplicates, which are common.
 fn of_records(spans: &[SpanRecord], (start_ns, end_ns): (u64, u64), visit: ContextVisitor<'_>) {
     let mut last: Option<&SpanRecord> = None;
     for span in spans.iter().filter(|span| (start_ns..=end_ns).contains(&span.start_ns)) {

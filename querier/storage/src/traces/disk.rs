@@ -1,4 +1,4 @@
-//! Reading spans of one generation: by trace, and by time.
+//! Reads the spans of one generation, by trace ID or by time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ impl GenerationReader<'_> {
         visit: &mut dyn FnMut(Vec<SpanRecord>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let Some(firsts) = self.get(keys::INDEX, &keys::trace(self.prefix(), id))? else { return Ok(()) };
-        // Sampling has left it out.
+        // Sampling dropped the trace.
         if firsts.is_empty() {
             return Ok(());
         }
@@ -40,8 +40,8 @@ impl GenerationReader<'_> {
         }
     }
 
-    /// Visits the spans of those of some traces that are here, each block once, until the visitor answers `false`; answers
-    /// whether it came to the end.
+    /// Visits the spans of the given traces, grouped by block, until `visit` returns `false`. Returns whether
+    /// it visited them all.
     pub(crate) fn traces(
         &self,
         ids: &BTreeSet<TraceId>,
@@ -72,7 +72,7 @@ impl GenerationReader<'_> {
         Ok(true)
     }
 
-    /// Visits the spans of a trace in a block and in those behind it, which it fills.
+    /// Visits a trace's spans in `first_block` and in the subsequent blocks into which the trace continues.
     fn trace_from(
         &self,
         id: &TraceId,
@@ -92,14 +92,16 @@ impl GenerationReader<'_> {
         Ok(())
     }
 
-    /// The filter of the block with this key; an empty one, which says nothing, where an older build has written the block.
+    /// Returns the Bloom filter of the block at `key`. Blocks from older versions get an empty filter, which
+    /// matches everything.
     pub(super) fn span_filter(&self, key: &[u8]) -> Result<Vec<u8>, Error> {
         let number = keys::block_number(key)?;
         let filter = self.get(keys::INDEX, &keys::block(self.prefix(), Section::SpanFilters, number))?;
         Ok(filter.map(|filter| filter.to_vec()).unwrap_or_default())
     }
 
-    /// The numbers of blocks that may have some texts; nothing where only the blocks themselves can tell.
+    /// Returns the numbers of the blocks whose Bloom filters match. Returns `None` if all blocks must be
+    /// read, because the predicate has no attributes or the blocks have no filters.
     pub(super) fn blocks_with(&self, wanted: &Wanted, place: Option<u16>) -> Result<Option<Vec<u32>>, Error> {
         if !wanted.has_texts() {
             return Ok(None);
@@ -114,7 +116,7 @@ impl GenerationReader<'_> {
                 filters.push(keys::block_number(key)?, filter);
                 Ok(true)
             })?;
-            // Older builds wrote none.
+            // Older versions wrote no filters.
             filters.lacks_some = filters.iter().next().is_none() && self.has_spans(place)?;
             Ok::<_, Error>(filters)
         })?;
@@ -122,18 +124,18 @@ impl GenerationReader<'_> {
         Ok((!filters.lacks_some).then(|| found.collect()))
     }
 
-    /// Whether there is any span, of merged windows in the one at a place.
+    /// Returns whether the generation has spans. `window_index` selects a window of a compacted generation.
     pub(super) fn has_spans(&self, place: Option<u16>) -> Result<bool, Error> {
         self.has_block(Section::Spans, place)
     }
 
-    /// Whether a section has a first block.
+    /// Returns whether a section has at least one block.
     pub(super) fn has_block(&self, section: Section, place: Option<u16>) -> Result<bool, Error> {
         let number = u32::from(place.unwrap_or(0)) * keys::BLOCKS_PER_WINDOW;
         self.get(keys::DATA, &keys::block(self.prefix(), section, number)).map(|first| first.is_some())
     }
 
-    /// Whether there is any trace.
+    /// Returns whether the trace index has any entries.
     pub(crate) fn has_traces(&self) -> Result<bool, Error> {
         let (from, mut has_any) = (keys::section(self.prefix(), Section::Traces), false);
         self.scan(keys::INDEX, &from, &keys::after(&from), &mut |_, _| {
@@ -143,7 +145,8 @@ impl GenerationReader<'_> {
         Ok(has_any)
     }
 
-    /// The traces of merged windows that lie in several places, sorted.
+    /// Returns the sorted IDs of the traces that a compacted generation stores in more than one run of
+    /// blocks.
     pub(crate) fn scattered(&self) -> Result<Arc<Vec<TraceId>>, Error> {
         let from = keys::section(self.prefix(), Section::Traces);
         self.cache.traces(self.key(Kind::Scattered).finish(), || {
@@ -162,13 +165,13 @@ impl GenerationReader<'_> {
         })
     }
 
-    /// The spans of a block.
+    /// Decodes all spans of a block.
     pub(crate) fn spans_of_block(&self, number: u32) -> Result<Vec<SpanRecord>, Error> {
         self.told(spans::decode(&self.block(keys::DATA, Section::Spans, number)?))
     }
 
-    /// Visits blocks of spans of which some start in `[start_ns, end_ns]`, of merged windows those of the one at a place;
-    /// stops when told so.
+    /// Visits the blocks whose start times overlap `[start_ns, end_ns]`, until `visit` returns `false`.
+    /// `window_index` selects a window of a compacted generation.
     pub(crate) fn span_blocks(
         &self,
         place: Option<u16>,

@@ -1,4 +1,4 @@
-//! Spans in entries of the log: what the primary accepts, and how they get into memory.
+//! Validates spans on the primary, and applies the span section of a WAL entry to the memtables.
 
 use std::borrow::Cow;
 
@@ -45,7 +45,7 @@ impl Events for Traces {
         [&spans, receipts.bytes()].into_iter().for_each(|bytes| hasher.update(bytes));
         let part = hasher.digest();
         if repeats.contains(part) {
-            // Queries would show them once all the same, but they would be counted twice.
+            // Reject a retry. Queries deduplicate spans, but span metrics would count them twice.
             counts.duplicates += counts.spans;
             counts.spans = 0;
             return Ok(Pieces::default());
@@ -72,7 +72,8 @@ impl Events for Traces {
             }
             let spans = decode_shared_spans(&to.keep(section))?;
             let window = |span: &SpanRecord| span.start_ms().div_euclid(to.window_len_ms());
-            // What goes out at another time must not keep the rest.
+            // Spans share one buffer only within a window. Otherwise the window that is flushed last would
+            // keep it all alive.
             let is_of_one = spans.windows(2).all(|pair| window(&pair[0]) == window(&pair[1]));
             for span in if is_of_one { spans } else { decode_spans(section)? } {
                 to.put(span.start_ms(), 1, |tables, tenant| tables.traces.push(tenant, span));
@@ -82,7 +83,8 @@ impl Events for Traces {
     }
 }
 
-/// The encoded spans of a batch, and how many there are, where all are accepted, as nearly always.
+/// Fast path: returns the batch's encoded spans and their count if all spans are accepted, which is the usual
+/// case.
 fn accepted_as_they_lie<'a>(
     batch: &BatchView<'a>,
     rules: Rules,
@@ -101,7 +103,8 @@ fn accepted_as_they_lie<'a>(
     Ok((count > 0).then_some((section, count)))
 }
 
-/// Receipts are for counting alone, and come from spans that their own shards accept by the same rules.
+/// Returns the accepted receipts. Receipts are used only for span metrics. They are validated by the same
+/// time rules as the spans that they come from, which are stored in other shards.
 fn accepted_receipts(sections: Vec<&[u8]>, rules: Rules) -> Result<ReceiptsWriter, Error> {
     let mut accepted = ReceiptsWriter::default();
     for receipt in sections.into_iter().filter(|_| rules.counts_spans).flat_map(Receipts::new) {

@@ -1,6 +1,7 @@
-//! Spans that failed, in blocks of their own: whoever asks about errors reads little else.
+//! Stores a second copy of the spans with error status in separate blocks, so that error queries read little
+//! data.
 //!
-//! They are there once more, so only where they are few. A first block without anything says that none has failed.
+//! The copy is written only if there are few error spans. An empty first block means that there are none.
 
 use tricord_model::{SpanRecord, Tenant};
 
@@ -12,13 +13,16 @@ use crate::window::compact::{Builder, ShardSources};
 use crate::window::flush::Writer;
 use crate::window::keys::{self, BLOCKS_PER_WINDOW, Section};
 
-/// Where more than one span in so many has failed, all are read as fast.
+/// No copy is written if more than one in this many spans is an error, because reading all spans is then
+/// about as fast.
 const ONE_IN: usize = 8;
-/// So few are written in any case: else some that come late would stand in the way of all others.
+/// Up to this many error spans are always copied. Otherwise a small late generation without a copy would make
+/// compaction discard the copy for the entire window.
 const FEW: usize = 1000;
 
 impl Writer {
-    /// Writes those that failed out of so many spans. Of a trace they stand together.
+    /// Writes the error span blocks, unless errors are too large a share of `total_spans`. The spans of each
+    /// trace must be adjacent.
     pub(super) fn put_failed(
         &mut self,
         prefix: &[u8],
@@ -52,7 +56,7 @@ impl Writer {
 }
 
 impl Builder<'_, '_> {
-    /// Takes the blocks of a window among the merged ones over, where all its sources have some.
+    /// Copies the error span blocks of one window, provided that every source with spans has them.
     pub(super) fn failed_spans(
         &mut self,
         part: &ShardSources,

@@ -1,5 +1,5 @@
-//! The first spans of a trace that is larger than what an answer may have. Which these are does not depend on how its spans
-//! lie: all replicas answer alike.
+//! Truncates a trace that exceeds the response size limit to its earliest spans. The result does not depend
+//! on the storage order, so all replicas return the same spans.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
@@ -10,18 +10,18 @@ use tricord_model::SpanRecord;
 use super::flush::sort_spans;
 use super::spans::size;
 
-/// Spans by start, of which those that have no room go as others come.
+/// Keeps the earliest spans that fit into `max_bytes`.
 pub(super) struct First {
     limit: u64,
     bytes: u64,
     spans: Vec<SpanRecord>,
-    /// Where the first one stood that has gone: what comes there or later has no room either.
+    /// Sort key of the earliest dropped span. Any span at or after it is dropped too.
     end: Option<Place>,
-    /// Those that have gone, each once however often it comes.
+    /// Hashes of the dropped spans, so that duplicates are counted once.
     left_out: HashSet<u64, RandomState>,
 }
 
-/// What orders spans.
+/// Start time and span ID.
 type Place = (u64, [u8; 8]);
 
 fn place(span: &SpanRecord) -> Place {
@@ -33,19 +33,18 @@ fn bytes(spans: &[SpanRecord]) -> u64 {
 }
 
 impl First {
-    /// For spans of so many bytes.
     pub(super) fn new(limit: u64) -> Self {
         Self { limit, bytes: 0, spans: Vec::new(), end: None, left_out: HashSet::default() }
     }
 
-    /// Adds spans in any order; some may be there already.
+    /// Adds spans in any order. Duplicates are allowed.
     pub(super) fn add(&mut self, spans: Vec<SpanRecord>) {
         self.bytes += bytes(&spans);
         match self.spans.is_empty() {
             true => self.spans = spans,
             false => self.spans.extend(spans),
         }
-        // Sorting them with each addition would take longer than reading them.
+        // Allow some slack, because sorting after every addition would take longer than reading the spans.
         if self.bytes > self.limit.saturating_add(self.limit / 8) {
             self.cut();
         }
@@ -71,7 +70,7 @@ impl First {
         self.bytes = bytes(&self.spans);
     }
 
-    /// The spans, and how many there are beside them.
+    /// Returns the retained spans and the number of dropped spans.
     pub(super) fn finish(mut self) -> (Vec<SpanRecord>, u64) {
         self.cut();
         (self.spans, self.left_out.len() as u64)
@@ -107,7 +106,7 @@ mod tests {
             let (spans, left_out) = first.finish();
             (spans.iter().map(|span| span.start_ns).collect::<Vec<_>>(), left_out)
         };
-        // 100, 200 and 300 bytes.
+        // Span sizes cycle through 100, 200 and 300 bytes.
         for (limit, kept) in [(0, 0), (99, 0), (100, 1), (5_999, 29), (6_000, 30), (u64::MAX, 1000)] {
             let expected = ((0..kept).collect(), 1000 - kept);
             assert_eq!(numbers(&mut (0..1000), limit), expected, "{limit}");

@@ -1,4 +1,4 @@
-//! Writing spans out of memory: blocks sorted by trace, and the index of traces.
+//! Flushes spans: writes the span blocks, the trace index and the roll-up.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use crate::Error;
 use crate::window::flush::{Job, Writer};
 use crate::window::keys::{self, Section};
 
-/// Writes the spans of a job in the writer's class; answers how many there are.
+/// Writes the job's spans that belong to the writer's retention class, and returns their count.
 pub(super) fn flush(job: &Job, to: &mut Writer) -> Result<u64, Error> {
     let mut count = 0;
     for (tenant, spans) in by_tenant(to.of.class, job) {
@@ -41,7 +41,7 @@ impl Writer {
                 if let Some(long) = LongSpan::from_record(span) {
                     long_spans.insert(long);
                 }
-                // A trace is cut only where it is large itself.
+                // End a block at a trace boundary, unless a large trace makes it twice the target size.
                 if bytes >= if left == 0 { spans::BLOCK_BYTES } else { 2 * spans::BLOCK_BYTES } {
                     cut.behind = left > 0;
                     self.put_block(prefix, number, &block, cut, &mut failed)?;
@@ -66,7 +66,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes a block, and notes which of its spans failed.
+    /// Writes a block and its Bloom filter, and appends its error spans to `error_spans`.
     fn put_block<'s>(
         &mut self,
         prefix: &[u8],
@@ -82,7 +82,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Counts spans, but for those that generations have that came before. Where they were counted as they came, that is it.
+    /// Writes the roll-up of the spans that are not in earlier generations. If those have no spans, reuses
+    /// the counts from the memtable.
     fn write_rollup(
         &mut self,
         prefix: &[u8],
@@ -107,8 +108,11 @@ impl Writer {
     }
 }
 
-/// Sorted spans trace by trace: those with the same root stand together, as queries ask for a service. Many are cut into slices
-/// of time first, with the newest in front, since queries ask for the newest as well: as many as there are blocks in each.
+/// Splits sorted spans into traces, ordered by root service, root name and start time, because queries
+/// usually select a service.
+///
+/// Queries also favor the newest traces. Large inputs are therefore first divided into time slices, newest
+/// first, with as many slices as there are blocks per slice.
 fn by_root<'a, 's>(all: &'a [&'s SpanRecord]) -> impl Iterator<Item = &'a [&'s SpanRecord]> {
     let root = |trace: &[&'s SpanRecord]| {
         let top = trace.iter().find(|span| protobuf::bytes(&span.span, 4).is_empty()).unwrap_or(&trace[0]);
@@ -117,7 +121,7 @@ fn by_root<'a, 's>(all: &'a [&'s SpanRecord]) -> impl Iterator<Item = &'a [&'s S
     let mut traces: Vec<_> =
         all.chunk_by(|a, b| a.trace_id == b.trace_id).map(|trace| (root(trace), trace)).collect();
     let bytes = all.iter().map(|span| spans::size(span)).sum::<usize>();
-    // The root of how many blocks they fill, rounded.
+    // The square root of the expected block count, rounded.
     let slices = (4 * bytes / spans::BLOCK_BYTES).isqrt().div_ceil(2).max(1);
     if slices > 1 {
         traces.sort_by_key(|((_, _, start_ns), _)| Reverse(*start_ns));
@@ -127,7 +131,8 @@ fn by_root<'a, 's>(all: &'a [&'s SpanRecord]) -> impl Iterator<Item = &'a [&'s S
     traces.into_iter().map(|(_, trace)| trace)
 }
 
-/// Sorts spans by trace, start and id, and drops exact repetitions, which are what a client sent again.
+/// Sorts spans by trace ID, start time and span ID, and removes exact duplicates, which come from client
+/// retries.
 pub fn sort_spans(spans: &mut Vec<SpanRecord>) {
     spans.sort_by(order);
     spans.dedup();
@@ -140,14 +145,15 @@ fn order(a: &SpanRecord, b: &SpanRecord) -> Ordering {
         .then_with(|| a.resource.cmp(&b.resource))
 }
 
-/// The counts of a tenant's spans as they came, where all are in one memtable.
+/// Returns the span counts that the memtable kept for a tenant, if the job has exactly one memtable.
 fn counted<'j>(job: &'j Job, tenant: &Tenant) -> Option<&'j Counter> {
     let [memtable] = &job.memtables[..] else { return None };
     let mut counts = memtable.tables.traces.counts.iter();
     counts.find(|(number, _)| job.names.tenants.get(number) == Some(tenant))?.1.as_ref()
 }
 
-/// The spans of each tenant as [`sort_spans`] has them. They lie by trace already.
+/// Returns each tenant's spans, sorted and deduplicated as by [`sort_spans`]. Memtables already group them by
+/// trace.
 fn by_tenant(class: u8, job: &Job) -> BTreeMap<Tenant, Vec<&SpanRecord>> {
     let mut tenants: BTreeMap<Tenant, Vec<(&TraceId, &[SpanRecord])>> = BTreeMap::new();
     for memtable in &job.memtables {

@@ -1,8 +1,9 @@
 //! Index of spans that last longer than [`TRACE_REACH_NS`].
 //!
-//! Spans are stored by start time, and queries look for the rest of a trace only within [`TRACE_REACH_NS`] of their time
-//! range. This index finds the traces that extend further without reading older blocks. Most generations have no entries,
-//! and the read cache remembers which generations do, so the usual cost of a query is one cache lookup per shard.
+//! Spans are stored by start time, and queries search for the rest of a trace only within [`TRACE_REACH_NS`]
+//! of their time range. This index finds the traces that extend further without reading older blocks. Most
+//! generations have no entries, and the read cache records which generations do, so the usual cost of a query
+//! is one cache lookup per shard.
 
 use std::collections::BTreeMap;
 
@@ -84,11 +85,12 @@ impl GenerationReader<'_> {
 }
 
 impl Reader {
-    /// Returns the traces with a long span that crosses the start or the end of `range`, given in nanoseconds. The spans
-    /// of a returned trace may since have been removed by retention or sampling.
+    /// Returns the traces with a long span that crosses the start or the end of `range`, given in
+    /// nanoseconds. The spans of a returned trace may since have been removed by retention or sampling.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if stored data is corrupt, [`Error::Invalid`] if there are too many, or [`Error::Cancelled`].
+    /// [`Error::Corrupt`] if stored data is corrupt, [`Error::Invalid`] if there are too many, or
+    /// [`Error::Cancelled`].
     pub fn long_traces(&self, range: (u64, u64)) -> Result<LongTraces, Error> {
         let mut all = LongTraces::new();
         for handle in self.handles.iter() {
@@ -130,8 +132,8 @@ impl Reader {
         Ok(all)
     }
 
-    /// Returns the generations of a shard that contain spans, oldest first. Omits corrupt generations, because corruption
-    /// outside the time range of a query must not fail the query.
+    /// Returns the generations of a shard that contain spans, oldest first. Omits corrupt generations,
+    /// because corruption outside the time range of a query must not fail the query.
     pub(super) fn intact_span_generations(&self, shard: &Shard) -> Vec<(i64, ManifestEntry)> {
         let mut generations = Vec::new();
         for (window_ms, manifest) in &shard.manifest {

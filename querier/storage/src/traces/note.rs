@@ -1,23 +1,24 @@
-//! What entries say beside spans, for metrics that are made of spans; see [`ToCount`](super::ToCount).
+//! Metadata in the span section of a WAL entry, mainly for span metrics. See [`ToCount`](super::ToCount).
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{Epoch, Seq, span_note};
 
-/// A note in the section of spans.
+/// Metadata that a WAL entry carries in its span section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Note {
-    /// The entry's spans are to be counted. They are known by this hash, should they come again. [`receipts`] may follow.
+    /// The entry's spans must be counted for span metrics. The hash detects retries. [`receipts`] may follow
+    /// it.
     Count(u64),
-    /// A period of counting ends here. What was counted in those up to `sent` has arrived where it is stored.
+    /// Ends a counting period. The span metrics of all periods up to entry `delivered` have been stored.
     ///
     /// A restore sets the epoch of every entry to 0, and keeps the original one in `epoch`. It is part of the
     /// period's identity, which prevents counting a period again that was delivered before the backup.
     End { sent: Seq, epoch: Option<Epoch> },
-    /// The entry has totals in which these parts are, by their hashes.
+    /// Hashes of the batches that are included in the entry's totals, for retry detection.
     Parts(Vec<u64>),
     /// The cluster itself generated the entry's samples, so a restore may replace them.
     Internal,
-    /// Something that a newer build says, and that does not change the entry's spans.
+    /// Metadata from a newer version. It does not affect the entry's spans.
     Other,
 }
 
@@ -74,8 +75,8 @@ impl Note {
     }
 }
 
-/// What the section of an entry that is to be counted says of messages that were sent by spans of this shard, for
-/// [`Receipts`](tricord_model::Receipts); mostly nothing.
+/// Returns the encoded [`Receipts`](tricord_model::Receipts) in an entry's span section, which are usually
+/// empty. A receipt records that a message sent by one of this shard's spans was consumed in another trace.
 #[must_use]
 pub fn receipts(section: &[u8]) -> &[u8] {
     let of_count = span_note(section).and_then(|note| note.strip_prefix(&[COUNT]));

@@ -1,4 +1,5 @@
-//! Spans as they lie: those of a window in memory, and blocks on disk. Most queries need little of each.
+//! Scans spans in their stored form: as records from memory, columnar blocks or roll-ups. Most queries need
+//! only a few columns, so decoding complete spans would be wasteful.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -17,45 +18,48 @@ use crate::Error;
 use crate::reader::Reader;
 use crate::window::keys::{self, Section};
 
-/// Spans that lie together.
+/// A batch of spans in its stored form.
 pub enum SpanPart<'a> {
-    /// Sorted by trace.
+    /// Decoded spans, sorted by trace.
     Records(&'a [SpanRecord]),
-    /// In columns.
+    /// A columnar block.
     Block(Box<SpanBlock<'a>>),
-    /// Only counted.
+    /// Span counts only.
     Rollup(&'a Rollup),
 }
 
-/// Whether traces of a part have spans elsewhere.
+/// Determines whether a trace in a [`SpanBatch`] also has spans outside that batch.
 pub struct Beside<'a> {
     reader: &'a Reader,
     windows: &'a BTreeMap<i64, Vec<Source<'a>>>,
     window_ms: i64,
     /// Start of the time range that `windows` covers.
     from_ms: i64,
-    /// The place of the part's source in its window.
+    /// Index of the batch's source among the sources of its window.
     source: usize,
-    /// Whether spans elsewhere are counted without these.
+    /// Whether the batch is part of a roll-up result, which is already deduplicated.
     is_rolled_up: bool,
-    /// Traces of a block that may go on in its neighbours.
+    /// The block's first and last trace, if they may extend into adjacent blocks.
     cut: [Option<TraceId>; 2],
-    /// Those of merged windows that lie in several places, once somebody has asked.
+    /// The traces that a compacted generation stores in several runs of blocks. Loaded on first use.
     scattered: OnceCell<Arc<Vec<TraceId>>>,
-    /// Other sources of the shard, once somebody has asked: those of the window, and all.
+    /// The shard's other sources in the same window (index 0) and in all windows (index 1). Computed on first
+    /// use.
     others: [OnceCell<Vec<&'a Source<'a>>>; 2],
 }
 
-/// Takes a part, and says whether to go on.
+/// Receives a batch and returns whether to continue the scan.
 pub type PartVisitor<'v> = &'v mut dyn FnMut(SpanPart<'_>, &Beside<'_>) -> Result<ControlFlow<()>, Error>;
 
 impl Reader {
-    /// Visits all that has spans which start between `start_ns` and `end_ns` (both included), newest window first, until the
-    /// visitor breaks, but for blocks that have nothing of what is wanted. A part may have other spans too. Traces are
-    /// looked for so much further, in nanoseconds. Where roll-ups are as good they come instead of blocks.
+    /// Visits the batches with spans that start in `[start_ns, end_ns]`, newest window first, until the
+    /// visitor breaks. A batch may also contain other spans.
+    ///
+    /// `predicate` skips blocks that cannot match, and may allow roll-ups to replace blocks. The
+    /// [`TraceLocator`] searches up to `reach_ns` beyond each end of the range.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when stored data is damaged, [`Error::Cancelled`], and those of the visitor.
+    /// [`Error::Corrupt`] if stored data is corrupt, [`Error::Cancelled`], or the visitor's error.
     pub fn span_parts(
         &self,
         (start_ns, end_ns): (u64, u64),
@@ -110,7 +114,7 @@ impl Reader {
                     Source::Head(_, spans) => {
                         goes_on = visit(SpanPart::Records(spans), &beside)?.is_continue()
                     }
-                    // That is rolled up.
+                    // Already visited as a roll-up.
                     Source::Counted(..) => {}
                     Source::Disk(handle, of, place, sampling) => {
                         let disk = self.disk(*of, handle.id);
@@ -133,7 +137,7 @@ impl Reader {
                             let (block, is_older) = if sampling.is_empty() {
                                 (block, is_older)
                             } else {
-                                // As if that had been carried out.
+                                // Apply the pending sampling, as compaction will.
                                 left = block::sampled(block, sampling)?;
                                 match &left {
                                     Some(left) => (&left[..], false),
@@ -176,7 +180,8 @@ impl Reader {
 }
 
 impl<'a> Beside<'a> {
-    /// The part's window, in nanoseconds: nothing that starts outside is in it, or later in parts that follow.
+    /// Returns the batch's window in nanoseconds. All of its spans start within this range, and no span in a
+    /// subsequent batch starts after it.
     #[must_use]
     pub fn window_ns(&self) -> Range<u64> {
         let end_ms = self.window_ms.saturating_add(self.reader.core.config.window_ms);
@@ -184,11 +189,11 @@ impl<'a> Beside<'a> {
         nanos(self.window_ms)..nanos(end_ms)
     }
 
-    /// Whether no other part has spans of a trace. Where a span counts by itself only its own window can repeat it; for the
-    /// whole trace all are looked at.
+    /// Returns whether no other batch has spans of a trace. Set `all_windows` if the query needs the complete
+    /// trace. To rule out duplicate spans, it is enough to check the batch's own window.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when stored data is damaged.
+    /// [`Error::Corrupt`] if stored data is corrupt.
     pub fn is_alone(&self, id: &TraceId, is_whole: bool) -> Result<bool, Error> {
         if self.is_rolled_up {
             return Ok(true);
@@ -214,11 +219,11 @@ impl<'a> Beside<'a> {
         for source in self.others[usize::from(is_whole)].get_or_init(|| self.others(own, is_whole)) {
             let is_there = match source {
                 Source::Head(_, spans) => spans.binary_search_by(|span| span.trace_id.cmp(id)).is_ok(),
-                // Nothing else is of its window.
+                // This variant is always the only source of its window.
                 Source::Counted(..) => false,
                 Source::Disk(handle, of, ..) => {
                     let disk = self.reader.disk(*of, handle.id);
-                    // Of what was left out there is no place.
+                    // A trace that sampling dropped has an empty block list.
                     disk.get(keys::INDEX, &keys::trace(disk.prefix(), id))?.is_some_and(|at| !at.is_empty())
                 }
             };
@@ -229,8 +234,9 @@ impl<'a> Beside<'a> {
         Ok(true)
     }
 
-    /// Returns whether a trace of this part may have spans before the time range that [`Beside::is_alone`] checks. Costs one
-    /// index lookup per older generation of the part's shard.
+    /// Returns whether a trace of this batch may have spans before the time range that
+    /// [`TraceLocator::is_only_in_batch`] checks. Costs one index lookup per older generation of the batch's
+    /// shard.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if stored data is corrupt.
@@ -262,7 +268,7 @@ impl<'a> Beside<'a> {
         Ok(false)
     }
 
-    /// Where else a trace may be: all of it is in one shard.
+    /// Returns the other sources of the same shard. A trace never spans shards.
     fn others(&self, own: &Source<'_>, is_whole: bool) -> Vec<&'a Source<'a>> {
         let windows = self.windows.iter().filter(|(window_ms, _)| is_whole || **window_ms == self.window_ms);
         let sources = windows.flat_map(|(_, sources)| sources);

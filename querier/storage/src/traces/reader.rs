@@ -1,4 +1,4 @@
-//! Traces by id, and spans by time.
+//! Reads traces by ID and spans by time range.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, Hash, Hasher};
@@ -24,19 +24,20 @@ pub(super) fn milliseconds(start_ns: u64, end_ns: u64) -> (i64, i64) {
 }
 
 impl Reader {
-    /// The spans of one trace that start between `start_ns` and `end_ns` (both included), without exact repetitions,
-    /// sorted by start and span id.
+    /// Returns the spans of a trace that start in `[start_ns, end_ns]`, deduplicated and sorted by start time
+    /// and span ID.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when stored data is damaged, [`Error::Cancelled`].
+    /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`].
     pub fn trace(&self, id: &TraceId, start_ns: u64, end_ns: u64) -> Result<Vec<SpanRecord>, Error> {
         self.trace_within(id, start_ns, end_ns, u64::MAX).map(|(spans, _)| spans)
     }
 
-    /// As [`Reader::trace`], for at most so many bytes of spans: those that begin first. Tells too how many others there are.
+    /// Like [`Reader::trace`], but returns only the earliest spans that fit into `max_bytes`, and the number
+    /// of omitted spans.
     ///
     /// # Errors
-    /// As [`Reader::trace`].
+    /// See [`Reader::trace`].
     pub fn trace_within(
         &self,
         id: &TraceId,
@@ -52,11 +53,11 @@ impl Reader {
         Ok(first.finish())
     }
 
-    /// Visits the spans of one trace that start between `start_ns` and `end_ns` (both included) as they lie, some megabytes
-    /// at a time. A span that was sent twice may come twice.
+    /// Visits the spans of a trace that start in `[start_ns, end_ns]`, in storage order and a few megabytes
+    /// at a time. Duplicates are not removed.
     ///
     /// # Errors
-    /// As [`Reader::trace`], and those of the visitor.
+    /// The errors of [`Reader::trace`], or the visitor's error.
     pub fn trace_parts(
         &self,
         id: &TraceId,
@@ -90,7 +91,7 @@ impl Reader {
                 let sampled = |of: (i64, ManifestEntry)| (of, self.sampling(&shard, of));
                 (head, generations.into_iter().map(sampled).collect::<Vec<_>>())
             };
-            // Writes do not wait for the visitor.
+            // The shard lock is released here, so the visitor does not block writes.
             visit(head)?;
             for (of, sampling) in generations {
                 self.disk(of, handle.id).trace(id, &mut |mut spans| {
@@ -102,22 +103,23 @@ impl Reader {
         Ok(())
     }
 
-    /// What of a generation sampling hides.
+    /// Returns the sampling decisions that have not been applied to a generation.
     fn sampling(&self, shard: &Shard, of: (i64, ManifestEntry)) -> Sampling {
         let until_ms = of.0.saturating_add(self.span_ms(&of.1) - 1);
         shard.tombstones.of_traces(&self.tenant, of.1.deleted, of.0, until_ms)
     }
 
-    /// The same of a memtable.
+    /// Returns the sampling decisions that have not been applied to a memtable.
     fn head_sampling(&self, shard: &Shard, window_ms: i64, memtable: &MemTable) -> Sampling {
         let until_ms = window_ms.saturating_add(self.core.config.window_ms - 1);
         shard.tombstones.of_traces(&self.tenant, memtable.sampled_after(), window_ms, until_ms)
     }
 
-    /// Whether sampling has left out a trace of some time, of which nothing else was found there.
+    /// Returns whether sampling dropped a trace in the time range. Call this after a lookup has found no
+    /// spans.
     ///
     /// # Errors
-    /// As [`Reader::trace`].
+    /// See [`Reader::trace`].
     pub fn is_left_out(&self, id: &TraceId, start_ns: u64, end_ns: u64) -> Result<bool, Error> {
         let (from_ms, until_ms) = milliseconds(start_ns, end_ns);
         let Some(range) = self.range(from_ms, until_ms) else { return Ok(false) };
@@ -142,11 +144,11 @@ impl Reader {
         (start_ns..=end_ns).contains(&span.start_ns) && span.start_ms() >= self.horizon_ms
     }
 
-    /// Visits spans that start between `start_ns` and `end_ns` (both included), newest window first, without exact
-    /// repetitions, until the visitor breaks. Within a window the order is that of storage.
+    /// Visits the deduplicated spans that start in `[start_ns, end_ns]`, until the visitor breaks. Windows
+    /// are visited newest first, and the spans of a window in storage order.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when stored data is damaged, [`Error::Cancelled`].
+    /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`].
     pub fn scan_spans(
         &self,
         start_ns: u64,
@@ -173,7 +175,7 @@ impl Reader {
                 let mut goes_on = true;
                 match source {
                     Source::Head(_, spans) => goes_on = each(spans)?,
-                    // Nobody has asked for these.
+                    // Not produced, because this scan requests no roll-ups.
                     Source::Counted(..) => {}
                     Source::Disk(handle, of, place, sampling) => {
                         self.disk(of, handle.id).span_blocks(place, start_ns, end_ns, &mut |mut spans| {
@@ -191,7 +193,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Finds where spans are. What is in memory is copied, or only its counts where these tell enough.
+    /// Adds a shard's span sources to `windows`. Spans in memory are copied, unless their roll-up can serve
+    /// the query.
     pub(super) fn span_sources<'a>(
         &self,
         handle: &'a ShardHandle,
@@ -201,7 +204,7 @@ impl Reader {
         windows: &mut BTreeMap<i64, Vec<Source<'a>>>,
     ) -> Result<(), Error> {
         let shard = self.read(handle)?;
-        // Where sampling has left out all there are counts still.
+        // A generation still has its roll-up after sampling has dropped all of its spans.
         let is_sampled = rollups.is_some() && shard.tombstones.sampled_until(&self.tenant).is_some();
         let has_some = |listed: &ManifestEntry| is_sampled || listed.records[Signal::Traces] > 0;
         for of in self.generations(&shard, range, has_some)? {
@@ -210,7 +213,7 @@ impl Reader {
                 windows.entry(of.0).or_default().push(Source::Disk(handle, of, None, sampling));
                 continue;
             }
-            // Merged windows keep their spans apart.
+            // A compacted generation stores the spans of each window separately.
             let window_ms = self.core.config.window_ms;
             for place in 0..of.1.windows {
                 let start_ms = of.0.saturating_add(window_ms.saturating_mul(i64::from(place)));
@@ -252,7 +255,8 @@ impl Reader {
     }
 }
 
-/// The counts of a window that has all its spans in one memtable: of several nobody knows what they have in common.
+/// Returns the roll-up of a window whose spans are all in one memtable. The counts of several memtables
+/// cannot be summed, because they may include the same spans.
 fn head_rollup(window: &Window, tenant: u32, detail: &Detail) -> Option<Rollup> {
     let mut counts = window.memtables().filter_map(|memtable| memtable.tables.traces.counts.get(&tenant));
     match (counts.next(), counts.next()) {
@@ -261,12 +265,13 @@ fn head_rollup(window: &Window, tenant: u32, detail: &Detail) -> Option<Rollup> 
     }
 }
 
-/// Where spans of a window are.
+/// A source of one shard's spans in one window.
 pub(super) enum Source<'a> {
     Head(&'a ShardHandle, Vec<SpanRecord>),
-    /// In memory, and there is nothing else of the window.
+    /// The counts from a memtable that holds all of the window's spans.
     Counted(&'a ShardHandle, Arc<Rollup>),
-    /// With the place of the window where several were merged; these may hold repetitions. And with what sampling hides.
+    /// A generation with its pending sampling. The window index is set if the generation is compacted, in
+    /// which case it may contain duplicates.
     Disk(&'a ShardHandle, (i64, ManifestEntry), Option<u16>, Sampling),
 }
 
@@ -277,7 +282,7 @@ impl Source<'_> {
         }
     }
 
-    /// Whether both are of one generation, or in memory of one window.
+    /// Returns whether both sources are the same generation or the same in-memory window.
     pub(super) fn is_of(&self, other: &Source<'_>) -> bool {
         match (self, other) {
             (Source::Head(_, a), Source::Head(_, b)) => std::ptr::eq(a, b),
@@ -287,8 +292,8 @@ impl Source<'_> {
     }
 }
 
-/// The spans visited in a window that has several sources, by a hash of 64 bits of the whole span under a key of this
-/// query: a repetition may lie in another source, and within one source there is none.
+/// Detects duplicate spans within a window by a 64-bit hash with a random per-query seed. It is disabled if
+/// the window has a single uncompacted source, which cannot contain duplicates.
 struct Seen {
     hashes: Option<HashSet<u64>>,
     key: foldhash::quality::RandomState,

@@ -1,4 +1,4 @@
-//! What of a window need not be read, since roll-ups tell all that is asked.
+//! Reads a window from its roll-ups instead of its spans, if they have enough detail for the query.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,14 +10,15 @@ use super::rollup::{Detail, Known, Rollup};
 use crate::Error;
 use crate::reader::Reader;
 
-/// A shard's part of a window: roll-ups of all that is on disk, and what is in memory beside that.
+/// One shard's data in a window: its roll-ups, and the in-memory spans that they do not count.
 pub(super) struct RolledUp {
     pub(super) rollups: Vec<Arc<Rollup>>,
     pub(super) beside: Vec<SpanRecord>,
 }
 
 impl Reader {
-    /// The shards of which roll-ups tell enough, out of the sources of a window.
+    /// Returns the roll-ups of each shard that can serve a window at `resolution`. The caller must read the
+    /// spans of the other shards.
     pub(super) fn rolled_up(
         &self,
         sources: &[Source<'_>],
@@ -45,7 +46,7 @@ impl Reader {
             match source {
                 Source::Head(_, spans) => beside.extend_from_slice(spans),
                 Source::Counted(_, rollup) => rollups.push(Arc::clone(rollup)),
-                // They count what sampling leaves out, too.
+                // Pending sampling is ignored, because roll-ups also count the dropped spans.
                 Source::Disk(handle, of, place, _) => {
                     let disk = self.disk(*of, handle.id);
                     match disk.rollup_telling(*place, detail)? {

@@ -1,7 +1,9 @@
-//! Roll-ups: how many spans began in each second, by what most series ask of them. They answer such series without the spans.
-//! A span counts for those, too, that samplers left out.
+//! Span roll-ups: span counts per time cell, grouped by the dimensions that most metrics queries use. Such
+//! queries read the roll-ups instead of the spans. Each span is weighted to account for the spans that
+//! upstream samplers dropped.
 //!
-//! A span that lies in several generations of a window is in the roll-up of the first one alone, so roll-ups add up.
+//! If several generations of a window contain a span, only the roll-up of the first one counts it. Roll-ups
+//! can therefore be summed.
 
 mod encoding;
 mod joined;
@@ -23,57 +25,58 @@ pub(crate) use levels::{FINEST, Sum, encode_all, key};
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// What spans that count alike have in common.
+/// The dimensions by which a roll-up groups spans, apart from duration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Alike<'a> {
-    /// The `service.name` of their resource; empty where it has none.
+    /// The `service.name` resource attribute, or empty if it is missing.
     pub service: Cow<'a, str>,
-    /// Their name, where the roll-up tells it.
+    /// The span name, or empty if the roll-up has no names.
     pub name: Cow<'a, str>,
-    /// Their kind, by its number in OTLP.
+    /// The OTLP span kind number.
     pub kind: u64,
-    /// The code of their status.
+    /// The OTLP status code.
     pub status: u64,
-    /// Whether they have no parent.
+    /// Whether the spans have no parent.
     pub is_root: bool,
 }
 
-/// Spans that count alike and took about as long.
+/// The counts of the spans that share a key and a duration bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// What they have in common.
+    /// The dimensions of the spans.
     pub of: Alike<'static>,
-    /// The power of two up to which their duration goes, in nanoseconds; 0 for less than two.
+    /// The duration bucket: the base-2 logarithm of the duration in nanoseconds, rounded up. 0 for durations
+    /// below 2 ns.
     pub power: u8,
-    /// Ends of cells, in seconds since 1970, and how many spans began within each; ascending. A span that began on an end
-    /// belongs to that.
+    /// The end of each cell in Unix seconds and the number of spans that started in it, in ascending order. A
+    /// cell includes its end.
     pub cells: Vec<(u64, u64)>,
 }
 
-/// Counts of spans.
+/// Span counts by group and time cell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rollup {
-    /// The length of its cells, in seconds.
+    /// The cell length in seconds.
     pub cell_s: u64,
-    /// Whether it tells the names of spans.
+    /// Whether spans are grouped by name.
     pub has_names: bool,
-    /// The spans; the order says nothing.
+    /// The groups, in no particular order.
     pub groups: Vec<Group>,
 }
 
-/// What a roll-up must tell for a series.
+/// The detail that a query needs from a roll-up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Detail {
-    /// All times that matter are multiples of this, in nanoseconds.
+    /// A common divisor of all of the query's time boundaries, in nanoseconds.
     pub unit_ns: u64,
-    /// Whether names are asked.
+    /// Whether the query uses span names.
     pub names: bool,
-    /// The service that is asked, where it is a single one.
+    /// The service, if the query selects exactly one.
     pub service: Option<String>,
 }
 
 impl Detail {
-    /// Whether a roll-up with these cells and names tells it.
+    /// Returns whether a roll-up with this cell length and name setting has enough detail.
     fn is_told_by(&self, (cell_s, has_names): (u64, bool)) -> bool {
         let cell_ns = cell_s.saturating_mul(SECOND_NS);
         cell_ns > 0 && self.unit_ns.is_multiple_of(cell_ns) && (has_names || !self.names)
@@ -81,12 +84,12 @@ impl Detail {
 }
 
 impl Rollup {
-    /// Whether it has all that one with these cells and names has.
+    /// Returns whether a roll-up with this cell length and name setting can be derived from this one.
     fn has(&self, (cell_s, has_names): (u64, bool)) -> bool {
         self.cell_s > 0 && cell_s.is_multiple_of(self.cell_s) && (self.has_names || !has_names)
     }
 
-    /// What it tells of what is asked, and no more; nothing where that is too little.
+    /// Reduces the roll-up to `resolution`. Returns `None` if it does not have enough detail.
     #[must_use]
     pub(crate) fn of(&self, asked: &Detail) -> Option<Self> {
         let detail = (asked.unit_ns / SECOND_NS, asked.names);
@@ -94,27 +97,27 @@ impl Rollup {
         is_told.then(|| Self::joined([self], detail, asked.service.as_deref()))
     }
 
-    /// How many cells there are.
+    /// Returns the total number of cells in all groups.
     #[must_use]
     pub fn cells(&self) -> usize {
         self.groups.iter().map(|group| group.cells.len()).sum()
     }
 }
 
-/// A roll-up in the making, in all detail.
+/// Builds a roll-up with one-second cells and span names.
 #[derive(Clone, Debug)]
 pub(crate) struct Counter {
     rollup: Rollup,
-    /// The places of groups.
+    /// The index of each group in `rollup.groups`.
     places: HashMap<Key, u32, RandomState>,
-    /// Services and names by their numbers.
+    /// Interned service and span names.
     texts: HashMap<String, u32, RandomState>,
-    /// The last resource, and its service: the next span mostly has the same.
+    /// The last resource and the ID of its service name. Consecutive spans usually share a resource.
     last: Option<(Bytes, u32)>,
 }
 
-/// What the spans of a group have in common, with numbers for texts: looking into groups to find one would cost more than all
-/// the rest.
+/// A group key with interned strings. Comparing the keys in the groups themselves would dominate the cost of
+/// counting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Key {
     service: u32,
@@ -133,10 +136,10 @@ impl Default for Counter {
 }
 
 impl Counter {
-    /// Adds a span.
+    /// Counts a span.
     pub(crate) fn add(&mut self, span: &SpanRecord) {
         let (mut name, mut kind, mut status, mut parent, mut state) = (&[][..], 0, 0, &[][..], &[][..]);
-        // Of a field that is there twice, the last one counts.
+        // As usual in protobuf, the last occurrence of a field wins.
         for (field, wire) in Fields(&span.span) {
             match field {
                 3 => state = wire.bytes(),
@@ -169,7 +172,7 @@ impl Counter {
             groups.len() as u32 - 1
         });
         let (cells, end_s) = (&mut groups[place as usize].cells, span.start_ns.div_ceil(SECOND_NS));
-        // Most spans come soon after they began.
+        // Most spans arrive soon after they start, so try the last cell first.
         match cells.last_mut() {
             Some((last, spans)) if *last == end_s => *spans = spans.saturating_add(weight),
             _ => match cells.binary_search_by_key(&end_s, |(end_s, _)| *end_s) {
@@ -179,14 +182,14 @@ impl Counter {
         }
     }
 
-    /// The number of a text.
+    /// Returns the ID of a string, assigning one if needed.
     fn text(&mut self, text: &str) -> u32 {
         let next = self.texts.len() as u32;
         let known = self.texts.get(text).copied();
         known.unwrap_or_else(|| *self.texts.entry(text.to_owned()).or_insert(next))
     }
 
-    /// The number of a resource's service.
+    /// Returns the ID of a resource's service name.
     fn service(&mut self, resource: &Bytes) -> u32 {
         let lies = |of: &Bytes| (of.as_ptr(), of.len());
         if let Some((last, number)) = &self.last
@@ -199,7 +202,7 @@ impl Counter {
         number
     }
 
-    /// What was counted so far.
+    /// Returns the counts so far.
     pub(crate) fn rollup(&self) -> &Rollup {
         &self.rollup
     }
@@ -213,14 +216,15 @@ impl Alike<'_> {
     }
 }
 
-/// The `service.name` of a resource; empty where it has none.
+/// Returns the `service.name` of an encoded resource, or an empty string if it is missing.
 pub(super) fn service(resource: &[u8]) -> &str {
     let mut attributes = protobuf::messages(resource, 1);
     let found = attributes.find(|key_value| protobuf::text(key_value, 1) == "service.name");
     found.map_or("", |key_value| protobuf::text(protobuf::bytes(key_value, 2), 1))
 }
 
-/// The power of two up to which a span's duration goes, as series have it; 0 for less than two nanoseconds.
+/// Returns a span's duration bucket, which matches the buckets of metrics queries. See
+/// [`RollupGroup::duration_log2`].
 fn power(span: &SpanRecord) -> u8 {
     match i64::try_from(span.end_ns.saturating_sub(span.start_ns)).unwrap_or(i64::MAX) {
         ..2 => 0,

@@ -1,4 +1,7 @@
-//! What sampling leaves of traces, as entries of the log say it: which ones stay, and how many each of these stands for.
+//! Sampling decisions as recorded in the WAL: which traces are kept, and the weight of each.
+//!
+//! A trace's weight is the number of traces that it represents, including itself. Weight 0 means that the
+//! trace is dropped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,15 +12,16 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::metrics::deletes::Tombstone;
 
-/// Bits of the hash by which traces are told apart.
+/// Size of the trace ID hash that identifies an exception.
 const HASH_BITS: u32 = 56;
 
-/// Decides over the traces of some time. It is a function of the trace id alone, so all replicas decide alike.
+/// Decides which traces in a time range are kept. The result depends only on the trace ID, so all replicas
+/// agree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sampled {
-    /// To which share traces are chosen of which nothing else is said.
+    /// The sampling threshold for traces that are not exceptions.
     rest: Threshold,
-    /// Others by their hash, each with how many it stands for; 0 is left out.
+    /// The trace ID hash and weight of each exception, sorted by hash.
     others: Vec<(u64, u32)>,
 }
 
@@ -25,20 +29,22 @@ fn hash(id: &TraceId) -> u64 {
     xxh3_64(&id.0) >> (64 - HASH_BITS)
 }
 
-/// How many traces one stands for that was chosen to a share: as whole numbers that are right on average.
+/// Returns the weight of a trace that was kept with `probability`. The weight is rounded to an integer
+/// pseudorandomly, so that it is correct on average.
 #[must_use]
 pub fn stands_for(id: &TraceId, share: f64) -> u32 {
     if share <= 0.0 {
         return 0;
     }
     let count = 1.0 / share;
-    // Another part of randomness than the one by which it was chosen.
+    // Use the low half of the hash, which is independent of the bits that selected the trace.
     let part = (xxh3_64(&id.0) as u32) as f64 / f64::from(u32::MAX);
     let whole = count.floor();
     (whole as u32).saturating_add(u32::from(part < count - whole)).max(1)
 }
 
-/// Whether a trace is chosen to a share, whoever has chosen before by the id's own randomness.
+/// Returns whether a trace is selected with `probability`. This uses a hash of the ID, so it is independent
+/// of samplers that used the ID's own random bits.
 #[must_use]
 pub fn is_chosen(id: &TraceId, share: f64) -> bool {
     const VALUES: u64 = 1 << 32;
@@ -46,32 +52,33 @@ pub fn is_chosen(id: &TraceId, share: f64) -> bool {
 }
 
 impl Sampled {
-    /// Adds traces that stay and stand for themselves alone, whatever was said of them.
+    /// Keeps the given traces with weight 1, overriding any earlier decision for them.
     pub(crate) fn keep(&mut self, ids: impl IntoIterator<Item = TraceId>) {
         let others = ids.into_iter().map(|id| (hash(&id), 1));
         let kept: BTreeMap<u64, u32> = self.others.iter().copied().chain(others).collect();
         self.others = kept.into_iter().collect();
     }
 
-    /// Traces to one share, but for some others, each with how many it stands for; 0 leaves it out.
+    /// Creates a decision from a threshold and a list of exceptions with their weights. Weight 0 drops a
+    /// trace.
     #[must_use]
     pub fn new(rest: Threshold, others: impl IntoIterator<Item = (TraceId, u32)>) -> Self {
         let mut others: Vec<(u64, u32)> = others.into_iter().map(|(id, count)| (hash(&id), count)).collect();
         others.sort_unstable();
-        // Of two that cannot be told apart the one stays that stands for more: keeping one too many does no harm.
+        // On a hash collision, use the higher weight, because keeping an extra trace is harmless.
         others.reverse();
         others.dedup_by_key(|(hash, _)| *hash);
         others.reverse();
         Self { rest, others }
     }
 
-    /// What becomes of a trace of which nothing else is said.
+    /// Returns the weight of a trace that is not an exception, or 0 if it is dropped.
     #[must_use]
     pub fn of_rest(rest: Threshold, id: &TraceId) -> u32 {
         if rest.keeps(id.randomness()) { stands_for(id, rest.share()) } else { 0 }
     }
 
-    /// How many traces this one stands for, itself included; 0 where it is left out.
+    /// Returns the number of traces that a trace represents, including itself, or 0 if it is dropped.
     #[must_use]
     pub fn count(&self, id: &TraceId) -> u32 {
         match self.others.binary_search_by_key(&hash(id), |(hash, _)| *hash) {
@@ -80,7 +87,7 @@ impl Sampled {
         }
     }
 
-    /// Appends it.
+    /// Appends the encoded decision to `out`.
     pub(crate) fn encode(&self, out: &mut Writer<'_>) {
         out.u64(self.rest.number());
         out.u64(self.others.len() as u64);
@@ -92,7 +99,7 @@ impl Sampled {
         }
     }
 
-    /// Reads what [`Sampled::encode`] wrote.
+    /// Decodes the output of [`SamplingDecision::encode`].
     pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let rest = Threshold::of_number(input.u64()?).ok_or(CodecError::Invalid("a share is too large"))?;
         let (count, mut hash) = (input.count(2)?, 0u64);
@@ -105,13 +112,13 @@ impl Sampled {
     }
 }
 
-/// What of a generation's traces is left out, and not carried out there.
+/// The sampling tombstones that affect a generation or memtable but have not been applied to it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sampling(Arc<[Arc<Tombstone>]>);
 
 impl Sampling {
-    /// That of a tenant in a generation which goes over some time, both ends included, and where deletes are carried out up
-    /// to an entry.
+    /// Selects the tenant's sampling tombstones that overlap `[from_ms, until_ms]` and follow the WAL entry
+    /// `applied_through`.
     pub(crate) fn new<'a>(
         all: impl Iterator<Item = &'a Arc<Tombstone>>,
         tenant: &Tenant,
@@ -125,29 +132,29 @@ impl Sampling {
         Self(all.filter(hides).cloned().collect())
     }
 
-    /// Whether all traces are there.
+    /// Returns whether no sampling is pending.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether a trace is left out of some of the time.
+    /// Returns whether any of the decisions drops a trace, regardless of its time range.
     pub(crate) fn leaves_out(&self, id: &TraceId) -> bool {
         self.0.iter().filter_map(|one| one.sampled.as_ref()).any(|of| of.count(id) == 0)
     }
 
-    /// How many traces the one of a span stands for; 0 where it is left out.
+    /// Returns the weight of a trace's span that starts at `start_ms`, or 0 if it is dropped.
     pub(crate) fn count(&self, id: &TraceId, start_ms: i64) -> u32 {
         let of =
             self.0.iter().filter(|one| (one.deletion.start_ms..=one.deletion.end_ms).contains(&start_ms));
         of.filter_map(|one| one.sampled.as_ref()).fold(1, |count, of| count.saturating_mul(of.count(id)))
     }
 
-    /// Whether a span's trace stays.
+    /// Returns whether a span is kept.
     pub(crate) fn keeps(&self, span: &SpanRecord) -> bool {
         self.is_empty() || self.count(&span.trace_id, span.start_ms()) > 0
     }
 
-    /// Drops the spans of traces that are left out.
+    /// Removes the spans of dropped traces.
     pub(crate) fn retain(&self, spans: &mut Vec<SpanRecord>) {
         if !self.is_empty() {
             spans.retain(|span| self.keeps(span));

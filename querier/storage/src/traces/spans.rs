@@ -1,5 +1,5 @@
-//! Blocks of spans. Older builds wrote whole messages, with their resources and scopes once; today's are for
-//! [`block`](super::block).
+//! Reads span blocks in either format. Legacy blocks hold complete messages with deduplicated resources and
+//! scopes. The current columnar format is in [`block`](super::block).
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,12 @@ use super::block::{BOUNDS_BYTES, SAMPLED, SpanBlock, VERSION};
 use crate::Error;
 use crate::block::unpack;
 
-/// That of blocks with whole messages.
+/// Version of blocks that hold complete messages.
 const OLDER_VERSION: u8 = 1;
-/// A block is closed when its spans have so many bytes before compression.
+/// A block is full when its spans reach this uncompressed size.
 pub(crate) const BLOCK_BYTES: usize = 1 << 20;
 
-/// When the spans of a block start, in nanoseconds.
+/// The range of span start times in a block, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bounds {
     /// The earliest start.
@@ -23,7 +23,7 @@ pub(crate) struct Bounds {
     pub(crate) max_ns: u64,
 }
 
-/// A block's bounds, without inflating it.
+/// Returns a block's start time bounds without decompressing it.
 pub(crate) fn bounds(block: &[u8]) -> Result<Bounds, Error> {
     let time = |at: usize| block.get(at..)?.first_chunk().map(|time| u64::from_le_bytes(*time));
     let (min, max) = (time(0), time(8));
@@ -32,12 +32,12 @@ pub(crate) fn bounds(block: &[u8]) -> Result<Bounds, Error> {
         .ok_or_else(|| Error::corrupt("a span block is cut off"))
 }
 
-/// Whether an older build wrote a block.
+/// Returns whether a block is not in the columnar format.
 pub(crate) fn is_older(block: &[u8]) -> bool {
     !matches!(block.get(BOUNDS_BYTES), Some(&(VERSION | SAMPLED)))
 }
 
-/// A block's spans.
+/// Decodes all spans of a block.
 pub(crate) fn decode(block: &[u8]) -> Result<Vec<SpanRecord>, Error> {
     if is_older(block) {
         let packed = block.get(BOUNDS_BYTES..).unwrap_or_default();
@@ -49,7 +49,9 @@ pub(crate) fn decode(block: &[u8]) -> Result<Vec<SpanRecord>, Error> {
     Ok(spans)
 }
 
-/// A trace's spans of a block, and whether it may go on in the next one, which it then begins.
+/// Returns a trace's spans in a block, and whether the trace may continue in the next block. Set
+/// `must_be_first` when following a trace from the previous block, so that only the block's first trace can
+/// match.
 pub(crate) fn decode_trace(
     block: &[u8],
     id: &TraceId,
@@ -71,7 +73,8 @@ pub(crate) fn decode_trace(
     Ok((spans, goes_on))
 }
 
-/// The spans of some traces of a block, but for the one of them that may go on in the next.
+/// Returns the spans of the given traces in a block. If one of them may continue in the next block, returns
+/// its ID instead of its spans.
 pub(crate) fn decode_traces(
     block: &[u8],
     ids: &BTreeSet<TraceId>,
@@ -90,7 +93,7 @@ pub(crate) fn decode_traces(
     Ok((spans, last))
 }
 
-/// About how many bytes a span takes before compression, its share of resources aside.
+/// Returns the approximate uncompressed size of a span in bytes, excluding its resource and scope.
 pub(crate) fn size(span: &SpanRecord) -> usize {
     span.span.len() + 48
 }

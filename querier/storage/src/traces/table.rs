@@ -1,4 +1,4 @@
-//! Spans of one window in memory, by trace.
+//! The in-memory spans of one window, grouped by trace.
 
 use std::collections::BTreeMap;
 
@@ -8,21 +8,22 @@ use super::long_spans::LongSpan;
 use super::rollup::Counter;
 use crate::metrics::registry::FastMap;
 
-/// Memory of a span beside its content, in bytes.
+/// Memory per span in addition to its encoded message.
 const SPAN_BYTES: usize = 256;
-/// In a trace with more spans nobody looks whether another one is there already.
+/// Duplicates are not detected in a trace with more spans than this. The tenant's counts are discarded
+/// instead.
 const MAX_COMPARED: usize = 1024;
 
-/// What a memtable has of traces.
+/// The trace data of a memtable.
 #[derive(Clone, Default)]
 pub(crate) struct Table {
     /// Spans by tenant and trace.
     pub(crate) spans: BTreeMap<u32, FastMap<TraceId, Vec<SpanRecord>>>,
-    /// Counts of them by tenant; nothing where it is not known which of them are repetitions.
+    /// Deduplicated span counts by tenant, or `None` if a trace was too large to deduplicate.
     pub(crate) counts: BTreeMap<u32, Option<Counter>>,
     /// Long spans by tenant. They are also in `spans`.
     pub(super) long_spans: BTreeMap<u32, Vec<LongSpan>>,
-    /// An estimate of the memory that it takes, in bytes.
+    /// Estimated memory usage in bytes.
     pub(crate) bytes: usize,
 }
 
@@ -38,7 +39,7 @@ impl Table {
         if trace.len() > MAX_COMPARED {
             *counts = None;
         }
-        // Ids tell most spans apart, and are compared in a moment.
+        // Compare the IDs first, which is cheap and rules out most spans.
         let is_there = |trace: &[SpanRecord]| {
             let id = u64::from_ne_bytes(span.span_id);
             trace.iter().any(|one| u64::from_ne_bytes(one.span_id) == id && *one == span)

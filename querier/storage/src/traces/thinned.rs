@@ -1,4 +1,4 @@
-//! Carrying out sampling in a merge: blocks are written anew without the traces that are left out.
+//! Applies sampling during compaction by rewriting blocks without the dropped traces.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher;
@@ -14,27 +14,28 @@ use crate::window::compact::{Builder, ShardSources};
 use crate::window::disk::GenerationReader;
 use crate::window::keys;
 
-/// Where the blocks of a window of a source have gone.
+/// Maps the blocks of one source window to blocks of the compacted generation.
 pub(super) enum Moved {
-    /// Each lies so much further.
+    /// The blocks were copied. Add this offset to their numbers.
     By(u32),
-    /// They are new ones: where traces begin in them, of those that are left.
+    /// The blocks were rewritten. Holds the first blocks of each retained trace.
     To(HashMap<TraceId, Vec<u32>, RandomState>),
 }
 
-/// What became of the blocks of a window of a source.
+/// The result of applying sampling to one source window.
 pub(super) struct Thinned {
     pub(super) moved: Moved,
-    /// How many there are now.
+    /// The number of blocks written.
     pub(super) blocks: u32,
-    /// How many spans there were beside those that are left.
+    /// The number of spans dropped by sampling or as duplicates.
     pub(super) left_out: u64,
 }
 
-/// Takes the number of a block, and the block.
+/// Receives a block number and the block.
 type Put<'p> = &'p mut dyn FnMut(u32, Encoded) -> Result<(), Error>;
 
-/// Writes what sampling leaves of a source's blocks between two keys, under numbers from one on.
+/// Rewrites the blocks in the key range `[from, to)` with only the retained traces, numbering them from
+/// `first_block`.
 pub(super) fn thin(
     disk: &GenerationReader<'_>,
     (from, to): (&[u8], &[u8]),
@@ -43,7 +44,7 @@ pub(super) fn thin(
     put: Put<'_>,
 ) -> Result<Thinned, Error> {
     let (mut begins, mut blocks, mut left_out) = (HashMap::default(), 0, 0);
-    // The trace with which the last block goes on.
+    // The trace that continues from the last block written.
     let mut going_on = None;
     let mut write = |left: &mut Left| -> Result<(), Error> {
         left_out += left.left_out;
@@ -73,7 +74,8 @@ pub(super) fn thin(
 }
 
 impl Builder<'_, '_> {
-    /// Counts the spans of a window among the merged ones that no roll-up has, before anything is left out.
+    /// Builds a roll-up for the sources of a window that have none. It includes the spans that pending
+    /// sampling will drop.
     pub(super) fn count_spans(
         &self,
         part: &ShardSources,
@@ -99,7 +101,8 @@ impl Builder<'_, '_> {
         Ok(counter.rollup().clone())
     }
 
-    /// Where the spans of a window among the merged ones are, each with its place there and what sampling leaves out.
+    /// Returns a reader for each source generation that covers a window, with the window's index in that
+    /// generation and the pending sampling.
     pub(super) fn disks<'d>(
         &'d self,
         part: &'d ShardSources,

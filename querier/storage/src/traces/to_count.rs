@@ -1,8 +1,9 @@
-//! Which entries of a shard's log have spans that are still to be counted, for metrics that are made of them.
+//! Tracks the WAL entries of a shard whose spans still have to be counted for span metrics.
 //!
-//! Entries that end a period cut the log into periods, and what was counted in one is a function of the entries in it and in
-//! the [`PERIODS_BEFORE`] before. So every replica can count again what the one before it may not have sent, if it has these
-//! entries: the log keeps them until a later end says that all of it has arrived.
+//! Period-end entries divide the WAL into periods. The metrics of a period depend only on its entries and
+//! those of the previous [`LOOKBACK_PERIODS`] periods. A new primary can therefore recompute what its
+//! predecessor may not have delivered. The WAL keeps these entries until a later period end confirms the
+//! delivery.
 
 use std::collections::VecDeque;
 
@@ -13,37 +14,37 @@ use super::note::Note;
 use crate::shard::payload::{Others, PayloadReader, PayloadWriter};
 use crate::{Error, Store, Validated};
 
-/// So many periods before one decide with it what is counted in it.
+/// The number of earlier periods that affect the metrics of a period.
 const PERIODS_BEFORE: usize = 2;
-/// Entries that are kept for counting have so many bytes at most. Where there are more nobody counts, and none is kept.
+/// A larger backlog means that nothing is consuming it. It is then discarded, so that the WAL can be trimmed.
 const MAX_BYTES: u64 = 64 << 20;
 
-/// Entries that came since the last look are at hand, up to so many bytes. Others are read from the log.
+/// Size limit for the payloads cached since the last poll. Other entries are read from the WAL.
 const MAX_FRESH: u64 = 8 << 20;
 
-/// What is still to be counted of a shard's spans.
+/// The WAL entries of a shard that span metrics still need.
 #[derive(Debug, Default)]
 pub(crate) struct ToCount {
-    /// Entries with spans, and how many bytes they have.
+    /// The sequence number and size in bytes of each entry with spans.
     entries: VecDeque<(Seq, u64)>,
     bytes: u64,
     /// Entries that end a period.
     ends: VecDeque<Seq>,
-    /// What was counted up to this end has arrived.
+    /// The period end up to which all metrics have been delivered.
     sent: Seq,
     /// The last entry that ended a period.
     last_end: Seq,
     fresh: Fresh,
 }
 
-/// The newest entries, for whoever counts them soon: reading them from the log would cost more than counting.
+/// Cache of the newest payloads, because reading them from the WAL would cost more than counting their spans.
 #[derive(Debug, Default)]
 struct Fresh {
     payloads: VecDeque<(Seq, Bytes)>,
     bytes: u64,
-    /// Whether somebody has looked for entries in this period.
+    /// Whether the consumer has polled in the current period.
     is_asked: bool,
-    /// Whether anybody did so in the one before, or does now.
+    /// Whether the consumer has polled in the current or previous period. Otherwise nothing is cached.
     is_kept: bool,
 }
 
@@ -68,17 +69,17 @@ impl Fresh {
     }
 }
 
-/// An entry that matters for counting.
+/// A WAL entry that is relevant to span metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SpanEntry {
-    /// It has spans of a tenant, for [`SpansView`](tricord_model::SpansView).
+    /// A tenant's encoded spans, to be read with [`SpansView`](tricord_model::SpansView).
     Spans(Tenant, Bytes),
-    /// It ends a period, and was written under this epoch.
+    /// The end of a period, with the epoch in which it was written.
     End(Epoch),
 }
 
 impl ToCount {
-    /// Notes an entry with spans.
+    /// Records an entry with spans.
     pub(crate) fn spans(&mut self, seq: Seq, payload: &Bytes) {
         self.fresh.push(seq, payload);
         self.entries.push_back((seq, payload.len() as u64));
@@ -89,14 +90,14 @@ impl ToCount {
         }
     }
 
-    /// Notes an entry that ends a period.
+    /// Records a period end, and drops the entries that no undelivered period depends on.
     pub(crate) fn end(&mut self, seq: Seq, sent: Seq) {
         self.fresh.end_period();
         self.sent = self.sent.max(sent);
         self.last_end = seq;
         self.ends.push_back(seq);
         let arrived = self.ends.partition_point(|end| *end <= self.sent);
-        // The end before the first period that is needed is where that begins.
+        // Keep one extra period end, which marks the start of the first period that is still needed.
         self.ends.drain(..arrived.saturating_sub(PERIODS_BEFORE + 1));
         if arrived > PERIODS_BEFORE {
             let begin = self.ends.front().copied().unwrap_or_default();
@@ -108,14 +109,14 @@ impl ToCount {
         }
     }
 
-    /// The entry up to which the log is not needed for counting; `None` where nothing is to be counted.
+    /// Returns the entry up to which span metrics no longer need the WAL, or `None` if the backlog is empty.
     pub(crate) fn floor(&self) -> Option<Seq> {
         let first = self.entries.front()?.0;
         let first = self.ends.front().map_or(first, |end| first.min(*end));
         Some(Seq(first.0.saturating_sub(1)))
     }
 
-    /// Entries after one and up to another, with their bytes where they have spans.
+    /// Returns the entries in `(after, through]` with their sizes. Period ends have size 0.
     fn between(&self, after: Seq, through: Seq) -> Vec<(Seq, u64)> {
         let ends = self.ends.iter().map(|end| (*end, 0));
         let mut all: Vec<_> = self.entries.iter().copied().chain(ends).collect();
@@ -126,8 +127,8 @@ impl ToCount {
 }
 
 impl Store {
-    /// Whether a shard has spans that are still to be counted, or that may decide what later ones count for. A fenced one has
-    /// none: it may not know what of them has arrived.
+    /// Returns whether a shard has spans that are uncounted or that affect later periods. Returns `false` for
+    /// a fenced shard, because its delivery state may be incomplete.
     #[must_use]
     pub fn has_spans_to_count(&self, shard: ShardId) -> bool {
         self.core.find(shard).is_some_and(|handle| {
@@ -136,22 +137,24 @@ impl Store {
         })
     }
 
-    /// The end of a period up to which everything that was counted of a shard's spans has arrived.
+    /// Returns the period end up to which a shard's span metrics have been delivered.
     #[must_use]
     pub fn spans_sent(&self, shard: ShardId) -> Seq {
         self.core.find(shard).map_or(Seq(0), |handle| handle.state.read().to_count.sent)
     }
 
-    /// Returns the last applied entry that ended a period of the shard, or 0. Does not wait for the WAL replay.
+    /// Returns the last applied entry that ended a period of the shard, or 0. Does not wait for the WAL
+    /// replay.
     #[must_use]
     pub fn last_span_period_end(&self, shard: ShardId) -> Seq {
         self.core.shards.find(shard).map_or(Seq(0), |handle| handle.state.read().to_count.last_end)
     }
 
-    /// Committed entries after one that matter for counting spans, up to about `max_bytes` but at least one.
+    /// Returns the committed entries after `after` that are relevant to span metrics, up to about `max_bytes`
+    /// but at least one.
     ///
     /// # Errors
-    /// [`Error`] where the log is damaged or the disk fails.
+    /// [`Error`] if the WAL is corrupt or cannot be read.
     pub fn spans_to_count(
         &self,
         shard: ShardId,
@@ -180,7 +183,7 @@ impl Store {
                 continue;
             }
             let entries = self.entries(shard, Seq(seq.0.saturating_sub(1)), 1)?;
-            // One that was cut off the log or trimmed meanwhile matters no more.
+            // The entry has since been truncated or trimmed from the WAL.
             let Some(entry) = entries.into_iter().flatten().next().filter(|entry| entry.seq == seq) else {
                 break;
             };
@@ -189,7 +192,8 @@ impl Store {
         Ok(found)
     }
 
-    /// The entry that ends a period of a shard. What was counted up to the end `sent` has arrived.
+    /// Returns an entry that ends a period and records that metrics have been delivered up to the period end
+    /// `delivered`.
     #[must_use]
     pub fn span_period_end(&self, sent: Seq) -> Validated {
         Validated { payload: period_end_payload(sent, None), ..Validated::default() }
@@ -214,13 +218,13 @@ pub(crate) fn restored_payload(payload: Bytes, epoch: Epoch) -> Bytes {
 }
 
 impl Note {
-    /// A section of spans that has this note and no span.
+    /// Encodes a span section with this metadata and no spans.
     pub(crate) fn section(&self) -> Vec<u8> {
         tricord_model::encode_spans_with_note(&[], &self.encode())
     }
 }
 
-/// What the payload of an entry means for counting. Only ends need the epoch.
+/// Decodes a payload for span metrics. `epoch` is used only for period ends.
 fn read(bytes: &Bytes, epoch: Epoch) -> Result<Option<SpanEntry>, Error> {
     Ok(match read_note(bytes)? {
         (tenant, spans, Some(Note::Count(_))) => Some(SpanEntry::Spans(tenant, spans)),
@@ -229,7 +233,7 @@ fn read(bytes: &Bytes, epoch: Epoch) -> Result<Option<SpanEntry>, Error> {
     })
 }
 
-/// Decodes a payload's tenant, its span section, and the note in that section.
+/// Decodes a payload's tenant, its span section, and the metadata in that section.
 fn read_note(bytes: &Bytes) -> Result<(Tenant, Bytes, Option<Note>), Error> {
     let mut payload = PayloadReader::new(bytes)?;
     let tenant = payload.tenant.clone();
@@ -255,14 +259,14 @@ mod tests {
         log.spans(Seq(8), &ten);
         assert_eq!(log.floor(), Some(Seq(4)));
         assert_eq!(log.between(Seq(5), Seq(8)), [(Seq(6), 0), (Seq(8), 10)]);
-        // What the first period had is out, and still decides about the two behind it.
+        // The first period is delivered, but the next two still depend on it.
         log.end(Seq(9), Seq(6));
         log.end(Seq(10), Seq(9));
         assert_eq!(log.floor(), Some(Seq(4)));
         log.end(Seq(11), Seq(10));
         assert_eq!(log.floor(), Some(Seq(5)), "entry 6 is where the second period begins");
         assert_eq!(log.entries, [(Seq(8), 10)]);
-        // Nothing new comes: soon nothing is needed.
+        // Without new spans, the backlog drains.
         log.end(Seq(12), Seq(11));
         assert_eq!((log.floor(), log.ends.len(), log.bytes), (None, 0, 0));
     }

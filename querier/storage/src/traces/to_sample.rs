@@ -1,4 +1,5 @@
-//! Which traces are old enough to be sampled, and whether others have come meanwhile.
+//! Finds the time ranges that are due for sampling, and validates sampling decisions against concurrent
+//! writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,30 +15,32 @@ use crate::signal::Signal;
 use crate::window::compact::ShardSources;
 use crate::{Error, Store, Validated};
 
-/// A time of which a tenant's traces are sampled together: its first and its last millisecond.
+/// An inclusive time range in milliseconds whose traces are sampled together.
 pub type SampledTime = (i64, i64);
 
-/// Times of shards in which there was nothing to sample, and what there was: how many generations, and their numbers.
+/// The ranges that had nothing to sample, by shard and start time. The value is the count of the range's
+/// generations and the sum of their numbers, so that a change invalidates the entry.
 pub type NothingDue = BTreeMap<(ShardId, i64), (usize, u64)>;
 
-/// How far around its spans a trace is looked for, in nanoseconds: reading all windows for each of many candidates would cost
-/// more than the rare trace that is longer is worth.
+/// How far before and after a time range to search for the rest of a trace, in nanoseconds. Longer traces are
+/// rare, and reading all windows for every candidate trace would be too expensive.
 pub const TRACE_REACH_NS: u64 = 3_600_000_000_000;
 
 const REACH_MS: i64 = (TRACE_REACH_NS / 1_000_000) as i64;
 
-/// Traces of a time that are in memory, at most: where there are more, it has to be written out first.
+/// A range with more in-memory traces than this must be flushed before it can be sampled.
 const MAX_LATE: usize = 10_000;
-/// What entries that sample take in all shards, at most, before the disk is cleaned. In memory it is about thrice that.
+/// Limit on the encoded size of unapplied sampling decisions in all shards. They use about three times as
+/// much memory.
 const MAX_SAMPLED_BYTES: usize = 64 << 20;
 
 impl Store {
-    /// For each tenant with traces in a shard the earliest time that ends before another one and whose traces are not sampled
-    /// yet. It is as long as merged windows become, so that each of these is written anew once. Of tenants that nobody wants
-    /// to sample, and of damaged times, there is nothing.
+    /// Returns each tenant's earliest unsampled range in a shard that ends before `before_ms`. Skips corrupt
+    /// ranges and tenants without sampling. A range is as long as the longest compacted window, so that each
+    /// window is rewritten only once.
     ///
     /// # Errors
-    /// [`Error::UnknownShard`], and [`Error::Corrupt`] when stored data is damaged.
+    /// [`Error::UnknownShard`], or [`Error::Corrupt`] if stored data is corrupt.
     pub fn to_sample(
         &self,
         shard: ShardId,
@@ -49,7 +52,7 @@ impl Store {
         let windows = core.config.merge_windows.iter().max().copied().unwrap_or(1).max(1);
         let span_ms = core.config.window_ms.saturating_mul(i64::from(windows)).max(1);
         let handle = core.handle(shard)?;
-        // Keeps what is looked at from being removed.
+        // Prevents the removal of the generations that are read below.
         let _reading = self.compactor.read_guard();
         let mut spans: BTreeMap<i64, Vec<_>> = BTreeMap::new();
         {
@@ -86,7 +89,7 @@ impl Store {
                 looked.insert((shard, start_ms), there);
             }
             for tenant in tenants {
-                // A part may be done.
+                // The start of the range may already be sampled.
                 let done_ms = until_ms(&tenant).map(|until_ms| until_ms.saturating_add(1));
                 let time = (done_ms.map_or(start_ms, |done_ms| done_ms.max(start_ms)), last_ms);
                 if state.late_traces(&tenant, time).len() <= MAX_LATE {
@@ -97,15 +100,15 @@ impl Store {
         Ok(found)
     }
 
-    /// Whether what other entries sample has mostly left the disk.
+    /// Returns whether the unapplied sampling decisions are small enough to add more.
     #[must_use]
     pub fn has_room_to_sample(&self) -> bool {
         let bytes = |handle: &Arc<ShardHandle>| handle.state.read().tombstones.sampled_bytes();
         self.core.shards.all().iter().map(bytes).sum::<usize>() < MAX_SAMPLED_BYTES
     }
 
-    /// The pins that a tenant's traces with spans in some time may have, which may lie around that: each from one millisecond to
-    /// another, both included, with a query.
+    /// Returns the time range and query of each of a tenant's pins that may match a trace with spans in the
+    /// given range. This includes pins within [`TRACE_REACH_NS`] of the range.
     ///
     /// # Errors
     /// [`Error::UnknownShard`].
@@ -122,7 +125,7 @@ impl Store {
         Ok(own.filter_map(|one| pin(&one.deletion)).collect())
     }
 
-    /// The last entry that has changed what is on disk of a time, or is pinned there.
+    /// Returns the last WAL entry that changed a range's data on disk or added a pin that affects the range.
     ///
     /// # Errors
     /// [`Error::UnknownShard`].
@@ -130,7 +133,7 @@ impl Store {
         Ok(self.core.handle(shard)?.state.read().written_through(time))
     }
 
-    /// Waits until an entry of a shard is applied; answers whether that was in time.
+    /// Waits until a shard has applied entry `seq`. Returns `false` on timeout.
     #[must_use]
     pub fn wait_applied(&self, shard: ShardId, seq: Seq, limit: Duration) -> bool {
         self.wake_log();
@@ -145,13 +148,14 @@ impl Store {
         true
     }
 
-    /// Validates on the primary that a tenant's traces of some time are sampled, as [`Store::validate`] does a batch, once
-    /// all earlier entries are applied. `judged` is what [`Store::written_through`] said before anybody looked at the traces.
-    /// Those that have come since then stay.
+    /// Validates a sampling decision on the primary, as [`Store::validate`] does for a batch. All earlier
+    /// entries must have been applied. `evaluated_through` is the result of [`Store::written_through`] from
+    /// before the traces were evaluated. Traces that are still in memory are kept, because they may have
+    /// arrived after the evaluation.
     ///
     /// # Errors
-    /// [`Error::TooManyDeletes`], and [`Error::Cancelled`] where the traces have to be looked at again, before anything is
-    /// changed; [`Error::Closed`] after an earlier failure; [`Error::UnknownShard`].
+    /// [`Error::Cancelled`] if the traces must be evaluated again, or [`Error::TooManyDeletes`]; in both
+    /// cases nothing is changed. [`Error::Closed`] after an earlier failure, or [`Error::UnknownShard`].
     pub fn validate_sampling(
         &self,
         shard: ShardId,
@@ -174,7 +178,7 @@ impl Store {
         self.validate_hiding(shard, payload, Tombstones::have_room_to_sample)
     }
 
-    /// Whether there is a shard with traces on disk that sampling leaves out, which [`Store::clean`] removes.
+    /// Returns whether any shard has dropped traces that are still on disk. [`Store::clean`] removes them.
     #[must_use]
     pub fn has_left_out(&self) -> bool {
         let has_any = |handle: &Arc<ShardHandle>| {
@@ -183,7 +187,7 @@ impl Store {
         self.core.handles().iter().any(has_any)
     }
 
-    /// The start of a window in the middle of some time; nothing where that is a single window.
+    /// Returns the start of the middle window of a range, or `None` if the range is a single window.
     #[must_use]
     pub fn middle(&self, first_ms: i64, last_ms: i64) -> Option<i64> {
         let window_ms = self.core.config.window_ms.max(1);
@@ -193,7 +197,7 @@ impl Store {
 }
 
 impl Shard {
-    /// Traces of some time that are in memory.
+    /// Returns the IDs of the in-memory traces in the windows that overlap a range.
     fn late_traces(&self, tenant: &Tenant, (first_ms, last_ms): SampledTime) -> BTreeSet<TraceId> {
         let Some(number) = self.registry.find_tenant(tenant) else { return BTreeSet::new() };
         let from_ms = first_ms.saturating_sub(self.window_len_ms() - 1);
@@ -202,12 +206,13 @@ impl Shard {
         traces.flat_map(|traces| traces.keys().copied()).collect()
     }
 
-    /// The pins that may find traces with spans in some time.
+    /// Returns the pins that may match a trace with spans in a range.
     fn pins_around(&self, (first_ms, last_ms): SampledTime) -> impl Iterator<Item = &Arc<Tombstone>> {
         self.tombstones.pins(first_ms.saturating_sub(REACH_MS), last_ms.saturating_add(REACH_MS))
     }
 
-    /// Whether sampling may still look for a pin: until all time is sampled in which its traces may have spans.
+    /// Returns whether a tombstone is a pin that is still needed. A pin is needed until every range in which
+    /// its traces may have spans has been sampled.
     pub(crate) fn pins_something(&self, tombstone: &Tombstone) -> bool {
         let end_ms = tombstone.deletion.end_ms.saturating_add(REACH_MS);
         let sampled_until_ms = self.tombstones.sampled_until(&tombstone.tenant);

@@ -1,4 +1,4 @@
-//! The file system as the log uses it, so that a test can take away what was not synced.
+//! The file system interface of the WAL. Tests replace it to simulate the loss of unsynced data.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Cursor, Read};
@@ -7,39 +7,39 @@ use std::path::{Path, PathBuf};
 
 use crate::Error;
 
-/// Reads so many bytes at an offset.
+/// Reads from an open file, given an offset and a length.
 pub type ReadAt<'a> = Box<dyn Fn(u64, usize) -> Result<Vec<u8>, Error> + 'a>;
 
-/// A directory of files that only grow.
+/// The file system operations that the WAL needs.
 pub trait Files: Send + Sync {
-    /// Makes a directory, durably.
+    /// Creates a directory durably.
     fn create_dir(&self, dir: &Path) -> Result<(), Error>;
-    /// The files of a directory.
+    /// Lists the files in a directory.
     fn list(&self, dir: &Path) -> Result<Vec<PathBuf>, Error>;
-    /// Makes an empty file.
+    /// Creates an empty file.
     fn create(&self, path: &Path) -> Result<Box<dyn LogFile>, Error>;
     /// Opens a file to append at offset `len`. Nothing is changed on disk.
     fn open_at(&self, path: &Path, len: u64) -> Result<Box<dyn LogFile>, Error>;
-    /// All bytes of a file.
+    /// Reads an entire file.
     fn read(&self, path: &Path) -> Result<Vec<u8>, Error>;
-    /// Some bytes of a file.
+    /// Reads `len` bytes at `offset`.
     fn read_at(&self, path: &Path, offset: u64, len: usize) -> Result<Vec<u8>, Error>;
-    /// Opens a file to read it from its beginning.
+    /// Opens a file for sequential reading.
     fn stream(&self, path: &Path) -> Result<Box<dyn Read>, Error> {
         Ok(Box::new(Cursor::new(self.read(path)?)))
     }
-    /// Opens a file to read many parts of it.
+    /// Opens a file for repeated random access.
     fn reader(&self, path: &Path) -> Result<ReadAt<'_>, Error> {
         let path = path.to_owned();
         Ok(Box::new(move |offset, len| self.read_at(&path, offset, len)))
     }
     /// Removes a file.
     fn remove(&self, path: &Path) -> Result<(), Error>;
-    /// Makes the directory's list of files durable.
+    /// Syncs a directory, which makes its entries durable.
     fn sync_dir(&self, dir: &Path) -> Result<(), Error>;
 }
 
-/// A file that is appended to.
+/// A file that is open for appending.
 pub trait LogFile: Send {
     /// Appends bytes.
     fn append(&mut self, bytes: &[u8]) -> Result<(), Error>;
@@ -47,27 +47,28 @@ pub trait LogFile: Send {
     fn sync(&mut self) -> Result<(), Error>;
     /// Removes everything after `len` bytes. The new length is durable after the next sync.
     fn truncate(&mut self, len: u64) -> Result<(), Error>;
-    /// Has the file end with what was appended and synced, durably. Until then zeros may follow.
+    /// Durably removes any preallocated zeros after the appended data.
     fn finish(&mut self) -> Result<(), Error> {
         Ok(())
     }
 }
 
-/// The real file system.
+/// The operating system's file system.
 pub struct RealFiles;
 
-/// Zeros that are written ahead at a time. A sync of bytes in their place writes neither a new length nor new blocks of the
-/// file, and takes half as long.
+/// Zeros that are written ahead of the appended data. Overwriting them changes neither the file length nor
+/// the block allocation, which halves the fsync time.
 static AHEAD: [u8; 512 << 10] = [0; 512 << 10];
-/// Of larger appends that is a small part, and writing all twice would cost more.
+/// Larger appends do not preallocate. Metadata is a small part of their fsync time, and writing twice would
+/// cost more.
 const MAX_SMALL_BYTES: usize = 96 << 10;
 
 struct RealFile {
     file: File,
     path: PathBuf,
-    /// The end of what was appended.
+    /// The end of the appended data.
     len: u64,
-    /// The end of the zeros behind it.
+    /// The end of the preallocated zeros.
     zeroed: u64,
 }
 
@@ -134,7 +135,7 @@ impl LogFile for RealFile {
         let is_first = self.len == 0;
         self.len += bytes.len() as u64;
         if self.len > self.zeroed && bytes.len() <= MAX_SMALL_BYTES && !is_first {
-            // A disk without room for them may have some for the next entries.
+            // Ignore errors: a disk without space for the zeros may still have space for the next entries.
             let _ = self.file.write_all_at(&AHEAD, self.len);
             self.zeroed = self.len + AHEAD.len() as u64;
         }

@@ -1,4 +1,4 @@
-//! Which entries of each shard are in the log, and where.
+//! In-memory index of each shard's entries in the WAL.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,7 +8,7 @@ use super::places::Places;
 use super::{Kind, Record};
 use crate::{Error, Position};
 
-/// Where an entry lies.
+/// The location of an entry's record in the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) segment: u64,
@@ -16,15 +16,16 @@ pub(crate) struct Place {
     pub(crate) len: u32,
 }
 
-/// The entries of one shard: they are contiguous, so a place's index gives its number.
+/// The entries of one shard. Sequence numbers are contiguous, so an entry's index in `locations` determines
+/// its number.
 #[derive(Clone, Debug, Default)]
 struct ShardIndex {
     /// The entry before the first one.
     base: Position,
-    /// Whether `base` is known, or only guessed from the first entry found.
+    /// Whether `base` has been set, explicitly or by inference from the first entry found.
     rooted: bool,
     places: Places,
-    /// Runs of equal epochs: the first entry of each.
+    /// The first entry of each run of entries with the same epoch.
     epochs: VecDeque<Position>,
 }
 
@@ -52,13 +53,14 @@ impl ShardIndex {
             self.epochs.pop_back();
         }
         if after < self.base.seq {
-            // Only when the log is read back: the entries in between were undone by this cut, so that their segments
-            // could go before the cut itself did, and the base was guessed from one that was undone too.
+            // This happens only during recovery. The truncated entries no longer pinned their segments, so
+            // some may have been trimmed while this record remained. The base was then inferred from an entry
+            // that is truncated too.
             self.base = Position { seq: after, epoch: Epoch(0) };
         }
     }
 
-    /// Drops entries up to one, which becomes the base.
+    /// Drops the entries up to and including `seq`, which becomes the base.
     fn drop_through(&mut self, seq: Seq) {
         if seq <= self.base.seq {
             return;
@@ -77,21 +79,22 @@ impl ShardIndex {
         }
     }
 
-    /// The last entry that lies in a segment up to this one.
+    /// Returns the last entry in `segment` or an earlier segment.
     fn last_in(&self, segment: u64) -> Option<Seq> {
         let count = self.places.partition_point(|place| place.segment <= segment);
         (count > 0).then(|| Seq(self.base.seq.0 + count as u64))
     }
 }
 
-/// The entries of all shards.
+/// The WAL entries of all shards.
 #[derive(Default)]
 pub(crate) struct Index {
     shards: BTreeMap<ShardId, ShardIndex>,
 }
 
 impl Index {
-    /// Takes a record that was read back; says what is wrong with it where it does not fit.
+    /// Indexes a record during recovery. Returns a description of the problem if the record is out of
+    /// sequence.
     pub(crate) fn replay(&mut self, segment: u64, record: &Record) -> Result<(), String> {
         let shard = self.shards.entry(record.shard).or_default();
         match record.kind {
@@ -119,7 +122,7 @@ impl Index {
         Ok(())
     }
 
-    /// Tells the entry up to which the state of a shard is known without the log.
+    /// Sets the position up to which a shard's state is stored outside the WAL.
     pub(crate) fn set_base(&mut self, id: ShardId, base: Position) -> Result<(), Error> {
         let shard = self.shards.entry(id).or_default();
         if shard.places.is_empty() {
@@ -129,7 +132,8 @@ impl Index {
             return Ok(());
         }
         if shard.last().seq < base.seq {
-            // Written out, and lost with what was not synced of the log: it goes on from what is written out.
+            // The entries were flushed, but the unsynced tail of the WAL was lost. Continue from the flushed
+            // position.
             *shard = ShardIndex { base, rooted: true, ..ShardIndex::default() };
             return Ok(());
         }
@@ -155,7 +159,7 @@ impl Index {
         self.shards.remove(&shard);
     }
 
-    /// The places of a shard's entries in a segment.
+    /// Returns the locations of a shard's entries in a segment.
     #[cfg(test)]
     pub(crate) fn places_in(&self, shard: ShardId, segment: u64) -> Vec<Place> {
         let Some(ShardIndex { places, .. }) = self.shards.get(&shard) else { return Vec::new() };
@@ -167,7 +171,7 @@ impl Index {
         self.shards.get(&shard).map(ShardIndex::last).unwrap_or_default()
     }
 
-    /// Whether an entry may follow.
+    /// Returns [`Error::Gap`] unless `seq` directly follows the shard's last entry.
     pub(crate) fn check(&self, shard: ShardId, seq: Seq) -> Result<(), Error> {
         let last = self.last(shard).seq;
         if seq == last.next() { Ok(()) } else { Err(Error::Gap { shard, seq, last }) }
@@ -195,14 +199,15 @@ impl Index {
         }
     }
 
-    /// The places of all entries after one; `None` when some are trimmed.
+    /// Returns the locations of all entries after `after`, or `None` if some have been trimmed.
     pub(crate) fn places_after(&self, shard: ShardId, after: Seq) -> Option<impl Iterator<Item = &Place>> {
         let shard = self.shards.get(&shard);
         let from = after.0.checked_sub(shard.map_or(0, |shard| shard.base.seq.0))? as usize;
         Some(shard.into_iter().flat_map(move |shard| shard.places.after(from)))
     }
 
-    /// The places of entries after one, of at most so many bytes but at least one; `None` when some are trimmed.
+    /// Returns the locations of the entries after `after`, up to `max_bytes` but at least one. Returns `None`
+    /// if some have been trimmed.
     pub(crate) fn places(&self, shard: ShardId, after: Seq, max_bytes: usize) -> Option<Vec<Place>> {
         let mut bytes = 0;
         let mut places = Vec::new();
@@ -216,18 +221,19 @@ impl Index {
         Some(places)
     }
 
-    /// Whether nothing in a segment or before it is needed any more. A shard that is not there needs nothing.
+    /// Returns whether no shard needs its entries in `segment` or earlier segments. A shard without a trim
+    /// point needs none.
     pub(crate) fn is_done(&self, segment: u64, done: &dyn Fn(ShardId) -> Option<Seq>) -> bool {
         self.held_by(segment).into_iter().all(|(shard, last)| done(shard).is_none_or(|done| last <= done))
     }
 
-    /// The shards with entries in a segment or before it, and the last of those.
+    /// Returns each shard's last entry in `segment` or an earlier segment.
     pub(crate) fn held_by(&self, segment: u64) -> Vec<(ShardId, Seq)> {
         let last = |(id, shard): (&ShardId, &ShardIndex)| shard.last_in(segment).map(|last| (*id, last));
         self.shards.iter().filter_map(last).collect()
     }
 
-    /// Forgets what lies in segments up to this one.
+    /// Drops the entries in `segment` and all earlier segments.
     pub(crate) fn trim(&mut self, segment: u64) {
         for shard in self.shards.values_mut() {
             if let Some(seq) = shard.last_in(segment) {

@@ -1,18 +1,19 @@
-//! Where the entries of a shard lie, in pages: a queue that doubles would leave as much again behind, and never shrink.
+//! A paged queue of entry locations. A queue that grows by doubling would waste up to half of its memory and
+//! never shrink.
 
 use std::collections::VecDeque;
 
 use super::index::Place;
 
-/// Places of a page. With what the allocator adds, that is just under 4 KiB.
+/// Locations per page. With allocator overhead, a page is just under 4 KiB.
 const PAGE: usize = if cfg!(test) { 3 } else { 255 };
 
-/// A queue of places.
+/// The locations of one shard's entries, in sequence order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Places {
-    /// All but the last one are full.
+    /// All pages except the last are full.
     pages: VecDeque<Vec<Place>>,
-    /// So many at the beginning of the first page are gone.
+    /// The number of dropped locations at the start of the first page.
     gone: usize,
     len: usize,
 }
@@ -37,7 +38,7 @@ impl Places {
         self.len += 1;
     }
 
-    /// Keeps the first ones.
+    /// Keeps the first `len` locations.
     pub(super) fn truncate(&mut self, len: usize) {
         self.len = self.len.min(len);
         let end = self.gone + self.len;
@@ -45,7 +46,7 @@ impl Places {
         self.pages.get_mut(end / PAGE).into_iter().for_each(|last| last.truncate(end % PAGE));
     }
 
-    /// Drops the first ones.
+    /// Drops the first `count` locations.
     pub(super) fn drop_first(&mut self, count: usize) {
         let count = count.min(self.len);
         let gone = self.gone + count;
@@ -53,13 +54,14 @@ impl Places {
         (self.gone, self.len) = (gone % PAGE, self.len - count);
     }
 
-    /// Those behind the first ones.
+    /// Iterates over the locations, skipping the first `count`.
     pub(super) fn after(&self, count: usize) -> impl Iterator<Item = &Place> {
         let from = self.gone + count.min(self.len);
         self.pages.range(from / PAGE..).flatten().skip(from % PAGE)
     }
 
-    /// How many there are at the beginning of which something is true that is true of none behind them.
+    /// Returns the index of the first location for which `predicate` is false, like
+    /// [`slice::partition_point`].
     pub(super) fn partition_point(&self, is_so: impl Fn(&Place) -> bool) -> usize {
         let whole = self.pages.partition_point(|page| page.len() == PAGE && page.last().is_some_and(&is_so));
         let gone = if whole == 0 { self.gone } else { 0 };

@@ -1,60 +1,62 @@
-//! One record of a segment: `len u32, crc32c u32, kind u8, shard u32, seq u64, epoch u64, payload`, little-endian.
+//! The WAL record format: `len u32, crc32c u32, kind u8, shard u32, seq u64, epoch u64, payload`,
+//! little-endian.
 //!
-//! `len` counts the bytes after the checksum, and the checksum covers those and `len` itself, so that a damaged length
-//! is not taken for a torn tail.
+//! `len` counts the bytes after the checksum. The checksum covers those bytes and `len` itself, so that a
+//! corrupt length is not mistaken for a torn tail.
 
 use bytes::Bytes;
 use tricord_model::{Epoch, Seq, ShardId};
 
 use crate::Entry;
 
-/// What a record stands for.
+/// The type of a WAL record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// An entry of a shard.
     Entry,
-    /// The shard's entries after `seq` are cut.
+    /// Discards the shard's entries after `seq`.
     Cut,
-    /// The shard starts over after `seq`; everything about it before this record is void.
+    /// Discards all earlier records of the shard. Its entries restart after `seq`.
     Reset,
 }
 
 /// A record without its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// What it stands for.
+    /// The record type.
     pub(crate) kind: Kind,
-    /// Whose it is.
+    /// The shard that the record belongs to.
     pub(crate) shard: ShardId,
-    /// Its place in the shard's log.
+    /// The sequence number within the shard.
     pub(crate) seq: Seq,
-    /// The epoch it was written under.
+    /// The epoch in which the record was written.
     pub(crate) epoch: Epoch,
-    /// Whether everything before it was synced when it was written: damage before it is no torn tail.
+    /// Whether all earlier bytes were synced when the record was written. If so, corruption before it is not
+    /// a torn tail.
     pub(crate) after_sync: bool,
-    /// Where it begins in its segment.
+    /// The byte offset in the segment.
     pub(crate) offset: u64,
-    /// All its bytes.
+    /// The size in bytes, including the header.
     pub(crate) len: u32,
 }
 
-/// Bytes of a record before its payload.
+/// Size of a record without its payload.
 pub(crate) const HEADER_BYTES: usize = 8 + BODY_HEADER_BYTES;
 const BODY_HEADER_BYTES: usize = 1 + 4 + 8 + 8;
-/// No payload may be larger: a damaged length must not allocate.
+/// Limits the allocation that a corrupt length can cause.
 pub(crate) const MAX_PAYLOAD_BYTES: usize = 256 << 20;
 
 impl Record {
-    /// The entry, with the payload that was read beside it.
+    /// Combines the header with its payload.
     pub(crate) fn entry(&self, payload: Bytes) -> Entry {
         Entry { shard: self.shard, seq: self.seq, epoch: self.epoch, payload }
     }
 }
 
-/// Set in the kind's byte of the first record after a sync.
+/// Set in the kind byte of the first record after a sync.
 const AFTER_SYNC: u8 = 0x80;
 
-/// Appends a record and answers its length.
+/// Appends a record and returns its length in bytes.
 pub(crate) fn write(out: &mut Vec<u8>, kind: Kind, after_sync: bool, entry: &Entry) -> u32 {
     let Entry { shard, seq, epoch, payload } = entry;
     let start = out.len();
@@ -79,8 +81,8 @@ fn checksum(len: &[u8], body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(len), body)
 }
 
-/// Whether a record may begin here, as far as its kind and its numbers tell: to look for the next record among bytes that
-/// are none, a checksum at each place would cost too much.
+/// Returns whether `bytes` starts with a plausible kind, sequence number and epoch. This is a cheap filter
+/// for finding the next record in corrupt data, where computing a checksum at every offset would be too slow.
 pub(crate) fn may_begin(bytes: &[u8]) -> bool {
     let Some(header) = bytes.get(8..HEADER_BYTES) else { return false };
     let is_small = |number: &[u8]| number.iter().skip(6).all(|byte| *byte == 0);
@@ -89,13 +91,14 @@ pub(crate) fn may_begin(bytes: &[u8]) -> bool {
         && header.get(13..21).is_some_and(is_small)
 }
 
-/// How many bytes the record at the start of `bytes` says it has; `None` where that is cut off or impossible.
+/// Returns the total size of the record at the start of `bytes`, or `None` if its length field is truncated
+/// or invalid.
 pub(crate) fn claimed_len(bytes: &[u8]) -> Option<usize> {
     let body_len = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
     (BODY_HEADER_BYTES..=BODY_HEADER_BYTES + MAX_PAYLOAD_BYTES).contains(&body_len).then_some(8 + body_len)
 }
 
-/// Reads the record at the start of `bytes`; its `offset` is left 0.
+/// Parses and verifies the record at the start of `bytes`. The returned `offset` is 0.
 pub(crate) fn parse(bytes: &[u8]) -> Result<(Record, &[u8]), &'static str> {
     let (len, rest) = bytes.split_first_chunk::<4>().ok_or("a record's header is cut off")?;
     let (crc, rest) = rest.split_first_chunk::<4>().ok_or("a record's header is cut off")?;

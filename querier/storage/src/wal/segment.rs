@@ -1,4 +1,5 @@
-//! Segment files: `<number>.log`, eight bytes of magic and version, then records.
+//! WAL segment files. A segment is named `<number>.log`, and holds eight bytes of magic and version followed
+//! by records.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -19,19 +20,19 @@ pub(crate) const MAGIC: &[u8; 8] = b"TRCLOG\0\x01";
 /// A segment file.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
-    /// Its number; segments are read in ascending order.
+    /// The segment number. Segments are read in ascending order.
     pub(crate) number: u64,
-    /// Where it lies.
+    /// The file path.
     pub(crate) path: PathBuf,
-    /// Its bytes that count.
+    /// The valid length in bytes.
     pub(crate) len: u64,
 }
 
-/// What a segment holds.
+/// The result of scanning a segment.
 pub(crate) struct Scanned {
-    /// Its records in order.
+    /// The records, in file order.
     pub(crate) records: Vec<Record>,
-    /// The bytes that count; what follows in the file is a torn tail.
+    /// The valid length in bytes. Anything after it is a torn tail.
     pub(crate) len: u64,
 }
 
@@ -39,7 +40,7 @@ pub(crate) fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:020}.log"))
 }
 
-/// The segments of a directory in order.
+/// Returns the segments in a directory in ascending order. Fails if their numbers have a gap.
 pub(crate) fn list(files: &dyn Files, dir: &Path) -> Result<Vec<Segment>, Error> {
     let mut segments = Vec::new();
     for path in files.list(dir)? {
@@ -61,7 +62,7 @@ pub(crate) fn list(files: &dyn Files, dir: &Path) -> Result<Vec<Segment>, Error>
     Ok(segments)
 }
 
-/// Says what is wrong where, and what to do.
+/// Returns a corruption error with the file, offset, reason and remedy.
 pub(crate) fn damaged(path: &Path, offset: u64, why: &str) -> Error {
     Error::corrupt(format!(
         "{} at byte {offset}: {why}: restore the file, or give this node a new data directory so that its shards are \
@@ -70,7 +71,8 @@ pub(crate) fn damaged(path: &Path, offset: u64, why: &str) -> Error {
     ))
 }
 
-/// The records of a segment's bytes, each with its payload; an error tells the place and ends the walk.
+/// Iterates over the records and payloads of a segment. An error has the offset and reason, and ends the
+/// iteration.
 pub(crate) fn records(bytes: &[u8]) -> impl Iterator<Item = Result<(Record, &[u8]), (u64, &'static str)>> {
     let mut at = MAGIC.len();
     let mut failed = false;
@@ -92,7 +94,7 @@ pub(crate) fn records(bytes: &[u8]) -> impl Iterator<Item = Result<(Record, &[u8
     })
 }
 
-/// The entries of a shard at some places.
+/// Reads and verifies a shard's entries at the given locations.
 pub(super) fn entries(
     files: &dyn Files,
     dir: &Path,
@@ -116,8 +118,9 @@ pub(super) fn entries(
     Ok(entries)
 }
 
-/// Reads a segment. Of the last segment, a tail that does not read as records, and is followed by no record written
-/// after a later sync, is what a crash left of a write that was never acknowledged: it does not count.
+/// Scans a segment that is in memory. The last segment may end in a torn tail from an unacknowledged write,
+/// which is ignored. Invalid bytes are a torn tail unless they are followed by a record that was written
+/// after a sync.
 fn scan(bytes: &[u8], path: &Path, is_last: bool) -> Result<Scanned, Error> {
     if is_last && bytes.len() < MAGIC.len() {
         return Ok(Scanned { records: Vec::new(), len: 0 });
@@ -136,7 +139,7 @@ fn scan(bytes: &[u8], path: &Path, is_last: bool) -> Result<Scanned, Error> {
                 scanned.len = record.offset + u64::from(record.len);
                 scanned.records.push(record);
             }
-            // They were written ahead.
+            // Preallocated zeros.
             Err((at, _)) if is_last && bytes[at as usize..].iter().all(|byte| *byte == 0) => {}
             Err((at, _)) if is_last && !synced_record_follows(&bytes[at as usize..]) => {
                 tracing::warn!(path = %path.display(), at, bytes = bytes.len() as u64 - at, "torn tail of the log is cut");
@@ -147,10 +150,10 @@ fn scan(bytes: &[u8], path: &Path, is_last: bool) -> Result<Scanned, Error> {
     Ok(scanned)
 }
 
-/// So many bytes are read at a time: they are still in the processor's cache when their checksums are computed.
+/// Read size. It is small enough that the bytes are still in the CPU cache when their checksums are computed.
 const PIECE_BYTES: usize = if cfg!(test) { 100 } else { 256 << 10 };
 
-/// Reads a segment piece by piece; `None` unless it consists of whole records and nothing else.
+/// Scans a segment in chunks. Returns `None` unless it consists entirely of valid records.
 fn scan_sound(mut input: impl Read) -> io::Result<Option<Scanned>> {
     let mut bytes = Vec::new();
     input.by_ref().take(MAGIC.len() as u64).read_to_end(&mut bytes)?;
@@ -160,7 +163,7 @@ fn scan_sound(mut input: impl Read) -> io::Result<Option<Scanned>> {
     let mut scanned = Scanned { records: Vec::new(), len: MAGIC.len() as u64 };
     let mut filled = 0;
     loop {
-        // Only what is new is cleared.
+        // Zeroes only the newly added part of the buffer.
         bytes.resize(bytes.len().max(filled + PIECE_BYTES), 0);
         let read = input.read(&mut bytes[filled..filled + PIECE_BYTES])?;
         if read == 0 {
@@ -184,10 +187,10 @@ fn scan_sound(mut input: impl Read) -> io::Result<Option<Scanned>> {
     }
 }
 
-/// At most so many segments are read at once: one that is not sound is in memory as a whole.
+/// Limits memory usage, because a segment that is not intact is read into memory entirely.
 const MAX_PARALLEL_SCANS: usize = 8;
 
-/// Scans segments, several at once. Of several that are damaged the first one is told.
+/// Scans segments in parallel. If several are corrupt, returns the error for the first.
 pub(crate) fn scan_all(
     files: &dyn Files,
     segments: &[Segment],
@@ -202,15 +205,15 @@ pub(crate) fn scan_all(
             {
                 return Ok(known);
             }
-            // After a crash the last one mostly ends in zeros.
+            // Skip the streaming scan for the last segment, which usually ends in zeros after a crash.
             let sound = if is_last { None } else { scan_sound(files.stream(path)?).ok().flatten() };
             sound.map_or_else(|| scan(&files.read(path)?, path, is_last), Ok)
         })?;
     scanned.into_iter().collect()
 }
 
-/// Whether a whole record that was written after a sync begins behind the first byte: then what comes before it had
-/// been synced, and is damage and not a torn tail.
+/// Returns whether `tail` contains, after its first byte, a valid record that was written after a sync. If
+/// so, the invalid bytes before that record were durable, so they are corruption rather than a torn tail.
 fn synced_record_follows(tail: &[u8]) -> bool {
     let places = 1..tail.len().saturating_sub(record::HEADER_BYTES - 1);
     places

@@ -1,6 +1,8 @@
-//! Summaries of closed segments: their records without the payloads, so that a start need not read those.
+//! Summaries of closed segments. A summary lists the record headers, so that startup does not have to read
+//! the payloads.
 //!
-//! A summary is not synced and may be missing: where it does not fit its segment, that is read instead.
+//! Summaries are not synced. If a summary is missing or does not match its segment, the segment is scanned
+//! instead.
 
 use std::path::{Path, PathBuf};
 
@@ -13,9 +15,9 @@ use super::segment::{self, MAGIC, Scanned, Segment};
 use crate::{Error, Position};
 
 const VERSION: u8 = 1;
-/// By their numbers here.
+/// A kind is encoded as its index in this array.
 const KINDS: [Kind; 3] = [Kind::Entry, Kind::Cut, Kind::Reset];
-/// What follows the name of the segment.
+/// File extension of summaries.
 const EXTENSION: &str = "log.summary";
 
 pub(super) fn path(dir: &Path, number: u64) -> PathBuf {
@@ -30,7 +32,7 @@ impl Summary {
         Self(vec![VERSION])
     }
 
-    /// Adds the next record, which has so many bytes.
+    /// Adds the next record, which is `len` bytes long.
     pub(super) fn push(&mut self, kind: Kind, shard: ShardId, position: Position, len: u32) {
         let out = &mut Writer::new(&mut self.0);
         out.u8(KINDS.iter().take_while(|known| **known != kind).count() as u8);
@@ -39,14 +41,15 @@ impl Summary {
             .for_each(|n| out.u64(n));
     }
 
-    /// Puts it beside its segment, which is closed.
+    /// Appends the checksum and writes the summary to `path`. The segment must be closed.
     pub(super) fn write(mut self, files: &dyn Files, path: &Path) -> Result<(), Error> {
         self.0.extend_from_slice(&crc32c::crc32c(&self.0).to_le_bytes());
         files.create(path)?.append(&self.0)
     }
 }
 
-/// What a closed segment holds, if it has a summary and ends with the record that this ends with.
+/// Returns the records of a closed segment from its summary. Returns `None` if the summary is missing or
+/// corrupt, or if the segment does not end with the summary's last record.
 pub(super) fn read(files: &dyn Files, segment: &Segment) -> Option<Scanned> {
     let bytes = files.read(&segment.path.with_extension(EXTENSION)).ok()?;
     let (body, crc) = bytes.split_last_chunk::<4>()?;
@@ -65,7 +68,8 @@ pub(super) fn read(files: &dyn Files, segment: &Segment) -> Option<Scanned> {
     (is_last && read_at(scanned.len, 1).is_err()).then_some(scanned)
 }
 
-/// Removes the summaries of all but some closed segments: an older build leaves them behind when it removes a segment.
+/// Removes the summaries that belong to no segment in `closed`. Older versions leave them when they remove a
+/// segment.
 pub(super) fn remove_others(files: &dyn Files, dir: &Path, closed: &[Segment]) -> Result<(), Error> {
     let is_summary = |file: &PathBuf| file.to_string_lossy().ends_with(EXTENSION);
     let is_kept = |file: &PathBuf| closed.iter().any(|segment| *file == path(dir, segment.number));

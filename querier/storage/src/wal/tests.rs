@@ -26,7 +26,7 @@ fn config(fsync: FsyncMode, segment_bytes: u64) -> LogConfig {
     LogConfig { dir: PathBuf::from("log"), fsync, segment_bytes }
 }
 
-/// Returns the entries that are not cut or trimmed, in WAL order.
+/// Returns the entries that are not truncated or trimmed, in WAL order.
 fn live_entries(opened: &Opened) -> Result<Vec<Entry>, Error> {
     let mut all = Vec::new();
     for number in opened.segments.iter().map(|segment| segment.number) {

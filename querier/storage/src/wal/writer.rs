@@ -1,4 +1,5 @@
-//! The threads of the log: one writes and syncs, one applies what is durable, so that both go on at once.
+//! The WAL's two threads. One writes and syncs records while the other applies the entries that are already
+//! durable.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -19,19 +20,19 @@ use super::{Done, Kind, LogConfig, SharedIndex, Sink, record};
 use crate::recovery::manifest_copy::LogEnd;
 use crate::{Entry, Error, FsyncMode, Position};
 
-/// Something to write, and whom to tell.
+/// A queued operation and its completion callback.
 pub(super) struct Submission {
     pub(super) work: Work,
     pub(super) done: Done,
 }
 
-/// What is written.
+/// An operation for the writer thread.
 pub(super) enum Work {
     Entries(Vec<Entry>),
     Control(Kind, ShardId, Position),
-    /// Nothing; but everything before is synced, whatever the mode.
+    /// Writes nothing, but syncs all earlier records regardless of the fsync mode.
     Sync,
-    /// As `Sync`; and what follows goes into a new segment, so that this one can be removed.
+    /// Like `Sync`, but also starts a new segment, so that the current one can be trimmed.
     Roll,
 }
 
@@ -46,7 +47,7 @@ impl Work {
     }
 }
 
-/// What the threads and the callers share.
+/// State shared by the WAL's threads and its callers.
 pub(super) struct Shared {
     pub(super) config: LogConfig,
     pub(super) files: Arc<dyn Files>,
@@ -66,16 +67,16 @@ struct Queue {
     closed: bool,
 }
 
-/// Batches that are durable and not yet applied; a bound, so that a slow head slows the log.
+/// Maximum batches that wait to be applied. The limit applies backpressure to the writer if applying is slow.
 const APPLY_QUEUE: usize = 64;
-/// Callers are told when so many bytes are applied, and at the end of a batch: the parts of a request are waited for
-/// together, and each telling may wake a thread.
+/// Callbacks run after this many bytes are applied, and at the end of a batch. They are grouped because each
+/// may wake a thread, and a client request waits for all of its entries anyway.
 const TELL_BYTES: u64 = 256 << 10;
-/// Bytes taken into one sync at most.
+/// A group commit takes no more requests once it exceeds this size.
 const MAX_GROUP_BYTES: u64 = 16 << 20;
 
 impl Shared {
-    /// Puts work into the queue; the thread looks there at the next [`Shared::wake`] at the latest.
+    /// Queues a request. The writer picks it up no later than the next [`SharedState::wake`].
     pub(super) fn push(&self, submission: Submission) {
         let failed = self.failure();
         let mut queue = self.queue.lock();
@@ -90,14 +91,15 @@ impl Shared {
         queue.waiting.push_back(submission);
     }
 
-    /// Tells the thread that there is work.
+    /// Wakes the writer thread.
     pub(super) fn wake(&self) {
-        // Under the lock, so that a thread that has just found nothing is waiting by now.
+        // Hold the lock to avoid a lost wakeup if the writer has just found the queue empty.
         let _queue = self.queue.lock();
         self.arrived.notify_one();
     }
 
-    /// Waits for work, at most so long; `None` when the log is closed and nothing is left.
+    /// Waits for the next batch of requests. Returns an empty batch on timeout, and `None` if the queue is
+    /// closed and empty.
     fn take(&self, wait: Option<Duration>) -> Option<Vec<Submission>> {
         let mut queue = self.queue.lock();
         while queue.waiting.is_empty() && !queue.closed {
@@ -149,28 +151,28 @@ impl Shared {
         self.segments.lock().iter().map(|segment| segment.len).sum()
     }
 
-    /// The last segment and what is written of it.
+    /// Returns the number and written length of the last segment.
     pub(super) fn end(&self) -> LogEnd {
         let segments = self.segments.lock();
         segments.last().map_or_else(LogEnd::default, |last| LogEnd { segment: last.number, len: last.len })
     }
 
-    /// The segments that are not written to any more, in order.
+    /// Returns the numbers of all segments except the last, in ascending order.
     pub(super) fn closed_segments(&self) -> Vec<u64> {
         let segments = self.segments.lock();
         segments.iter().take(segments.len().saturating_sub(1)).map(|segment| segment.number).collect()
     }
 
-    /// The bytes of some segments.
+    /// Returns the total size of the given segments.
     pub(super) fn bytes_of(&self, numbers: &[u64]) -> u64 {
         let segments = self.segments.lock();
         segments.iter().filter(|segment| numbers.contains(&segment.number)).map(|segment| segment.len).sum()
     }
 
-    /// Oldest first, so that a crash in between leaves no hole.
+    /// Removes segments, which must be listed oldest first so that a crash leaves no gap.
     pub(super) fn remove_segments(&self, numbers: &[u64]) -> Result<(), Error> {
         for number in numbers {
-            // There may be none; one that stays is removed at the next start.
+            // The summary may not exist. If its removal fails, the next startup removes it.
             let _ = self.files.remove(&summary::path(&self.config.dir, *number));
             self.files.remove(&segment::path(&self.config.dir, *number))?;
             self.segments.lock().retain(|segment| segment.number != *number);
@@ -186,18 +188,18 @@ struct Writer {
     len: u64,
     /// Whether bytes were appended since the last sync.
     dirty: bool,
-    /// Room for the records of one sync.
+    /// Reusable buffer for encoding a batch.
     buffer: Vec<u8>,
-    /// Of the segment, unless it had records when the log was opened.
+    /// Summary of the current segment, or `None` if it already had records when the WAL was opened.
     summary: Option<Summary>,
 }
 
-/// Records go to the file in pieces of so many bytes, which processors still have at hand.
+/// Records are written in chunks of this size, while they are still in the CPU cache.
 const PUT_BYTES: usize = 512 << 10;
-/// A larger buffer is not kept.
+/// A larger buffer is freed after use.
 const MAX_KEPT_BYTES: usize = 4 << 20;
 
-/// A batch that is durable.
+/// Requests that are ready to be applied: they are written, and synced if the fsync mode requires it.
 struct Durable {
     submissions: Vec<Submission>,
 }
@@ -216,7 +218,7 @@ pub(super) fn start(
             (reopen(&*files, &config.dir, last, synced_len)?, last.number, last.len)
         }
         last => {
-            // Nothing, or a segment that a crash left without its magic.
+            // There is no segment, or a crash left the last one without its magic.
             let number = last.map_or(1, |last| last.number);
             if let Some(last) = segments.pop() {
                 files.remove(&last.path)?;
@@ -256,9 +258,9 @@ pub(super) fn start(
 
 /// Opens the last segment for appending, drops its torn tail, and makes the rest durable.
 ///
-/// The bytes after `synced_len` are written again. After a failed fsync, Linux keeps the unwritten pages in the
-/// page cache and marks them clean: they can be read, but no later fsync writes them. Appending to such a tail
-/// would leave a hole in the middle of the WAL at the next power loss.
+/// The bytes after `synced_len` are written again. After a failed fsync, Linux keeps the unwritten pages in
+/// the page cache and marks them clean: they can be read, but no later fsync writes them. Appending to such a
+/// tail would leave a hole in the middle of the WAL at the next power loss.
 fn reopen(files: &dyn Files, dir: &Path, last: &Segment, synced_len: u64) -> Result<Box<dyn LogFile>, Error> {
     let tail = files.read_at(&last.path, synced_len, (last.len - synced_len) as usize)?;
     let mut file = files.open_at(&last.path, synced_len)?;
@@ -269,7 +271,7 @@ fn reopen(files: &dyn Files, dir: &Path, last: &Segment, synced_len: u64) -> Res
     Ok(file)
 }
 
-/// Makes a segment, durably, its place in the directory included.
+/// Creates a segment, and syncs both the file and its directory entry.
 fn begin(files: &dyn Files, dir: &Path, path: &Path) -> Result<Box<dyn LogFile>, Error> {
     let mut file = files.create(path)?;
     file.append(MAGIC)?;
@@ -305,7 +307,8 @@ impl Writer {
         }
     }
 
-    /// Writes what follows its shard's last entry, and refuses the rest.
+    /// Writes a batch. Rejects the requests with an entry that does not directly follow its shard's last
+    /// entry.
     fn write(&mut self, submissions: Vec<Submission>) -> Durable {
         let len_before = self.len;
         let mut kept = Vec::with_capacity(submissions.len());
@@ -336,7 +339,8 @@ impl Writer {
             refuse(kept, &error);
             return Durable { submissions: Vec::new() };
         }
-        // Only then may the segment be closed: of a closed one, what the index does not know may be removed.
+        // Index the records before closing the segment. Otherwise a trim could remove it, because it would
+        // appear unused.
         self.publish(places);
         let is_empty = self.len == MAGIC.len() as u64;
         let rolled = if must_roll && !is_empty { self.roll() } else { self.roll_when_full() };
@@ -375,7 +379,7 @@ impl Writer {
         checked
     }
 
-    /// Whether an entry follows the last one of its shard, those of this batch included.
+    /// Checks that an entry directly follows its shard's last record, which may be earlier in the same batch.
     fn check(&self, before: &[Placed], placed: &Placed) -> Result<(), Error> {
         if placed.kind != Kind::Entry {
             return Ok(());
@@ -424,15 +428,15 @@ impl Writer {
         Ok(())
     }
 
-    /// Closes a segment that is large enough, once all of it is durable. Not after a failure: it may end with a part of a record
-    /// then, which only the last one may.
+    /// Starts a new segment if the current one is full and synced. It does not do so after a failure, because
+    /// the segment may then end in a partial record, which is allowed only in the last segment.
     fn roll_when_full(&mut self) -> Result<(), Error> {
         let is_full = !self.dirty && self.len >= self.shared.config.segment_bytes;
         if is_full && self.shared.failure().is_none() { self.roll() } else { Ok(()) }
     }
 
     fn roll(&mut self) -> Result<(), Error> {
-        // Only the last segment may have anything behind its records.
+        // Only the last segment may have preallocated zeros after its records.
         self.file.finish()?;
         let config = &self.shared.config;
         let number = self.number + 1;
@@ -462,7 +466,7 @@ impl Writer {
     }
 }
 
-/// A record and where it went.
+/// A record's identity and its location in the WAL.
 struct Placed {
     kind: Kind,
     shard: ShardId,
@@ -485,7 +489,8 @@ fn apply(batches: &Receiver<Durable>, mut sink: Box<dyn Sink>) {
                 Work::Entries(entries) => entries.iter().try_for_each(|entry| sink.apply(entry)),
                 Work::Control(..) | Work::Sync | Work::Roll => Ok(()),
             };
-            // Durable all the same: what it means for the shard is the sink's to remember.
+            // The entry is durable even if applying it failed. The applier is responsible for recording that
+            // failure.
             told.push((done, applied));
             bytes += work.bytes();
             if bytes >= TELL_BYTES {

@@ -1,8 +1,8 @@
-//! What reading keeps in memory of the generations on disk, which never change once they are written: inflated blocks,
-//! which series a query chose, and the names and values of labels. RocksDB's own cache holds the blocks as stored.
+//! Read cache for data derived from generations, which are immutable: decompressed blocks, series selections,
+//! and label names and values. RocksDB's block cache separately holds the blocks in their stored form.
 //!
-//! A key is a hash of what is asked for and of the generation as the shard's manifest entry describes it, so that a
-//! number that is ever given twice is not taken for the same generation.
+//! A key is a hash of the request and the generation's manifest entry, so that a reused generation number
+//! cannot return stale data.
 
 use std::sync::Arc;
 
@@ -18,14 +18,14 @@ use crate::shard::ManifestEntry;
 use crate::signal::Signal;
 use crate::traces::Kept;
 
-/// Where the values of a series are in a generation.
+/// The location of a series' values in a generation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Place {
     pub(crate) block: u32,
     pub(crate) slot: u32,
 }
 
-/// A series that a query chose in a generation.
+/// A series that a query selected in a generation.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
     pub(crate) fingerprint: u128,
@@ -33,29 +33,30 @@ pub(crate) struct Row {
     pub(crate) place: Place,
 }
 
-/// Headers of blocks of log records by their numbers.
+/// The block number and header of each log block.
 pub(crate) type Headers = Vec<(u32, Arc<Header>)>;
 
-/// Counts of those blocks by minute, in the same order; `None` where a block has none.
+/// The per-minute counts of each log block, in the order of [`LogBlockHeaders`]. `None` if a block has no
+/// counts.
 pub(crate) type AllMinutes = Vec<Option<Arc<Minutes>>>;
 
-/// Who spans come from.
+/// The resources and scopes of the spans in a window.
 pub(crate) struct Contexts {
-    /// The earliest and the latest start.
+    /// The earliest and latest span start time.
     pub(crate) min_ns: u64,
     pub(crate) max_ns: u64,
-    /// Resources and scopes, each pair once.
+    /// The distinct resource and scope pairs.
     pub(crate) all: Vec<[Kept; 2]>,
-    /// A hash of all of them: in many shards they are the same.
+    /// A hash of all pairs. Many shards have the same set, which a query then visits only once.
     pub(crate) hash: u128,
 }
 
-/// Which attributes may be in blocks of spans: filters one behind the other, and for each its block and where it ends.
+/// The concatenated Bloom filters of span blocks, with the block number and end offset of each.
 #[derive(Default)]
 pub(crate) struct SpanFilters {
     bytes: Vec<u8>,
     ends: Vec<(u32, u32)>,
-    /// Whether there are blocks without one.
+    /// Whether there are blocks without a filter.
     pub(crate) lacks_some: bool,
 }
 
@@ -65,7 +66,7 @@ impl SpanFilters {
         self.ends.push((block, self.bytes.len() as u32));
     }
 
-    /// Each with its block.
+    /// Iterates over the block numbers and their filters.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &[u8])> {
         let mut start = 0;
         self.ends.iter().map(move |(block, end)| {
@@ -76,7 +77,7 @@ impl SpanFilters {
     }
 }
 
-/// Times of samples, in the columns of a block.
+/// The timestamp columns of a block.
 pub(crate) type Times = Vec<Vec<i64>>;
 
 #[derive(Clone)]
@@ -93,11 +94,11 @@ enum Item {
     Traces(Arc<Vec<TraceId>>),
 }
 
-/// What an item costs beside its content, in bytes.
+/// Estimated memory per item in addition to its content.
 const OVERHEAD: u64 = 96;
-/// What a row takes: mostly labels, which rows of other generations may share.
+/// Estimated memory per series. Most of it is labels, which may be shared with other generations.
 const ROW_BYTES: u64 = 256;
-/// No item may take more than this part of the cache.
+/// An item is not cached if it is larger than the capacity divided by this value.
 const LARGEST_PART: u64 = 64;
 
 #[derive(Clone)]
@@ -126,14 +127,14 @@ impl Weighter<u128, Item> for Bytes {
     }
 }
 
-/// The cache of a data node, bounded in bytes.
+/// The read cache of a data node, limited by size in bytes.
 pub(crate) struct ReadCache {
     items: Cache<u128, Item, Bytes>,
     largest: u64,
     seed: u64,
 }
 
-/// What kind of item a key is for.
+/// The kind of item that a key identifies.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
 pub(crate) enum Kind {
@@ -142,21 +143,21 @@ pub(crate) enum Kind {
     Rows = 3,
     Texts = 4,
     Places = 5,
-    /// Places of generations among those of a shard.
+    /// Positions of a shard's generations that have matching series.
     Having = 6,
     LogHeaders = 7,
-    /// Traces that lie in several places.
+    /// Traces that are stored in several runs of blocks.
     Scattered = 8,
     LogMinutes = 9,
     SpanContexts = 10,
     SpanFilters = 11,
-    /// Places of shards among those with generations.
+    /// Positions of the shards with matching series, among the shards that have generations.
     ShardsHaving = 12,
     /// Positions of a shard's generations that contain long spans.
     LongSpans = 13,
 }
 
-/// Puts a key together.
+/// Builds a cache key.
 pub(crate) struct Key {
     bytes: Vec<u8>,
     seed: u64,
@@ -180,7 +181,7 @@ impl Key {
         self
     }
 
-    /// What tells a shard's part of a generation from any other.
+    /// Adds the identity of a shard's data in a generation.
     #[inline]
     pub(crate) fn generation(
         &mut self,
@@ -204,21 +205,22 @@ impl Key {
             .bytes(matcher.value.as_bytes())
     }
 
-    /// A hash that nobody outside can foresee: a query could otherwise be made to find what another has read.
+    /// Returns the key. The hash seed is secret, so that a query cannot be crafted to hit another query's
+    /// entry.
     pub(crate) fn finish(&self) -> u128 {
         xxh3_128_with_seed(&self.bytes, self.seed)
     }
 }
 
 impl ReadCache {
-    /// A cache of so many bytes; 0 keeps nothing. Keys are hashed with the seed.
+    /// Creates a cache with a capacity of `bytes`, where 0 disables caching. Keys are hashed with `seed`.
     pub(crate) fn new(bytes: usize, seed: u64) -> Self {
         let bytes = bytes as u64;
         let items = (bytes / 8192).max(64) as usize;
         Self { items: Cache::with_weighter(items, bytes, Bytes), largest: bytes / LARGEST_PART, seed }
     }
 
-    /// Begins a key.
+    /// Starts building a key.
     pub(crate) fn key(&self, kind: Kind) -> Key {
         Key::new(kind, self.seed)
     }
@@ -229,7 +231,7 @@ impl ReadCache {
         }
     }
 
-    /// What is kept under a key; it is read where nothing is.
+    /// Returns the item for `key`. On a miss, calls `load` and caches the result.
     fn get<T, E>(
         &self,
         key: u128,
@@ -245,7 +247,7 @@ impl ReadCache {
         Ok(new)
     }
 
-    /// A block of values.
+    /// Gets or loads a value block.
     pub(crate) fn block<E>(
         &self,
         key: u128,
@@ -255,7 +257,7 @@ impl ReadCache {
         self.get(key, read, found, Item::Block)
     }
 
-    /// A block of times.
+    /// Gets or loads a timestamp block.
     pub(crate) fn times<E>(
         &self,
         key: u128,
@@ -265,7 +267,7 @@ impl ReadCache {
         self.get(key, read, found, Item::Times)
     }
 
-    /// Headers of blocks of log records.
+    /// Gets or loads log block headers.
     pub(crate) fn headers<E>(
         &self,
         key: u128,
@@ -275,7 +277,7 @@ impl ReadCache {
         self.get(key, read, found, Item::Headers)
     }
 
-    /// Counts of log records by minute.
+    /// Gets or loads per-minute log record counts.
     pub(crate) fn minutes<E>(
         &self,
         key: u128,
@@ -285,7 +287,7 @@ impl ReadCache {
         self.get(key, read, found, Item::Minutes)
     }
 
-    /// Who spans come from.
+    /// Gets or loads span resources and scopes.
     pub(crate) fn contexts<E>(
         &self,
         key: u128,
@@ -295,7 +297,7 @@ impl ReadCache {
         self.get(key, read, found, Item::Contexts)
     }
 
-    /// Which attributes may be in blocks of spans.
+    /// Gets or loads the Bloom filters of span blocks.
     pub(crate) fn span_filters<E>(
         &self,
         key: u128,
@@ -305,7 +307,7 @@ impl ReadCache {
         self.get(key, read, found, Item::SpanFilters)
     }
 
-    /// Traces of a generation, sorted.
+    /// Gets or loads a sorted list of trace IDs.
     pub(crate) fn traces<E>(
         &self,
         key: u128,
@@ -315,18 +317,18 @@ impl ReadCache {
         self.get(key, read, found, Item::Traces)
     }
 
-    /// How many series of a generation may be kept with their labels.
+    /// Returns the maximum number of series in a selection that is cached with labels.
     pub(crate) fn most_rows(&self) -> u64 {
-        // Tests have few.
+        // Tests have few series, so they need a low limit to exceed it.
         if cfg!(test) { 3 } else { self.largest / ROW_BYTES }
     }
 
-    /// The series of a generation that satisfy some matchers, where they are kept.
+    /// Returns a generation's series selection if it is cached.
     pub(crate) fn known_rows(&self, key: u128) -> Option<Arc<Vec<Row>>> {
         self.items.get(&key).and_then(|item| if let Item::Rows(rows) = item { Some(rows) } else { None })
     }
 
-    /// The series of a generation that satisfy some matchers.
+    /// Gets or loads a generation's series selection.
     pub(crate) fn rows<E>(
         &self,
         key: u128,
@@ -336,14 +338,15 @@ impl ReadCache {
         self.get(key, read, found, Item::Rows)
     }
 
-    /// Places under a key, where they are kept.
+    /// Returns a set of positions if it is cached.
     pub(crate) fn known_places(&self, key: u128) -> Option<Arc<RoaringBitmap>> {
         self.items
             .get(&key)
             .and_then(|item| if let Item::Places(places) = item { Some(places) } else { None })
     }
 
-    /// The places of the series of a generation that satisfy some matchers, or of generations that have some.
+    /// Gets or loads a set of positions: of the matching series in a generation, or of the generations or
+    /// shards with matches.
     pub(crate) fn places<E>(
         &self,
         key: u128,
@@ -353,7 +356,7 @@ impl ReadCache {
         self.get(key, read, found, Item::Places)
     }
 
-    /// Names or values of labels.
+    /// Gets or loads label names or values.
     pub(crate) fn texts<E>(
         &self,
         key: u128,

@@ -1,7 +1,8 @@
-//! Retention classes on disk: keys begin with the number of a class, and a file says which class has which number.
+//! Numbering of retention classes. Keys start with a class number, and the `CLASSES` file maps the numbers to
+//! names.
 //!
-//! Number 0 is the default class. Another class gets a number when a store is first opened with it, and keeps it for
-//! good. Numbers are of this directory: a snapshot carries names.
+//! Number 0 is the default class. Any other class is assigned a permanent number when the store is first
+//! opened with it. Numbers are local to a data directory, so snapshots carry class names.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,20 +12,20 @@ use tricord_model::{Retention, RetentionClass, Tenant};
 
 use crate::{Error, durable};
 
-/// Where the numbers stand.
+/// The file that maps class numbers to names.
 const FILE: &str = "CLASSES";
 
-/// A class with its number.
+/// A retention class that has been assigned a number.
 #[derive(Debug)]
 struct Class {
     name: String,
-    /// What settings say; `None` where they say nothing, and nothing may be stored.
+    /// The class settings, or `None` if the class is no longer configured and must not have data.
     of: Option<RetentionClass>,
-    /// Generations of windows that were dropped since they were past.
+    /// The number of generations that retention has dropped since startup.
     dropped: AtomicU64,
 }
 
-/// The classes of a store.
+/// The retention classes of a store, by number.
 #[derive(Debug)]
 pub(crate) struct Classes {
     by_number: BTreeMap<u8, Class>,
@@ -32,11 +33,12 @@ pub(crate) struct Classes {
 }
 
 impl Classes {
-    /// Reads the numbers in a directory, and gives some to classes that have none. `in_use` answers whether there is data
-    /// of any class but the default one.
+    /// Reads the class numbers in `dir`, and assigns numbers to new classes. `has_class_data` returns whether
+    /// any class other than the default has data.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when the file is damaged, or missing though numbers are in use; the disk's failure.
+    /// [`Error::Corrupt`] if the file is corrupt, or missing although its numbers are in use. [`Error::Io`]
+    /// if I/O fails.
     pub(crate) fn open(
         dir: &Path,
         retention: &Retention,
@@ -48,7 +50,7 @@ impl Classes {
                 let path = path.display();
                 Error::corrupt(format!("{path} does not say which retention class has which number"))
             })?,
-            // Numbers given again could be those of other classes, and data would be dropped too early.
+            // Reassigning the numbers could attribute data to the wrong class and drop it too early.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && in_use()? => {
                 return Err(Error::corrupt(format!(
                     "{} is missing, and there is data of other retention classes than the default one: restore the file, \
@@ -80,33 +82,33 @@ impl Classes {
         Ok(Self { by_number: names.into_iter().map(class).collect(), retention: retention.clone() })
     }
 
-    /// The number of a tenant's class.
+    /// Returns the number of a tenant's class.
     pub(crate) fn of(&self, tenant: &Tenant) -> u8 {
         self.number(&self.retention.of(tenant).name).unwrap_or(0)
     }
 
-    /// The number of a class that settings have.
+    /// Returns the number of a configured class.
     pub(crate) fn number(&self, name: &str) -> Option<u8> {
         let mut classes = self.by_number.iter();
         classes.find(|(_, class)| class.name == name && class.of.is_some()).map(|(number, _)| *number)
     }
 
-    /// The name of a class.
+    /// Returns the name of a class.
     pub(crate) fn name(&self, number: u8) -> Option<&str> {
         self.by_number.get(&number).map(|class| class.name.as_str())
     }
 
-    /// All numbers that were ever given, ascending.
+    /// Returns all numbers that were ever assigned, in ascending order.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = u8> + '_ {
         self.by_number.keys().copied()
     }
 
-    /// How long a class keeps data, in milliseconds; `None` keeps everything.
+    /// Returns a class's retention period in milliseconds, or `None` if it is unlimited.
     pub(crate) fn keep_ms(&self, number: u8) -> Option<i64> {
         self.by_number.get(&number)?.of.as_ref()?.keep_ms
     }
 
-    /// Whether the first class keeps data at least as long as the second.
+    /// Returns whether class `first` retains data at least as long as class `second`.
     pub(crate) fn keeps_as_long(&self, one: u8, other: u8) -> bool {
         match (self.keep_ms(one), self.keep_ms(other)) {
             (None, _) => true,
@@ -115,7 +117,7 @@ impl Classes {
         }
     }
 
-    /// Refuses a class of which there is data, but that settings do not have.
+    /// Checks that a class with data on disk is still configured.
     pub(crate) fn check(&self, number: u8) -> Result<(), Error> {
         match self.by_number.get(&number) {
             Some(Class { of: Some(_), .. }) => Ok(()),
@@ -129,20 +131,20 @@ impl Classes {
         }
     }
 
-    /// Counts dropped generations.
+    /// Adds to a class's count of dropped generations.
     pub(crate) fn dropped(&self, number: u8, count: u64) {
         if let Some(class) = self.by_number.get(&number) {
             class.dropped.fetch_add(count, Ordering::Relaxed);
         }
     }
 
-    /// Generations of a class that were dropped since the start.
+    /// Returns the number of generations of a class that were dropped since startup.
     pub(crate) fn dropped_of(&self, number: u8) -> u64 {
         self.by_number.get(&number).map_or(0, |class| class.dropped.load(Ordering::Relaxed))
     }
 }
 
-/// Lines `number=name`, then `crc32c=` of them.
+/// Encodes one `number=name` line per class, followed by a `crc32c=` line with their checksum.
 fn encode(names: &BTreeMap<u8, String>) -> String {
     let lines: String = names.iter().map(|(number, name)| format!("{number}={name}\n")).collect();
     format!("{lines}crc32c={:08x}\n", crc32c::crc32c(lines.as_bytes()))
@@ -155,7 +157,7 @@ fn parse(bytes: &[u8]) -> Option<BTreeMap<u8, String>> {
         Some((number.parse::<u8>().ok().filter(|number| *number > 0)?, name.to_owned()))
     };
     let names = text.lines().filter(|line| !line.starts_with("crc32c=")).map(pair).collect::<Option<_>>()?;
-    // Byte by byte as it was written, so that no damage is overlooked.
+    // Re-encode and compare, which verifies the checksum and every other byte.
     (encode(&names) == text).then_some(names)
 }
 

@@ -1,9 +1,9 @@
 //! Compacts finished windows into longer ones, so that a long-range query reads few indexes and blocks.
 //!
-//! A compaction reads the generations of adjacent windows and writes one generation that covers them all. It commits with
-//! one manifest entry per shard, which lists the replaced generations. These are removed after their last reader has
-//! finished, or at startup after a crash. Writes continue during a compaction: late data becomes a newer generation, which a
-//! later compaction includes.
+//! A compaction reads the generations of adjacent windows and writes one generation that covers them all. It
+//! commits with one manifest entry per shard, which lists the replaced generations. These are removed after
+//! their last reader has finished, or at startup after a crash. Writes continue during a compaction: late
+//! data becomes a newer generation, which a later compaction includes.
 //!
 //! Each signal's directory has a `compact` module that writes its data.
 
@@ -34,7 +34,8 @@ use obsolete::ObsoleteGenerations;
 pub(crate) use plan::ShardSources;
 use plan::{CorruptRanges, Plan};
 
-/// Throttling callback. It receives the bytes that a compaction has written, may sleep, and returns `false` to cancel.
+/// Throttling callback. It receives the bytes that a compaction has written, may sleep, and returns `false`
+/// to cancel.
 pub(crate) type Pace<'p> = &'p dyn Fn(u64) -> bool;
 
 /// Compacts windows, purges deleted data, and removes the generations that this replaces.
@@ -91,8 +92,8 @@ impl Compactor {
         self.writes_dense.load(Ordering::Relaxed)
     }
 
-    /// Returns a guard that delays the removal of generations that are replaced from now on. Acquire it before reading
-    /// a shard's manifest.
+    /// Returns a guard that delays the removal of generations that are replaced from now on. Acquire it
+    /// before reading a shard's manifest.
     pub(crate) fn read_guard(&self) -> Arc<()> {
         self.obsolete.guard()
     }
@@ -188,8 +189,8 @@ impl Compactor {
         })
     }
 
-    /// Returns whether no generation was added to the plan's first window since planning. The output would wrongly sort
-    /// after such a generation.
+    /// Returns whether no generation was added to the plan's first window since planning. The output would
+    /// wrongly sort after such a generation.
     fn is_first(&self, plan: &Plan) -> bool {
         plan.parts.iter().all(|part| {
             let state = part.handle.state.read();

@@ -15,37 +15,39 @@ use crate::recovery::damage::Damages;
 use crate::shard::ManifestEntry;
 use crate::shard::handle::Shards;
 
-/// What windows are read with.
+/// The store's resources that are needed to read generations.
 #[derive(Clone, Copy)]
 pub(crate) struct DiskReadContext<'a> {
     pub(crate) source: &'a dyn GenerationSource,
-    /// Where damage is noted that is met.
+    /// Records the corruption that a read finds.
     pub(crate) damages: &'a Damages,
-    /// Who says what still counts; `None` where all does that is read.
+    /// Used to check whether a generation is still live. If `None`, all generations are assumed to be live.
     pub(crate) shards: Option<&'a Shards>,
     pub(crate) window_len_ms: i64,
-    /// That of a reader for queries.
+    /// The I/O policy of the query. `None` for background work.
     pub(crate) patience: Option<&'a IoPolicy>,
 }
 
-/// Whether a reader may wait for files, and whether it has needed any.
+/// Controls whether a reader may block on file I/O, and records whether it has read files.
 #[derive(Debug, Default)]
 pub(crate) struct IoPolicy {
-    /// Where it may not: when it has to be done.
+    /// If set, the reader must not read files and must finish by this time.
     pub(crate) until: Option<Instant>,
     has_needed_files: AtomicBool,
     steps: AtomicU8,
 }
 
 impl IoPolicy {
-    /// Whether to look at the clock at this step: that takes as long as a shard in which nothing is found.
+    /// Returns `true` on every eighth call. Reading the clock costs as much as searching a shard that has no
+    /// matches.
     pub(crate) fn should_look(&self) -> bool {
         let steps = self.steps.load(Ordering::Relaxed);
         self.steps.store(steps.wrapping_add(1), Ordering::Relaxed);
         steps.is_multiple_of(8)
     }
 
-    /// Notes that a file is about to be read, or refuses that.
+    /// Records that a file is about to be read. Returns [`Error::Cancelled`] if the reader must not block on
+    /// I/O.
     pub(crate) fn need_files(&self) -> Result<(), Error> {
         if self.until.is_some() {
             return Err(Error::Cancelled);
@@ -59,16 +61,16 @@ impl IoPolicy {
     }
 }
 
-/// A tenant's part of a generation.
+/// Reads one tenant's data in one generation of a shard.
 pub(crate) struct GenerationReader<'a> {
     on: DiskReadContext<'a>,
     pub(crate) cache: &'a ReadCache,
     shard: ShardId,
     window_ms: i64,
     tenant: &'a Tenant,
-    /// Made when a file is read: most questions are answered by the cache.
+    /// The key prefix. It is built on the first file read, because the cache serves most requests.
     prefix: OnceLock<Vec<u8>>,
-    /// What tells this generation from any other that ever has its number.
+    /// Distinguishes this generation from any other that has the same number.
     listed: ManifestEntry,
     /// Stored bytes read so far.
     pub(crate) bytes: &'a AtomicU64,
@@ -86,7 +88,7 @@ impl<'a> GenerationReader<'a> {
         Self { on, cache, shard, window_ms, tenant, prefix: OnceLock::new(), listed, bytes }
     }
 
-    /// What was read, or where it is damaged.
+    /// Passes a result through, but reports a corruption error against this generation.
     pub(crate) fn told<T>(&self, read: Result<T, Error>) -> Result<T, Error> {
         read.map_err(|error| match error {
             Error::Corrupt(why) => self.damaged(why),
@@ -104,18 +106,19 @@ impl<'a> GenerationReader<'a> {
         self.on.damages.meet(self.shard, self.window_ms, &self.listed, span_ms, why)
     }
 
-    /// Whether the shard still has this generation: retention, a merge or a new copy of the shard may have taken it away
-    /// from under whoever reads it, and that is no damage.
+    /// Returns whether the shard still lists this generation. Retention, compaction or a snapshot
+    /// installation may remove it during a read, which is not corruption.
     fn is_live(&self) -> bool {
         let Some(shards) = self.on.shards else { return true };
         let Some(handle) = shards.find(self.shard) else { return false };
-        // The reader may hold this lock already. How far deletes are carried out may have been noted meanwhile.
+        // The caller may already hold this lock. Ignore the `deleted` field, which a purge may have updated
+        // in the meantime.
         let state = handle.state.read_recursive();
         let mut manifest = state.manifest.get(&self.window_ms).into_iter().flatten();
         manifest.any(|listed| ManifestEntry { deleted: self.listed.deleted, ..*listed } == self.listed)
     }
 
-    /// Visits stored pairs of a range in order, until the visitor answers `false`.
+    /// Visits the key-value pairs of a range in order, until the visitor returns `false`.
     pub(crate) fn scan(
         &self,
         family: &str,
@@ -132,7 +135,7 @@ impl<'a> GenerationReader<'a> {
         key
     }
 
-    /// Whether it has the layout of merged windows.
+    /// Returns whether the generation has the compacted layout.
     pub(crate) fn is_merged(&self) -> bool {
         self.listed.is_merged
     }
@@ -143,13 +146,14 @@ impl<'a> GenerationReader<'a> {
         Ok(self.on.source)
     }
 
-    /// Where everything of the tenant in this generation lies.
+    /// Returns the key prefix of the tenant's data in this generation.
     pub(crate) fn prefix(&self) -> &[u8] {
         self.prefix
             .get_or_init(|| keys::tenant(self.listed.generation(self.window_ms), self.shard, self.tenant))
     }
 
-    /// Where the blocks of a section lie: all, or of merged windows those of the one at a place.
+    /// Returns the key range of a section's blocks. `window_index` restricts it to one window of a compacted
+    /// generation.
     pub(crate) fn block_range(&self, section: Section, place: Option<u16>) -> (Vec<u8>, Vec<u8>) {
         let Some(place) = place else {
             let prefix = keys::section(self.prefix(), section);

@@ -1,8 +1,8 @@
-//! Writing windows out: memtables become sorted files, and those become part of RocksDB.
+//! Flushes memtables to SST files and ingests them into RocksDB.
 //!
-//! Each retention class has files of its own. The indexes go in first; the data brings the manifest entries that make
-//! the generation count. A crash in between leaves indexes without manifest entries, which opening removes, and the log
-//! has the entries still.
+//! Each retention class has its own files. The index files are ingested first, followed by the data files,
+//! whose manifest entries commit the generation. A crash in between leaves indexes without manifest entries.
+//! Startup removes them and replays the data from the WAL.
 
 pub(crate) mod policy;
 mod writer;
@@ -26,32 +26,32 @@ use crate::store_core::StoreCore;
 use crate::traces::rollup::Known;
 pub(crate) use writer::Writer;
 
-/// What one shard gives to a window's files.
+/// The input of a flush from one shard for one window.
 pub(crate) struct Job {
     pub(crate) shard: ShardId,
     /// The start of the window, in milliseconds.
     pub(crate) window_ms: i64,
     pub(crate) memtables: Vec<Arc<MemTable>>,
     through: Seq,
-    /// Whether the shard has memtables of the window that have to go out behind these.
+    /// Whether the shard has more committed memtables for the window, which need a separate generation.
     has_more: bool,
     pub(crate) names: Names,
-    /// What there is of the window on disk.
+    /// The shard's generations that already cover the window.
     pub(crate) before: Vec<(i64, ManifestEntry)>,
-    /// What of that are traces of the job, where that can be told.
+    /// The spans that those generations have for the job's traces. A tenant without an entry gets no roll-up.
     pub(crate) known_spans: BTreeMap<Tenant, Known>,
     /// The length of a window, in milliseconds.
     pub(crate) window_len_ms: i64,
-    /// The numbers of the retention classes that tenants' data goes to.
+    /// The retention class number under which each tenant's data is written.
     pub(crate) classes: BTreeMap<Tenant, u8>,
 }
 
-/// What the numbers in memtables stand for.
+/// Resolves the series and tenant IDs that memtables use.
 #[derive(Default)]
 pub(crate) struct Names {
-    /// By tenant, the ids of series with their labels; once for each memtable that has them.
+    /// The series IDs and labels of each tenant. A series appears once for each memtable that contains it.
     pub(crate) series: BTreeMap<u32, Excerpt>,
-    /// Whoever has something in the memtables.
+    /// The tenants with data in the memtables, by ID.
     pub(crate) tenants: BTreeMap<u32, Tenant>,
 }
 
@@ -66,14 +66,15 @@ impl Names {
 }
 
 impl Job {
-    /// Whether a generation of a class has something of it. One without any data needs a manifest entry all the same.
+    /// Returns whether the job writes to a class. A job without data still needs a manifest entry, which goes
+    /// to class 0.
     fn is_for(&self, class: u8) -> bool {
         if self.classes.is_empty() { class == 0 } else { self.classes.values().any(|of| *of == class) }
     }
 }
 
 impl Shard {
-    /// Seals the open parts of windows; empty ones are not touched.
+    /// Seals the open memtables of the selected windows. Empty memtables are left unchanged.
     pub(crate) fn seal(&mut self, choose: &dyn Fn(&Self, i64) -> bool) {
         let chosen: Vec<i64> = self.windows.keys().copied().filter(|window| choose(self, *window)).collect();
         let through = self.applied.seq;
@@ -84,12 +85,13 @@ impl Shard {
         }
     }
 
-    /// Sealed memtables of a window that are committed, with what is needed to write them.
+    /// Returns a job for the window's sealed and committed memtables, or `None` if there are none.
     fn job(&self, window_ms: i64) -> Option<Job> {
         let window = self.windows.get(&window_ms).filter(|_| self.damage.is_none())?;
         let committed = self.committed;
         let first = window.sealed.first()?.through;
-        // What was sampled is not mixed with what came later, which stays.
+        // A generation must not mix spans from before and after a sampling entry, because the later spans are
+        // all kept.
         let until_ms = window_ms.saturating_add(self.window_len_ms() - 1);
         let sampled = self.tombstones.sampled_in(window_ms, until_ms).find(|seq| *seq > first);
         let is_next = |memtable: &&Arc<MemTable>| {
@@ -126,7 +128,7 @@ impl Shard {
     }
 }
 
-/// Flushes memtables to RocksDB and trims the WAL behind them.
+/// Flushes memtables to RocksDB, and trims the flushed entries from the WAL.
 pub(crate) struct Flusher {
     core: Arc<StoreCore>,
     ledger: Arc<LedgerWriter>,
@@ -155,12 +157,13 @@ impl Flusher {
         self.write_out(&|shard, window_ms| chosen.contains(&(shard.id, window_ms)))
     }
 
-    /// Seals the chosen windows and writes out every sealed memtable that is committed.
+    /// Seals the selected windows, and flushes every sealed memtable that is committed.
     pub(crate) fn write_out(&self, choose: &dyn Fn(&Shard, i64) -> bool) -> Result<FlushReport, Error> {
         self.write_out_while(choose, &|| true)
     }
 
-    /// The same as long as it may go on; what is left stays in memory and in the log.
+    /// Like [`Flusher::flush`], but stops when `should_continue` returns `false`. The rest stays in memory
+    /// and in the WAL.
     pub(crate) fn write_out_while(
         &self,
         choose: &dyn Fn(&Shard, i64) -> bool,
@@ -191,13 +194,13 @@ impl Flusher {
             report.uncommitted += uncommitted;
             while self.write_window(window_ms, &mut report)? {}
         }
-        // Before the shards' bases say that the log is not needed for what was written out.
+        // The ledger must list the new generations before the shards' bases advance past their WAL entries.
         self.ledger.write_if_stale()?;
         self.core.rows.write_rows(self.core.log()?, &handles)?;
         Ok(report)
     }
 
-    /// Answers whether there is more of the window to write out.
+    /// Writes one generation of a window. Returns whether the window has more to flush.
     fn write_window(&self, window_ms: i64, report: &mut FlushReport) -> Result<bool, Error> {
         let handles = self.core.handles();
         let mut jobs: Vec<Job> =
@@ -207,7 +210,7 @@ impl Flusher {
         }
         jobs.iter_mut().try_for_each(|job| self.choose_classes(job))?;
         jobs.iter_mut().for_each(|job| job.known_spans = Known::of_job(&self.core, job));
-        // What the files say must not be ahead of the log after a power cut.
+        // After a power loss, the SST files must not contain entries that the WAL has lost.
         self.core.sync_log()?;
         let number = self.core.next_generation(window_ms);
         let (mut files, mut manifest) = (Vec::new(), Vec::with_capacity(jobs.len()));
@@ -224,7 +227,8 @@ impl Flusher {
             files.push(writer.close()?);
         }
         self.ledger.mark_stale();
-        // All classes at once: a manifest entry says that its window has everything up to an entry, whatever its class.
+        // Ingest all classes atomically, because a manifest entry asserts that its window is flushed up to a
+        // WAL entry in every class.
         report.bytes += writer::ingest(&self.core.rocks, files)?;
         let held: u64 =
             jobs.iter().flat_map(|job| &job.memtables).map(|memtable| memtable.tables.metrics.samples).sum();
@@ -236,7 +240,7 @@ impl Flusher {
                 handle.measure();
             }
         }
-        // Again: it may have been written between, without these.
+        // Mark it again, because the ledger may have been written in the meantime without the new entries.
         self.ledger.mark_stale();
         report.windows += 1;
         self.duplicate_samples.fetch_add(held - written, Ordering::Relaxed);
@@ -244,8 +248,9 @@ impl Flusher {
         Ok(jobs.iter().any(|job| job.has_more))
     }
 
-    /// Finds out to which class each tenant's data goes: to that of the tenant, but late data of one that has changed
-    /// its class to where the rest of the window is, unless that goes sooner.
+    /// Chooses the retention class for each tenant's data, which is normally the tenant's own class. If the
+    /// tenant has changed class, late data goes to the class that holds the rest of the window, unless that
+    /// class expires sooner.
     fn choose_classes(&self, job: &mut Job) -> Result<(), Error> {
         for tenant in job.names.tenants.values() {
             let own = self.core.classes.of(tenant);
@@ -266,8 +271,9 @@ impl Flusher {
         Ok(())
     }
 
-    /// Over how many windows the shortest generation of a class goes that has series of a tenant and the job's window: in
-    /// a longer one they may be of other windows.
+    /// Returns the window count of the shortest generation in a class that covers the job's window and has
+    /// series of the tenant, or `u16::MAX` if there is none. In a longer generation, the series may belong to
+    /// other windows.
     fn nearest(&self, job: &Job, tenant: &Tenant, class: u8) -> Result<u16, Error> {
         let mut nearest = u16::MAX;
         for (start_ms, listed) in job.before.iter().filter(|(_, listed)| listed.class == class) {
@@ -301,19 +307,20 @@ impl Flusher {
     }
 }
 
-/// The version of the manifest entries of windows as they are written out.
+/// Manifest entry version for flushed generations.
 const WRITTEN_OUT: u8 = 1;
-/// The version of the manifest entries of merged windows.
+/// Manifest entry version for compacted generations.
 const MERGED: u8 = 2;
-/// The version of manifest entries in which deletes are carried out that came after everything else in them.
+/// Manifest entry version that also records up to which WAL entry deletes have been applied.
 const CLEANED: u8 = 3;
-/// What is added to a version where there are log records: then their number follows those of samples and spans.
+/// Added to the version if the generation has log records. Their count then follows the sample and span
+/// counts.
 const WITH_LOGS: u8 = 3;
-/// No manifest entry goes over more windows.
+/// Maximum number of windows that one generation covers.
 pub(crate) const MAX_WINDOWS: u64 = 64;
 
-/// The value of a manifest entry. `replaced` are, for each window of a merged generation, the highest of the
-/// generations that are in it, or 0.
+/// Encodes a manifest entry. For each window of a compacted generation, `replaced` has the highest generation
+/// number that it replaces, or 0.
 pub(crate) fn encode_manifest_entry(listed: &ManifestEntry, replaced: &[u32]) -> Vec<u8> {
     let version = match (listed.deleted > listed.through, replaced.len()) {
         (false, 0) => WRITTEN_OUT,
@@ -335,7 +342,7 @@ pub(crate) fn encode_manifest_entry(listed: &ManifestEntry, replaced: &[u32]) ->
     bytes
 }
 
-/// Reads what [`encode_manifest_entry`] wrote.
+/// Decodes the output of [`encode_manifest_entry`].
 pub(crate) fn decode_manifest_entry(
     of: Generation,
     bytes: &[u8],
@@ -371,7 +378,7 @@ pub(crate) fn decode_manifest_entry(
     Ok((ManifestEntry { class, number, through, deleted, records, windows, is_merged }, replaced))
 }
 
-/// The key of a manifest entry and its value.
+/// Returns the key and value of a manifest entry that replaces no generations.
 pub(crate) fn manifest_entry_pair(
     of: Generation,
     shard: ShardId,

@@ -1,4 +1,4 @@
-//! The numbers that generations of windows have.
+//! Allocates generation numbers.
 
 use std::collections::HashMap;
 
@@ -7,20 +7,20 @@ use parking_lot::Mutex;
 use super::classes::Classes;
 use super::keys::Generation;
 
-/// The highest number that was given in each window. None is given twice.
+/// Tracks the highest generation number of each window, so that no number is reused.
 #[derive(Default)]
 pub(crate) struct Generations(Mutex<HashMap<i64, u32>>);
 
 impl Generations {
-    /// Notes that a number is in use.
+    /// Records that a number is in use.
     pub(crate) fn note(&self, window_ms: i64, number: u32) {
         let mut highest = self.0.lock();
         let highest = highest.entry(window_ms).or_default();
         *highest = number.max(*highest);
     }
 
-    /// A number that no generation of the window has, not even one of which only the index went in; all up to `known` are
-    /// in use, too.
+    /// Returns a new number above `highest_known` and all earlier numbers, including those of generations for
+    /// which only the index was ingested.
     pub(crate) fn next(&self, window_ms: i64, known: u32) -> u32 {
         let mut highest = self.0.lock();
         let highest = highest.entry(window_ms).or_default();
@@ -28,7 +28,7 @@ impl Generations {
         *highest
     }
 
-    /// Every generation that there may be anything of.
+    /// Returns every generation that may have data on disk.
     pub(crate) fn possible(&self, classes: &Classes) -> Vec<Generation> {
         let mut all = Vec::new();
         for (window_ms, highest) in self.0.lock().iter() {

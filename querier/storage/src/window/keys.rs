@@ -1,22 +1,22 @@
-//! The keys of RocksDB. docs/internals/format.md describes them; numbers given here are never reused for something
-//! else.
+//! RocksDB key layout, as described in docs/internals/format.md. The numbers assigned here must never be
+//! reused.
 //!
-//! Windows lie in two families with equal prefixes, `class, window, generation`: the index goes in first, then the
-//! data, whose file also has the manifest entries that make the generation count.
+//! Windows are stored in two column families under the same prefix, `class, window, generation`. The index is
+//! ingested first, followed by the data, which includes the manifest entries that commit the generation.
 
 use tricord_model::{Seq, ShardId, Tenant, TraceId};
 use tricord_rocks::Family;
 
 use crate::Error;
 
-/// Rows of the shards' states, written through RocksDB's own log.
+/// Column family for shard state, written through RocksDB's own WAL.
 pub(crate) const STATE: &str = "state";
-/// Labels, postings and trace ids of windows.
+/// Column family for the labels, postings and trace IDs of windows.
 pub(crate) const INDEX: &str = "index";
-/// Manifest entries and blocks of windows.
+/// Column family for the manifest entries and blocks of windows.
 pub(crate) const DATA: &str = "data";
 
-/// The families: fixed, never one per shard or window.
+/// All column families. The set is fixed: there are none per shard or window.
 pub(crate) const FAMILIES: [Family; 3] = [
     Family { name: STATE, compress: true, bloom: false, block_bytes: 16 << 10 },
     Family { name: INDEX, compress: true, bloom: true, block_bytes: 16 << 10 },
@@ -26,17 +26,17 @@ pub(crate) const FAMILIES: [Family; 3] = [
 const MANIFEST: u8 = 0;
 const CONTENT: u8 = 1;
 
-/// What a key under a shard and tenant of a generation holds.
+/// The kind of data under a key. It follows the generation, shard and tenant in the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum Section {
-    /// Index: counts of the tenant's series.
+    /// Index: the tenant's series count.
     Header = 1,
-    /// Index: labels of series, in blocks.
+    /// Index: series labels, in blocks.
     Series = 2,
     /// Index: label name and value to series.
     Postings = 3,
-    /// Index: trace id to span block.
+    /// Index: trace ID to first span block.
     Traces = 4,
     /// Data: blocks of timestamps.
     Times = 5,
@@ -46,55 +46,56 @@ pub(crate) enum Section {
     Exemplars = 7,
     /// Data: blocks of spans.
     Spans = 8,
-    /// Data: blocks of timestamps of merged windows.
+    /// Data: timestamp blocks of compacted generations.
     LongTimes = 9,
-    /// Index: what blocks of log records have.
+    /// Index: log block headers.
     LogHeaders = 10,
-    /// Index: which texts may be in them.
+    /// Index: log block filters for text search.
     LogFilters = 11,
-    /// Data: their times and levels.
+    /// Data: timestamps and line lengths of log blocks.
     LogHeads = 12,
-    /// Data: their texts and metadata.
+    /// Data: lines and metadata of log blocks.
     LogTexts = 13,
-    /// Index: the rules for log records that are carried out.
+    /// Index: the log retention rules that have been applied.
     LogRules = 14,
-    /// Data: how many spans there are, by second and what most series ask.
+    /// Data: span roll-ups.
     Rollups = 15,
-    /// Data: how many log records blocks have by minute and level.
+    /// Data: log record counts per minute and level, for each block.
     LogMinutes = 16,
-    /// Data: spans that failed once more, where they are few.
+    /// Data: a second copy of the error spans, if there are few.
     FailedSpans = 18,
-    /// Index: which attributes may be in blocks of spans. 17 was that of smaller ones, which no release wrote.
+    /// Index: attribute Bloom filters of span blocks. Section 17 held smaller filters, which no release
+    /// wrote.
     SpanFilters = 19,
     /// Index: spans that last longer than an hour, by end time.
     LongSpans = 20,
 }
 
-/// In merged windows the number of a block of spans or log records is the place of its window among the merged ones times
-/// this, and its number there.
+/// In a compacted generation, a span or log block has the number
+/// `window_index * BLOCKS_PER_WINDOW + block_in_window`.
 pub(crate) const BLOCKS_PER_WINDOW: u32 = 1 << 20;
 
-/// The number of a roll-up is the place of its window among the merged ones, and so much more for each level.
+/// A roll-up has the block number `level * ROLLUPS_PER_LEVEL + window_index`.
 pub(crate) const ROLLUPS_PER_LEVEL: u32 = 1 << 16;
 
-/// A window's generation.
+/// Identifies a generation of a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Generation {
     /// The number of the retention class.
     pub(crate) class: u8,
     /// The window's start, in milliseconds.
     pub(crate) window_ms: i64,
-    /// Counted from 1 in each window, over all classes.
+    /// Starts at 1 in each window. All retention classes share the sequence.
     pub(crate) number: u32,
 }
 
-/// The number of a block, by its key.
+/// Returns the block number at the end of a key.
 pub(crate) fn block_number(key: &[u8]) -> Result<u32, Error> {
     let number = key.last_chunk::<4>().ok_or_else(|| Error::corrupt("the key of a block is malformed"))?;
     Ok(u32::from_be_bytes(*number))
 }
 
-/// Flips the sign bit, so that bytes sort like numbers.
+/// Encodes a timestamp with its sign bit flipped, so that byte order matches numeric order.
 fn sortable(time_ms: i64) -> [u8; 8] {
     ((time_ms as u64) ^ (1 << 63)).to_be_bytes()
 }
@@ -103,28 +104,28 @@ fn unsortable(bytes: [u8; 8]) -> i64 {
     (u64::from_be_bytes(bytes) ^ (1 << 63)) as i64
 }
 
-/// Everything of a window and class sorts at or after this, and before [`window`] of any later one.
+/// Returns the key prefix of a window in a retention class. Prefixes sort by class and then by time.
 pub(crate) fn window(class: u8, window_ms: i64) -> Vec<u8> {
-    // With room for what mostly follows.
+    // Reserve space for the usual key suffix.
     let mut key = Vec::with_capacity(48);
     key.push(class);
     key.extend_from_slice(&sortable(window_ms));
     key
 }
 
-/// The first key after all windows.
+/// Returns the first key after all windows.
 pub(crate) fn windows_end() -> Vec<u8> {
     vec![u8::MAX]
 }
 
-/// The prefix of a generation.
+/// Returns the key prefix of a generation.
 pub(crate) fn generation(generation: Generation) -> Vec<u8> {
     let mut key = window(generation.class, generation.window_ms);
     key.extend_from_slice(&generation.number.to_be_bytes());
     key
 }
 
-/// The generation that a key belongs to.
+/// Returns the generation that a key belongs to.
 pub(crate) fn parse_generation(key: &[u8]) -> Option<Generation> {
     let (class, rest) = key.split_first()?;
     let (window, rest) = rest.split_first_chunk::<8>()?;
@@ -133,7 +134,7 @@ pub(crate) fn parse_generation(key: &[u8]) -> Option<Generation> {
     Some(Generation { class: *class, window_ms, number })
 }
 
-/// The key of a shard's manifest entry in a generation.
+/// Returns the key of a shard's manifest entry in a generation.
 pub(crate) fn manifest_entry(of: Generation, shard: ShardId) -> Vec<u8> {
     let mut key = generation(of);
     key.push(MANIFEST);
@@ -141,28 +142,28 @@ pub(crate) fn manifest_entry(of: Generation, shard: ShardId) -> Vec<u8> {
     key
 }
 
-/// The shard of a key of a manifest entry; `None` for other keys.
+/// Returns the shard of a manifest entry key, or `None` for other keys.
 pub(crate) fn parse_manifest_entry(key: &[u8]) -> Option<ShardId> {
     let (kind, shard) = key.get(13..)?.split_first()?;
     (*kind == MANIFEST).then_some(())?;
     Some(ShardId(u32::from_be_bytes(shard.try_into().ok()?)))
 }
 
-/// Whether a manifest entry's family of keys has ended: what follows is content.
+/// Returns the first key after a generation's manifest entries, which is also the prefix of its content.
 pub(crate) fn manifest_end(of: Generation) -> Vec<u8> {
     let mut key = generation(of);
     key.push(CONTENT);
     key
 }
 
-/// The prefix of a shard in a generation.
+/// Returns the key prefix of a shard in a generation.
 pub(crate) fn shard(of: Generation, shard: ShardId) -> Vec<u8> {
     let mut key = manifest_end(of);
     key.extend_from_slice(&shard.0.to_be_bytes());
     key
 }
 
-/// The prefix of a tenant in a shard of a generation.
+/// Returns the key prefix of a tenant in a shard of a generation.
 pub(crate) fn tenant(of: Generation, of_shard: ShardId, tenant: &Tenant) -> Vec<u8> {
     let mut key = shard(of, of_shard);
     key.extend_from_slice(tenant.as_str().as_bytes());
@@ -170,27 +171,28 @@ pub(crate) fn tenant(of: Generation, of_shard: ShardId, tenant: &Tenant) -> Vec<
     key
 }
 
-/// The tenant of a key under the prefix of a shard.
+/// Returns the tenant name in a key that starts with the shard prefix `prefix`.
 pub(crate) fn parse_tenant<'k>(prefix: &[u8], key: &'k [u8]) -> Option<&'k str> {
     let rest = key.strip_prefix(prefix)?;
     std::str::from_utf8(rest.split(|byte| *byte == 0).next()?).ok()
 }
 
-/// The prefix of a section of a tenant.
+/// Returns the key prefix of a section under the tenant prefix `prefix`.
 pub(crate) fn section(prefix: &[u8], section: Section) -> Vec<u8> {
     let mut key = prefix.to_vec();
     key.push(section as u8);
     key
 }
 
-/// The key of a numbered block of a section.
+/// Returns the key of a numbered block in a section.
 pub(crate) fn block(prefix: &[u8], of: Section, number: u32) -> Vec<u8> {
     let mut key = section(prefix, of);
     key.extend_from_slice(&number.to_be_bytes());
     key
 }
 
-/// The prefix of the postings of a label name.
+/// Returns the key prefix of a label name's postings. Zero bytes are escaped as `00 ff`, and `00 01` ends the
+/// name.
 pub(crate) fn label_name(prefix: &[u8], name: &str) -> Vec<u8> {
     let mut key = section(prefix, Section::Postings);
     for byte in name.bytes() {
@@ -203,14 +205,14 @@ pub(crate) fn label_name(prefix: &[u8], name: &str) -> Vec<u8> {
     key
 }
 
-/// The key of the postings of a label name and value.
+/// Returns the postings key of a label name and value.
 pub(crate) fn label_value(prefix: &[u8], name: &str, value: &str) -> Vec<u8> {
     let mut key = label_name(prefix, name);
     key.extend_from_slice(value.as_bytes());
     key
 }
 
-/// Name and value behind the prefix of the postings' section.
+/// Parses the label name and value from the part of a postings key that follows the section.
 pub(crate) fn parse_label(rest: &[u8]) -> Option<(String, &str)> {
     let mut name = Vec::new();
     let mut at = 0;
@@ -231,14 +233,14 @@ pub(crate) fn parse_label(rest: &[u8]) -> Option<(String, &str)> {
     Some((String::from_utf8(name).ok()?, std::str::from_utf8(&rest[at + 2..]).ok()?))
 }
 
-/// The key of a trace id.
+/// Returns the trace index key of a trace.
 pub(crate) fn trace(prefix: &[u8], id: &TraceId) -> Vec<u8> {
     let mut key = section(prefix, Section::Traces);
     key.extend_from_slice(&id.0);
     key
 }
 
-/// The first key after all that begin with a prefix.
+/// Returns the first key after all keys that start with `prefix`.
 pub(crate) fn after(prefix: &[u8]) -> Vec<u8> {
     let mut key = prefix.to_vec();
     while let Some(last) = key.pop() {
@@ -250,53 +252,53 @@ pub(crate) fn after(prefix: &[u8]) -> Vec<u8> {
     key
 }
 
-/// What a row of a shard's state holds.
+/// The kind of a row in the `state` column family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Row {
-    /// The shard itself: epoch, base, next id.
+    /// The shard's epoch, base and next series ID.
     Meta = 1,
-    /// The shard is being replaced by a snapshot: what is there of it is void.
+    /// Marks a shard that is being replaced by a snapshot. Its existing data is invalid.
     Installing = 2,
     /// A series: tenant and labels.
     Series = 3,
-    /// The total of a series of increments.
+    /// The running total of a delta series.
     Delta = 4,
-    /// Metadata of a family.
+    /// Metadata of a metric family.
     Metadata = 5,
-    /// A delete that may hide something on disk.
+    /// A delete that may still hide data on disk.
     Tombstone = 6,
-    /// Parts of requests with log records that must not count again.
+    /// Hashes of recent writes, for retry detection.
     Repeats = 7,
 }
 
-/// The prefix of all rows of a shard.
+/// Returns the key prefix of all of a shard's state rows.
 pub(crate) fn state(shard: ShardId) -> Vec<u8> {
     shard.0.to_be_bytes().to_vec()
 }
 
-/// The prefix of the rows of a kind.
+/// Returns the key prefix of a shard's rows of one kind.
 pub(crate) fn row(shard: ShardId, row: Row) -> Vec<u8> {
     let mut key = state(shard);
     key.push(row as u8);
     key
 }
 
-/// The row of a series.
+/// Returns the key of a series' row.
 pub(crate) fn series_row(shard: ShardId, kind: Row, id: u32) -> Vec<u8> {
     let mut key = row(shard, kind);
     key.extend_from_slice(&id.to_be_bytes());
     key
 }
 
-/// The row of the delete of an entry.
+/// Returns the key of the tombstone for a WAL entry.
 pub(crate) fn tombstone_row(shard: ShardId, seq: Seq) -> Vec<u8> {
     let mut key = row(shard, Row::Tombstone);
     key.extend_from_slice(&seq.0.to_be_bytes());
     key
 }
 
-/// The row of a family's metadata.
+/// Returns the key of a metric family's metadata.
 pub(crate) fn metadata_row(shard: ShardId, tenant: &Tenant, family: &str) -> Vec<u8> {
     let mut key = row(shard, Row::Metadata);
     key.extend_from_slice(tenant.as_str().as_bytes());

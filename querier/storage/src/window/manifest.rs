@@ -1,4 +1,5 @@
-//! The manifest entries on disk: which generations of windows count for which shards, and what merges have replaced.
+//! Reads the manifest entries on disk, which record each shard's live generations and the generations that
+//! compaction has replaced.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -10,38 +11,39 @@ use super::keys::{self, Generation};
 use crate::Error;
 use crate::shard::ManifestEntry;
 
-/// The manifest entries of a database.
+/// All manifest entries in the database.
 #[derive(Default)]
 pub(crate) struct Manifest {
-    /// Those that count, by shard and window.
+    /// The live entries, by shard and window.
     pub(crate) live: HashMap<ShardId, BTreeMap<i64, Vec<ManifestEntry>>>,
-    /// Those of which it is not known whether they count.
+    /// The entries whose validity is unknown, because a corrupt SST file may have affected them.
     pub(crate) doubtful: Vec<(ShardId, i64, ManifestEntry)>,
-    /// What merged generations have replaced, and a crash has left.
+    /// The generations that compaction replaced but did not remove before the process stopped.
     pub(crate) replaced: BTreeMap<Generation, Vec<ShardId>>,
-    /// What merged generations say that they replace: for each shard, class and window, the highest of the generations.
+    /// The highest replaced generation number for each shard, class and window.
     merged: HashMap<(ShardId, u8, i64), u32>,
-    /// The highest number met in each window: none is ever given again.
+    /// The highest generation number seen in each window. These numbers must not be reused.
     pub(crate) highest: HashMap<i64, u32>,
 }
 
-/// How a walk over generations goes on.
+/// How to continue a scan over generations.
 pub(crate) enum Next {
     Pair,
     Generation,
 }
 
-/// Is handed a generation with a key and its value.
+/// Receives a generation, a key and its value.
 type Visit<'v> = &'v mut dyn FnMut(Generation, &[u8], &[u8]) -> Result<Next, Error>;
 
-/// Whether a shard's manifest entry, with the start of its window, is in doubt.
+/// Returns whether a manifest entry is suspect, given its shard and window start.
 pub(crate) type Doubt<'d> = &'d dyn Fn(ShardId, i64, &ManifestEntry) -> bool;
 
-/// Visits pairs of a family, generation by generation. Where something cannot be read, the walk goes on with the next
-/// generation of which the prefix is among the known ones.
+/// Visits the key-value pairs of a column family, generation by generation. After corrupt data, the scan
+/// resumes at the next generation in `known_prefixes`.
 ///
 /// # Errors
-/// The visitor's, and damage where no generation is known behind it and none at all is known.
+/// The visitor's error, an I/O error, or a corruption error if a key is malformed or `known_prefixes` is
+/// empty.
 pub(crate) fn walk(
     rocks: &Rocks,
     family: &'static str,
@@ -79,19 +81,20 @@ pub(crate) fn walk(
 }
 
 impl Manifest {
-    /// Reads all manifest entries; of those that must be there the generations' prefixes are `known`, so that they are
-    /// found behind a place that cannot be read.
+    /// Reads all manifest entries. `known_prefixes` has the key prefixes of the generations that must exist,
+    /// so that they are found even after corrupt data.
     ///
     /// # Errors
-    /// [`Error`] when a manifest entry makes no sense, stored data is damaged and nothing is known, or the disk fails.
+    /// [`Error`] if a manifest entry is invalid, if data is corrupt and `known_prefixes` is empty, or if I/O
+    /// fails.
     pub(crate) fn read(rocks: &Rocks, window_ms: i64, known: &BTreeSet<Vec<u8>>) -> Result<Self, Error> {
         Self::read_with_doubts(rocks, window_ms, known, &|_, _, _| false)
     }
 
-    /// As [`Manifest::read`], but for manifest entries that are in doubt: neither they nor what they replace count.
+    /// Like [`StoredManifest::read`], but a suspect entry is not live and does not replace other generations.
     ///
     /// # Errors
-    /// As [`Manifest::read`].
+    /// See [`StoredManifest::read`].
     pub(crate) fn read_with_doubts(
         rocks: &Rocks,
         window_ms: i64,
@@ -100,14 +103,14 @@ impl Manifest {
     ) -> Result<Self, Error> {
         let mut manifest = Self::default();
         walk(rocks, keys::DATA, known, &mut |of, key, value| {
-            // Behind the manifest entries of one generation come its blocks: on to the next generation.
+            // A generation's blocks follow its manifest entries, so skip to the next generation.
             let Some(shard) = keys::parse_manifest_entry(key) else { return Ok(Next::Generation) };
             let (listed, of_windows) = decode_manifest_entry(of, value)?;
             manifest.raise(of.window_ms, of.number);
             let is_doubtful = is_doubtful(shard, of.window_ms, &listed);
             for (place, number) in of_windows.into_iter().enumerate().filter(|(_, number)| *number > 0) {
                 let replaced_ms = of.window_ms.saturating_add(window_ms.saturating_mul(place as i64));
-                // A number of what was replaced is never given again.
+                // The number of a replaced generation is never reused.
                 manifest.raise(replaced_ms, number);
                 if is_doubtful {
                     continue;
@@ -128,7 +131,7 @@ impl Manifest {
         }
         manifest.merged = merged;
         manifest.replace_doubtful(window_ms);
-        // Keys begin with the class, and what was written first comes first.
+        // Keys sort by class first, but the entries of a window must be in write order.
         let of_windows = manifest.live.values_mut().flat_map(BTreeMap::values_mut);
         of_windows.for_each(|manifest| manifest.sort_unstable_by_key(|listed| (listed.number, listed.class)));
         Ok(manifest)
@@ -139,7 +142,8 @@ impl Manifest {
         *highest = number.max(*highest);
     }
 
-    /// Takes generations of a window and class up to a number out of what counts.
+    /// Moves a shard's generations in one window and class, up to `generation.number`, from `live` to
+    /// `replaced`.
     fn replace(&mut self, shard: ShardId, of: Generation) {
         let Generation { class, window_ms, number: highest } = of;
         let Some(of_shard) = self.live.get_mut(&shard) else { return };
@@ -152,7 +156,7 @@ impl Manifest {
         }
     }
 
-    /// Takes those out of what is in doubt of which everything is in what counts.
+    /// Moves the suspect entries whose data is fully contained in a live generation to `replaced`.
     fn replace_doubtful(&mut self, window_len_ms: i64) {
         let Self { live, doubtful, replaced, .. } = self;
         let is_in = |old: &ManifestEntry, at_ms: i64, (start_ms, listed): (&i64, &ManifestEntry)| {
@@ -169,7 +173,7 @@ impl Manifest {
         }
     }
 
-    /// Whether a generation of a shard counts, or is in one that does.
+    /// Returns whether a shard's generation is live or has been compacted into a live generation.
     pub(crate) fn has(&self, shard: ShardId, of: Generation) -> bool {
         let of_window = self.live.get(&shard).and_then(|of_shard| of_shard.get(&of.window_ms));
         let is_live = of_window
@@ -179,7 +183,7 @@ impl Manifest {
     }
 }
 
-/// The generations that a shard's manifest entries are of.
+/// Returns the generations in a shard's manifest.
 pub(crate) fn generations_of(
     manifest: &BTreeMap<i64, Vec<ManifestEntry>>,
 ) -> impl Iterator<Item = Generation> {

@@ -1,4 +1,4 @@
-//! Drops generations that are past the retention period of their class.
+//! Drops generations that are older than the retention period of their class.
 
 use super::keys;
 use crate::error::Error;
@@ -20,7 +20,7 @@ pub(crate) fn apply_retention(core: &StoreCore, ledger: &LedgerWriter, now_ms: i
     Ok(())
 }
 
-/// Drops the windows of a class that end before `kept_from_ms`. The caller holds the flush lock.
+/// Drops the windows of a class that end before `cutoff_ms`. The caller holds the flush lock.
 fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, kept_from_ms: i64) -> Result<(), Error> {
     let window_ms = core.config.window_ms;
     let handles = core.handles();
@@ -57,7 +57,7 @@ fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, kept_from_ms:
     if dropped > 0 {
         core.classes.dropped(class, dropped);
         let (from, to) = (keys::window(class, i64::MIN), keys::window(class, end_ms));
-        // The manifest entries go first: an index without manifest entries is removed when the store is opened.
+        // Delete the manifest entries first, because startup removes an index that has no manifest entries.
         core.rocks.delete_range(keys::DATA, &from, &to)?;
         core.rocks.delete_range(keys::INDEX, &from, &to)?;
     }

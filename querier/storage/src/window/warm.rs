@@ -1,4 +1,4 @@
-//! After a start: the newest indexes are read while nobody asks yet, as every query begins with them.
+//! Loads the newest indexes into the block cache after startup, because every query starts by reading them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,19 +9,19 @@ use super::manifest::generations_of;
 use crate::shard::handle::ShardHandle;
 use crate::{Error, Store};
 
-/// Indexes of so many bytes are read at most, as they are in memory.
+/// Maximum uncompressed index bytes to read.
 const WARM_BYTES: usize = 64 << 20;
-/// Nor more than this part of the cache they are read into.
+/// Warmup also reads no more than the block cache size divided by this value.
 const WARM_PART: usize = 4;
-/// How many pairs are read before it is asked whether to go on.
+/// The number of keys read between cancellation checks.
 const PAIRS: usize = 1024;
 
 impl Store {
-    /// Reads indexes into RocksDB's cache, the newest windows first, until there are enough or `go_on` says no. Answers
-    /// how many bytes were read.
+    /// Reads indexes into RocksDB's block cache, newest window first, until the size limit is reached or
+    /// `should_continue` returns `false`. Returns the bytes read.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] where a block is damaged, or the disk's error. Queries then find the same.
+    /// A corruption or I/O error. Queries that read the same data report the same error.
     pub fn warm(&self, go_on: &dyn Fn() -> bool) -> Result<usize, Error> {
         let most = WARM_BYTES.min(self.core.config.block_cache_bytes / WARM_PART);
         let mut read = 0;
@@ -40,7 +40,7 @@ impl Store {
         Ok(read)
     }
 
-    /// All generations that count, the newest windows first.
+    /// Returns the live generations of all shards.
     fn generations(&self) -> Vec<Generation> {
         let of =
             |handle: &Arc<ShardHandle>| generations_of(&handle.state.read().manifest).collect::<Vec<_>>();

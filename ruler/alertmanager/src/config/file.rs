@@ -56,7 +56,8 @@ pub(super) struct AlertmanagerConfig {
     bearer_token_file: Option<PathBuf>,
     tls_config: TlsConfig,
     follow_redirects: Option<bool>,
-    /// Accepted and ignored. Requests always use HTTP/1.1, because they are too infrequent to benefit from HTTP/2.
+    /// Accepted and ignored. Requests always use HTTP/1.1, because they are too infrequent to benefit from
+    /// HTTP/2.
     #[serde(rename = "enable_http2")]
     _enable_http2: Option<bool>,
 }

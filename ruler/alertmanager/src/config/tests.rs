@@ -1,4 +1,4 @@
-//! What files and addresses mean, and what is said of wrong ones.
+//! Tests for parsing alerting configuration files and Alertmanager URLs.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use tricord_model::Tenant;
 use super::*;
 
 fn parse(text: &str) -> Result<Config, ConfigError> {
-    // It fails where another test has done so.
+    // Fails harmlessly if another test has already installed the provider.
     let _ = tricord_auth::crypto().install_default();
     Config::parse(text, Path::new("/nowhere"))
 }

@@ -1,23 +1,23 @@
-//! What is wrong with a file of rules, and where.
+//! Validation errors in rule files, with their positions.
 
 use std::fmt;
 
 use tricord_promql::format::quote;
 use tricord_yaml::{Place, YamlError};
 
-/// An error of a file. It is shown as `line:column: group "name", rule 2, "name of the rule": what is wrong`.
+/// An error in a rule file, displayed as `line:column: group "name", rule 2, "rule name": message`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RuleError {
-    /// Where: the value that is wrong, and the rule or group where a value is missing.
+    /// The position of the invalid value, or of the rule or group if a value is missing.
     pub place: Place,
-    /// A second place that has a part in it.
+    /// The position of a second value that is involved in the error.
     pub other_place: Option<Place>,
-    /// The group, unless the error belongs to the whole file or the group itself.
+    /// The name of the group, if the error is in one of its rules or labels.
     pub group: Option<String>,
-    /// The rule by its number in the group, from 1, and its name.
+    /// The rule's 1-based number in its group, and its name.
     pub rule: Option<(usize, String)>,
-    /// What is wrong.
+    /// The description of the error.
     pub message: String,
 }
 

@@ -1,4 +1,5 @@
-//! Reads files and single groups, strictly and with all their errors.
+//! Parses and validates rule files and single rule groups, collecting all errors instead of stopping at the
+//! first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,10 +10,10 @@ use super::{Alerting, Rule, RuleError, RuleFile, RuleGroup, RuleKind, kubernetes
 use crate::expression::{Expression, Language};
 use crate::text::Text;
 
-/// How a file is read.
+/// Options for parsing a rule file.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReadOptions {
-    /// Passes over fields that nobody knows, rather than refusing them.
+    /// Whether to ignore unknown fields instead of rejecting them.
     pub ignore_unknown_fields: bool,
 }
 
@@ -35,14 +36,14 @@ const RULE_FIELDS: [&str; 8] =
 const AMBIGUOUS_LANGUAGE: &str = "the expression names no metric and is valid in both PromQL and LogQL; \
     set `language: logql` or `language: promql` on the rule or its group";
 
-/// Names with values and the places of the values.
+/// A string map that also records the source position of each value.
 type Pairs = BTreeMap<String, (String, Place)>;
 
 impl RuleFile {
-    /// Reads a Prometheus rule file or `PrometheusRule` resources. An empty file has no groups.
+    /// Parses a Prometheus rule file or `PrometheusRule` resources. An empty file has no groups.
     ///
     /// # Errors
-    /// All errors of the file.
+    /// Returns all errors found in the file.
     pub fn read(text: &str, options: ReadOptions) -> Result<Self, Vec<RuleError>> {
         let Document { root, more } = tricord_yaml::read(text).map_err(|error| vec![error.into()])?;
         let mut file = File::new(options);
@@ -61,18 +62,18 @@ impl RuleFile {
 }
 
 impl RuleGroup {
-    /// Reads a text that holds one group alone, as the APIs of rulers take it.
+    /// Parses a single rule group, as sent to the ruler API.
     ///
     /// # Errors
-    /// All errors of the group.
+    /// Returns all errors found in the group.
     pub fn read(text: &str) -> Result<Self, Vec<RuleError>> {
         Self::read_with(text, None)
     }
 
-    /// The same, where expressions are in a language unless the text says otherwise.
+    /// Like [`RuleGroup::parse`], but `language` is the default for a group that does not set one.
     ///
     /// # Errors
-    /// All errors of the group.
+    /// Returns all errors found in the group.
     pub fn read_in(text: &str, language: Language) -> Result<Self, Vec<RuleError>> {
         Self::read_with(text, Some(language))
     }
@@ -88,10 +89,10 @@ impl RuleGroup {
     }
 }
 
-/// A file while it is read.
+/// The parser state for one file or group.
 struct File {
     reader: Reader,
-    /// That of groups which name none.
+    /// The language of groups that do not set one.
     language: Option<Language>,
     errors: Vec<RuleError>,
     /// One error per ambiguous rule, reported unless the other rules determine the language.
@@ -112,16 +113,17 @@ impl File {
         self.errors.push(RuleError::new(place, message));
     }
 
-    /// Reads with the reader of YAML, and takes over its errors, so that all stay in the order of the file.
+    /// Calls `read` with the YAML reader and then collects the reader's errors, so that all errors stay in
+    /// the order in which they were found.
     fn yaml<T>(&mut self, read: impl FnOnce(&mut Reader) -> T) -> T {
         let value = read(&mut self.reader);
         self.errors.extend(self.reader.errors.drain(..).map(RuleError::from));
         value
     }
 
-    /// Determines the language of rules that are valid in both PromQL and LogQL from the other rules without a
-    /// `language`: a Loki file never names a metric, and a Prometheus file never contains LogQL. A file with
-    /// both or neither must set `language`, because a wrong guess makes alerts fire forever or never.
+    /// Determines the language of rules that are valid in both PromQL and LogQL from the other rules without
+    /// a `language`: a Loki file never names a metric, and a Prometheus file never contains LogQL. A file
+    /// with both or neither must set `language`, because a wrong guess makes alerts fire forever or never.
     /// `PrometheusRule` resources have no such field and imply PromQL.
     fn resolve_ambiguous_rules(&mut self, groups: &mut [RuleGroup], has_resources: bool) {
         // Invalid rules are missing from `groups`.
@@ -247,7 +249,7 @@ impl File {
         language
     }
 
-    /// Reads a rule; answers the name for errors as well. Without an error there is a rule.
+    /// Parses a rule. Returns its name, for error messages, and the rule if it is valid.
     fn rule(&mut self, node: &Node, group: &RuleGroup) -> (String, Option<Rule>) {
         let known = self.errors.len();
         let fields = self.yaml(|reader| reader.fields(node, "a rule", &RULE_FIELDS));
@@ -336,7 +338,8 @@ impl File {
         read.map_err(|error| self.refuse(place, format!("the expression cannot be read: {error}"))).ok()
     }
 
-    /// Reads templates; those that stand elsewhere than in the rule are named with the place of the rule.
+    /// Parses label or annotation templates. A template that is not in `positions`, such as a group label,
+    /// reports its error at `fallback_position`.
     fn templates(
         &mut self,
         rule: &str,

@@ -1,3 +1,5 @@
+//! Tests for parsing and serializing rule files.
+
 use super::*;
 
 #[track_caller]
@@ -5,7 +7,7 @@ fn errors(text: &str) -> Vec<String> {
     RuleFile::read(text, ReadOptions::default()).unwrap_err().iter().map(ToString::to_string).collect()
 }
 
-/// Checks the one error of a rule: its places and a part of its words.
+/// Asserts that `rule` has exactly one error, which is at `position` and contains `message`.
 #[track_caller]
 fn check(rule: &str, place: &str, words: &str) {
     let found = errors(&format!("groups:\n  - name: g\n    rules:\n      - {rule}\n"));
@@ -37,7 +39,7 @@ fn every_error_of_a_rule_has_its_place() {
 fn templates_are_read_with_the_file() {
     check("{alert: a, expr: up, labels: {b: '{{ $labels.c '}}", "4:42", "label \"b\"");
     check("{alert: a, expr: up, annotations: {b: '{{ $label.c }}'}}", "4:47", "annotation \"b\"");
-    // The labels of recording rules are no templates.
+    // The labels of recording rules are not templates.
     let text = "groups: [{name: g, rules: [{record: a, expr: up, labels: {b: '{{ $x'}}]}]";
     assert!(RuleFile::read(text, ReadOptions::default()).is_ok());
 }
@@ -120,7 +122,7 @@ fn clients_that_know_fewer_fields_change_no_language() {
     back.keep_languages(&group);
     assert_eq!(languages(&back), languages(&group));
     assert_eq!(RuleGroup::read(&serde_yaml_ng::to_string(&back).unwrap()), Ok(back.clone()));
-    // Who names a language means it.
+    // An explicit language takes precedence over the previous one.
     let mut other =
         RuleGroup::read(&format!("{shown}language: promql\n").replace(" |= \"error\"", "")).unwrap();
     other.keep_languages(&group);

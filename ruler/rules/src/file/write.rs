@@ -1,4 +1,5 @@
-//! Writes groups as YAML or JSON, through any serializer of serde. What is written reads back as the same group.
+//! Serializes rule groups in the rule file format, with any serde serializer. Parsing the output yields an
+//! equal group.
 
 use std::collections::BTreeMap;
 

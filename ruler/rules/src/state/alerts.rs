@@ -1,4 +1,4 @@
-//! The life of alerts: pending, firing, gone and still firing, resolved.
+//! The alert state machine: pending, firing (including `keep_firing_for`) and resolved.
 
 use std::collections::BTreeMap;
 
@@ -9,31 +9,30 @@ use crate::file::{Alerting, Rule};
 use crate::text::{Surroundings, Writer};
 use crate::vector_sample::Element;
 
-/// The metric that has a series for each alert.
+/// The metric with one series per pending or firing alert.
 pub(crate) const ALERTS: &str = "ALERTS";
-/// The metric that tells since when alerts are active.
+/// The metric whose value is the time at which an alert became active, in seconds.
 pub(crate) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
-/// The label with the name of an alert.
 pub(crate) const ALERT_NAME: &str = "alertname";
-/// The label of [`ALERTS`] with the state.
+/// The label of [`ALERTS`] that contains the alert state.
 pub(crate) const ALERT_STATE: &str = "alertstate";
 
-/// How long a resolved alert is known and sent again, in case a notice was lost.
+/// How long a resolved alert is retained and resent, in case a notification was lost.
 pub(super) const RESOLVED_KEPT_MS: i64 = 15 * 60_000;
 
-/// Where an alert is in its life.
+/// The lifecycle state of an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AlertState {
-    /// It fired, and its series is gone.
+    /// The alert fired and has been resolved.
     Inactive,
-    /// Its series is there, for less than the rule asks for.
+    /// The series is present, but for less than the rule's `for` duration.
     Pending,
-    /// It fires.
+    /// The alert is firing.
     Firing,
 }
 
 impl AlertState {
-    /// The word for it, as in the label `alertstate`.
+    /// Returns the value of the `alertstate` label.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -44,51 +43,53 @@ impl AlertState {
     }
 }
 
-/// An alert. Its labels are its identity and stand beside it.
+/// The state of one alert. The labels that identify the alert are stored as its key in the rule's alert map.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Alert {
-    /// Where it is in its life.
+    /// The lifecycle state.
     pub state: AlertState,
-    /// The annotations of the last round that had its series.
+    /// The annotations from the last evaluation in which the series was present.
     pub annotations: BTreeMap<String, String>,
-    /// The value in that round; 0 for a histogram.
+    /// The sample value in that evaluation, or 0 for a histogram.
     pub value: f64,
-    /// The first round that had its series, in milliseconds.
+    /// The time of the first evaluation in which the series was present, in milliseconds.
     pub active_since_ms: i64,
-    /// The round in which it began to fire.
+    /// The time of the evaluation in which the alert started firing.
     pub fired_ms: Option<i64>,
-    /// The first round without its series, while it still fires.
+    /// The time of the first evaluation without the series, which starts the `keep_firing_for` period.
     pub keep_firing_since_ms: Option<i64>,
-    /// The round in which it ended.
+    /// The time of the evaluation in which the alert was resolved.
     pub resolved_ms: Option<i64>,
-    /// When a notice was made of it last.
+    /// When the last notification for the alert was created.
     pub(super) last_sent_ms: Option<i64>,
-    /// It was read back, and may belong to another rule of the same name and labels.
+    /// Whether the alert was restored from stored series that another rule with the same name could also have
+    /// written.
     pub(super) is_doubtful: bool,
 }
 
-/// Alerts by their labels.
+/// The alerts of one rule, keyed by their labels.
 pub(super) type Alerts = BTreeMap<Labels, Alert>;
 
-/// What a round found of an alert.
+/// The value and annotations of an alert in the current evaluation.
 pub(super) struct Found {
     value: f64,
     annotations: BTreeMap<String, String>,
 }
 
-/// An alert that came, went, or is in another state than before.
+/// The creation, state change or removal of an alert.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// The labels of the alert.
     pub labels: Labels,
-    /// The state before; `None` where there was no such alert.
+    /// The previous state, or `None` if the alert is new.
     pub from: Option<AlertState>,
-    /// The state now; `None` where the alert is forgotten.
+    /// The new state, or `None` if the alert was removed.
     pub to: Option<AlertState>,
 }
 
-/// The alerts in a result, by their labels.
+/// Expands the rule's label and annotation templates for each series in `result`, and returns the alerts
+/// keyed by their labels.
 pub(super) fn found(
     rule: &Rule,
     alerting: &Alerting,
@@ -114,7 +115,7 @@ pub(super) fn found(
     Ok(found)
 }
 
-/// Moves all alerts of a rule on by one round.
+/// Advances the alerts of a rule by one evaluation. `present` contains the alerts in the query result.
 pub(super) fn advance(alerts: &mut Alerts, mut found: BTreeMap<Labels, Found>, rule: &Alerting, now_ms: i64) {
     alerts.retain(|labels, alert| match found.remove(labels) {
         Some(found) if alert.state == AlertState::Inactive => {
@@ -152,7 +153,7 @@ impl Alert {
         }
     }
 
-    /// An active alert that was read back from what was written.
+    /// Creates an active alert from the state stored in `ALERTS` and `ALERTS_FOR_STATE`.
     pub(super) fn read_back(
         state: AlertState,
         active_since_ms: i64,
@@ -164,7 +165,8 @@ impl Alert {
         Self { state, fired_ms, is_doubtful, ..Self::new(found, active_since_ms) }
     }
 
-    /// Whether it fires by now. One that fired may be pending again, when the rule asks for more time than before.
+    /// Switches between pending and firing according to the rule's `for` duration. A firing alert returns to
+    /// pending if `for` was increased.
     fn judge(&mut self, rule: &Alerting, now_ms: i64) {
         let is_due = now_ms.saturating_sub(self.active_since_ms) >= rule.for_ms;
         match self.state {
@@ -179,11 +181,12 @@ impl Alert {
         }
     }
 
-    /// A round without its series; answers whether it stays known.
+    /// Handles an evaluation in which the alert's series is absent. Returns whether to retain the alert.
     fn miss(&mut self, rule: &Alerting, now_ms: i64) -> bool {
         match self.state {
             AlertState::Pending => false,
-            // Its own rule goes on with it, and must not be contradicted.
+            // The alert may belong to another rule and still be firing there, so drop it without resolving
+            // it.
             AlertState::Firing if self.is_doubtful => false,
             AlertState::Firing => {
                 let since = *self.keep_firing_since_ms.get_or_insert(now_ms);
@@ -201,7 +204,8 @@ impl Alert {
     }
 }
 
-/// Refuses more active alerts than the group allows for each rule; then all are forgotten.
+/// Fails if a rule has more active alerts than the group's `limit`. The failure discards all of the rule's
+/// alerts.
 pub(super) fn within_limit(alerts: &Alerts, limit: u64) -> Result<(), Failure> {
     let active = alerts.values().filter(|alert| alert.state != AlertState::Inactive).count();
     if limit == 0 || active as u64 <= limit {
@@ -211,7 +215,7 @@ pub(super) fn within_limit(alerts: &Alerts, limit: u64) -> Result<(), Failure> {
     Err(Failure { message, forgets_alerts: true })
 }
 
-/// The two series of each active alert.
+/// Returns the `ALERTS` and `ALERTS_FOR_STATE` samples of every active alert.
 pub(super) fn samples(alerts: &Alerts) -> Vec<Element> {
     let mut samples = Vec::with_capacity(2 * alerts.len());
     for (labels, alert) in alerts.iter().filter(|(_, alert)| alert.state != AlertState::Inactive) {
@@ -224,7 +228,7 @@ pub(super) fn samples(alerts: &Alerts) -> Vec<Element> {
     samples
 }
 
-/// What differs between the alerts before and after a round.
+/// Returns the alerts whose state differs between `before` and `after`.
 pub(super) fn changes(before: &Alerts, after: &Alerts) -> Vec<Change> {
     let state = |alerts: &Alerts, labels: &Labels| alerts.get(labels).map(|alert| alert.state);
     let gone = before.keys().filter(|labels| !after.contains_key(*labels));

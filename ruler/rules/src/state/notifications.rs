@@ -8,36 +8,36 @@ use tricord_model::{Labels, moment};
 use super::alerts::{Alert, AlertState};
 use super::{GroupState, Health};
 
-/// The annotation of an alert whose rule fails: the last round in which it was seen to hold.
+/// Added to the firing alerts of a failing rule. Its value is the time of the last successful evaluation.
 const UNCHECKED: &str = "unchecked_since";
 
 /// The bytes that Go's `url.QueryEscape` percent-encodes. It writes a space as `+`.
 const QUERY_ESCAPES: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
 
-/// An alert as Alertmanagers take it.
+/// A firing or resolved alert that is due to be sent to Alertmanager.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Notification {
-    /// The labels.
+    /// The labels that identify the alert.
     pub labels: Labels,
-    /// The annotations.
+    /// The expanded annotations.
     pub annotations: BTreeMap<String, String>,
-    /// When it began to fire, in milliseconds.
+    /// When the alert started firing, in milliseconds.
     pub starts_ms: i64,
-    /// When it ended; for one that fires, when it ends by itself unless another notice comes.
+    /// When the alert was resolved. For a firing alert, when Alertmanager expires it unless it is resent.
     pub ends_ms: i64,
-    /// A link to the expression.
+    /// A link to the rule's expression.
     pub generator: String,
 }
 
 impl GroupState {
-    /// The alerts to send now, after the round of that time is finished: those that began to fire or ended, and again what
-    /// was not sent for the resend delay, resolved ones for 15 minutes. They count as sent, whatever becomes of them: the
-    /// next time is the retry.
+    /// Returns the alerts that are due after the evaluation at `now_ms`: newly firing alerts, newly resolved
+    /// alerts, and alerts whose resend delay has elapsed. Resolved alerts are resent for 15 minutes. All
+    /// returned alerts are marked as sent even if delivery fails, because the next resend acts as the retry.
     ///
-    /// Alerts of a rule that fails go on with an annotation that says since when, as they would end by themselves.
-    /// Rounds that are made up for late need no call: only what holds after the last one is of interest.
+    /// The alerts of a failing rule are still resent, with the `unchecked_since` annotation, because
+    /// Alertmanager would otherwise expire them. When catching up, call this only after the last evaluation.
     pub fn notices(&mut self, now_ms: i64) -> Vec<Notification> {
         let delay_ms = self.settings.resend_delay_ms;
         let ends_ms = now_ms.saturating_add(self.interval_ms().max(delay_ms).saturating_mul(4));
@@ -82,7 +82,7 @@ impl Alert {
     }
 }
 
-/// The page on which Prometheus shows an expression as a table.
+/// Returns the URL of the Prometheus page that shows `expression` as a table.
 fn link(external_url: &str, expression: &str) -> String {
     let expression = utf8_percent_encode(expression, QUERY_ESCAPES).to_string().replace(' ', "+");
     format!("{}/graph?g0.expr={expression}&g0.tab=1", external_url.trim_end_matches('/'))

@@ -1,4 +1,5 @@
-//! The state of a group out of what the group has written, for whoever goes on with it.
+//! Rebuilds the state of a group from the series that it wrote, after a restart or a takeover by another
+//! process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,9 +15,9 @@ use crate::schedule::Schedule;
 use crate::settings::Settings;
 
 impl RuleGroup {
-    /// Queries for all that the group writes. As instant queries at the time of a round's samples
-    /// ([`GroupState::query_time_ms`]) they answer exactly the samples of that round: each group has its own milliseconds,
-    /// unless it is aligned to its interval.
+    /// Returns selectors for all series that the group writes. As instant queries at an evaluation's
+    /// [`GroupState::query_time_ms`], they return exactly the samples of that evaluation: their range is one
+    /// millisecond, and each group has its own phase unless it is aligned to its interval.
     #[must_use]
     pub fn output_queries(&self) -> BTreeSet<String> {
         let selector = |name: &str, alert: Option<&str>| {
@@ -33,10 +34,12 @@ impl RuleGroup {
         self.rules.iter().flat_map(of_rule).collect()
     }
 
-    /// How far before the last finished round the state should be rebuilt, in milliseconds. The rounds from there on are
-    /// then evaluated again, which writes the same samples to the same milliseconds. That brings back what is not written:
-    /// annotations, alerts that fire without their series, and those that ended lately, whose notices may be lost. 0 for
-    /// groups without alerts.
+    /// Returns how long before the last completed evaluation the state should be rebuilt, in milliseconds, or
+    /// 0 for a group without alerting rules.
+    ///
+    /// The caller replays the evaluations from that point, which produces the same samples at the same
+    /// timestamps. The replay restores the state that is not stored: annotations, `keep_firing_for` periods,
+    /// and recently resolved alerts whose notifications may have been lost.
     #[must_use]
     pub fn overlap_ms(&self) -> i64 {
         let alerting = self.rules.iter().filter_map(|rule| rule.alerting());
@@ -45,7 +48,8 @@ impl RuleGroup {
 }
 
 impl GroupState {
-    /// The state after a round, out of what the [`RuleGroup::output_queries`] answered at the time of its samples.
+    /// Rebuilds the state after the evaluation at `eval_ms`. `output` contains the results of
+    /// [`RuleGroup::output_queries`] at that evaluation's query time.
     #[must_use]
     pub fn rebuild(
         group: Arc<RuleGroup>,
@@ -89,8 +93,8 @@ impl GroupState {
     }
 }
 
-/// The labels of an alert, and the round since which it is active. The series has whole seconds, and rounds may lie
-/// between them.
+/// Returns an alert's labels and activation time from its `ALERTS_FOR_STATE` series. The stored value is
+/// truncated to seconds, so the schedule is used to recover the milliseconds.
 fn active_since((labels, points): &(Labels, Points), schedule: &Schedule) -> Option<(Labels, i64)> {
     let Value::Float(seconds) = points.iter().last()?.value else { return None };
     if labels.name() != ALERTS_FOR_STATE {

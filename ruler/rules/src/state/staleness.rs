@@ -1,7 +1,8 @@
 //! Decides which series get a stale marker after an evaluation.
 //!
-//! The first value written for a timestamp wins, so a rule must not mark a series stale that another rule of the
-//! group writes in the same evaluation. If a later rule may write the series, that rule makes the decision.
+//! The first value written for a timestamp wins, so a rule must not mark a series stale that another rule of
+//! the group writes in the same evaluation. If a later rule may write the series, that rule makes the
+//! decision.
 
 use std::collections::BTreeSet;
 
@@ -12,23 +13,24 @@ use super::alerts::{ALERT_NAME, ALERT_STATE, ALERTS, ALERTS_FOR_STATE};
 use crate::file::Rule;
 use crate::vector_sample::Element;
 
-/// What became of the series that a rule had to decide about.
+/// The staleness decisions of one rule evaluation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StaleSeries {
+    /// Series that get a stale marker now.
     ended: Vec<Labels>,
-    /// Those for a later rule to decide.
+    /// Series whose decision is deferred to a later rule.
     left: Vec<Labels>,
-    /// Those that were left to this rule.
+    /// The group's stale candidates that this rule processed.
     decided: Vec<Labels>,
 }
 
 impl StaleSeries {
-    /// The stale markers.
+    /// Returns a stale marker for each ended series.
     pub(super) fn markers(&self) -> impl Iterator<Item = Element> {
         self.ended.iter().map(|labels| Element::float(labels.clone(), STALE_NAN))
     }
 
-    /// Brings the list of undecided series up to date.
+    /// Removes the processed series from the group's stale candidates and adds the deferred series.
     pub(super) fn take_over(self, ending: &mut BTreeSet<Labels>) {
         for labels in &self.decided {
             ending.remove(labels);
@@ -38,7 +40,8 @@ impl StaleSeries {
 }
 
 impl GroupState {
-    /// Decides about the series that a rule wrote in its last good round and not now, and about those left to it.
+    /// Decides which series are stale now that a rule has produced `written`. Considers the series of its
+    /// last successful evaluation, and the stale candidates that this rule or no rule may write.
     pub(super) fn endings(&self, rule: usize, written: &BTreeSet<Labels>) -> StaleSeries {
         let rules = &self.group.rules;
         let is_ours = |labels: &&Labels| {
@@ -63,7 +66,7 @@ impl GroupState {
 }
 
 impl Rule {
-    /// Whether the rule can have written a series, by its name and its fixed labels.
+    /// Returns whether the rule could write a series, based on its name and static labels.
     pub(super) fn may_write(&self, labels: &Labels) -> bool {
         let has = |name: &str, value: &str| labels.get(name).unwrap_or_default() == value;
         if self.alerting().is_none() {

@@ -1,3 +1,5 @@
+//! Tests for rule evaluation, alert state, staleness and state rebuilding.
+
 use std::sync::Arc;
 
 use proptest::prelude::*;
@@ -24,7 +26,8 @@ fn no_query(_: &str) -> Result<Vec<Element>, String> {
     Err("nobody asks here".to_owned())
 }
 
-/// Evaluates a rule, and answers what it writes: `{labels} value`, or `{labels} ends`.
+/// Evaluates and commits a rule. Returns its samples as `{labels} value`, or `{labels} ends` for a stale
+/// marker.
 fn run(
     state: &mut GroupState,
     rule: usize,
@@ -65,7 +68,7 @@ fn recorded_series_have_the_labels_of_the_rule_and_end() {
     assert_eq!(run(&mut state, 0, 1, Ok(up(&["1", "2"]))), Vec::<String>::new());
     assert!(matches!(health(&state, 0), Health::Failing(why) if why.contains("two series")));
     assert_eq!(run(&mut state, 0, 2, Err("down".to_owned())), Vec::<String>::new());
-    // The failures between have ended nothing.
+    // The failed evaluations wrote no stale marker, so it is written now.
     assert_eq!(run(&mut state, 0, 3, Ok(vec![])), [r#"{__name__="a", instance="x", job="y"} ends"#]);
     assert_eq!(run(&mut state, 0, 4, Ok(vec![])), Vec::<String>::new());
     assert_eq!((health(&state, 0), health(&state, 1)), (Health::Good, Health::Unknown));
@@ -87,11 +90,11 @@ fn a_series_that_another_rule_goes_on_with_does_not_end() {
         state("- {record: a, expr: up}\n- {record: a, expr: down}\n- {record: a, expr: x, labels: {l: v}}\n");
     run(&mut state, 0, 0, Ok(up(&["1", "2"])));
     run(&mut state, 1, 0, Ok(vec![]));
-    // The second rule may go on with both, and does so with one of them.
+    // The second rule could continue both series, and continues one of them.
     assert_eq!(run(&mut state, 0, 1, Ok(vec![])), Vec::<String>::new());
     let (one, two) = (r#"{__name__="a", instance="1"}"#, r#"{__name__="a", instance="2"}"#);
     assert_eq!(run(&mut state, 1, 1, Ok(up(&["1"]))), [format!("{one} 1"), format!("{two} ends")]);
-    // The third one has a label that this series lacks.
+    // The third rule cannot write this series, because the series does not have its label.
     assert_eq!(run(&mut state, 1, 2, Ok(vec![])), [format!("{one} ends")]);
 }
 
@@ -130,7 +133,7 @@ fn samples_lie_at_the_time_that_was_asked_for() {
     let state = GroupState::new(Arc::new(RuleGroup::read(text).unwrap()), Arc::default());
     let outcome = state.evaluate(0, 90_000, Ok(up(&["1"])), &no_query);
     assert_eq!((state.query_time_ms(90_000), outcome.time_ms()), (30_000, 30_000));
-    // An alert counts from the round, not from the time of its data.
+    // An alert is active from the evaluation time, not from the query time.
     assert!(outcome.samples().iter().any(|sample| sample.value == Value::Float(90.0)));
 }
 
@@ -148,8 +151,8 @@ fn notices_follow_the_life_of_an_alert() {
         run(&mut state, 0, now_ms, result);
         sent.extend(state.notices(now_ms).into_iter().map(|notice| (round, notice)));
     }
-    // It fires in round 1, ends in round 6, and is known until 15 minutes later. A minute must be over before it is sent
-    // again, which is so each third round.
+    // The alert fires at step 1, resolves at step 6 and is retained for another 15 minutes. More than a
+    // minute must pass before a resend, so it is resent at every third step.
     let rounds: Vec<i64> = sent.iter().map(|(round, _)| *round).collect();
     assert_eq!(rounds, [1, 4, 6, 9, 12, 15, 18, 21, 24, 27, 30, 33, 36]);
     assert!(sent.iter().all(|(_, notice)| notice.starts_ms == 30_000));
@@ -169,7 +172,8 @@ fn alerts_of_a_failing_rule_go_on_and_say_so() {
     assert_eq!(again[0].ends_ms, 90_000 + 240_000);
 }
 
-/// What an alert is in each round, told from the whole history at once. The state machine knows only the last round.
+/// Reference model: computes an alert's state and activation time at each evaluation from the full history.
+/// The state machine under test sees only the previous state.
 fn expected(rounds: &[(i64, bool)], for_ms: i64, keep_ms: i64) -> Vec<Option<(AlertState, i64)>> {
     let mut states = vec![None; rounds.len()];
     let mut at = 0;
@@ -183,7 +187,7 @@ fn expected(rounds: &[(i64, bool)], for_ms: i64, keep_ms: i64) -> Vec<Option<(Al
         let fires = (at..at + present).find(|i| rounds[*i].0 - start_ms >= for_ms);
         let end = match fires {
             None => at + present,
-            // The first round that has been without the series for long enough.
+            // The first evaluation at which the series has been absent for `keep_ms`.
             Some(fires) => (fires..rounds.len())
                 .find(|i| {
                     let absent = rounds[..=*i].iter().rev().take_while(|(_, is_there)| !*is_there).count();
@@ -200,7 +204,7 @@ fn expected(rounds: &[(i64, bool)], for_ms: i64, keep_ms: i64) -> Vec<Option<(Al
     states
 }
 
-/// What is written of one alert, and the state that is told from it.
+/// Returns the state and activation time of a single alert from its `ALERTS` and `ALERTS_FOR_STATE` samples.
 fn told(outcome: &Outcome) -> Option<(AlertState, i64)> {
     let value = |name: &str| {
         let mut samples = outcome.samples().iter().filter(|sample| sample.labels.name() == name);
@@ -215,7 +219,7 @@ fn told(outcome: &Outcome) -> Option<(AlertState, i64)> {
     Some((state, value("ALERTS_FOR_STATE")?.1 as i64 * 1000))
 }
 
-/// What the queries for the output of a round answer: everything but stale markers.
+/// Simulates the result of the output queries for an evaluation: all samples except stale markers.
 fn output(outcome: &Outcome) -> Vec<QueryValue> {
     let alive = outcome.samples().iter().filter(|sample| !is_ending(sample));
     let series = alive.map(|sample| {
@@ -244,7 +248,7 @@ proptest! {
         for (((now_ms, is_there), (.., trouble)), expected) in rounds.into_iter().zip(steps).zip(expected) {
             let result = || Ok(if is_there { up(&["1"]) } else { vec![] });
             match trouble {
-                // A failure of either kind before the round comes to its end changes nothing.
+                // A failed write or query before the successful attempt must not affect the result.
                 0 => state.finish(state.evaluate(0, now_ms, result(), &no_query), Err("full".to_owned())),
                 1 => state.finish(state.evaluate(0, now_ms, Err("down".to_owned()), &no_query), Ok(())),
                 _ => {}
@@ -330,7 +334,7 @@ fn texts_of_alerts_are_templates_over_their_series() {
 
 #[test]
 fn the_texts_of_all_alerts_are_bounded_together() {
-    // A million characters each.
+    // Each template expands to one million characters.
     let many: Vec<String> = (0..100).map(|instance| instance.to_string()).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     let long = "{{ printf `%01000000d` 1 }}";

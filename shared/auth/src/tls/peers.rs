@@ -1,4 +1,4 @@
-//! Mutual TLS between cluster members, whose certificates come from one CA and may name their roles.
+//! Mutual TLS between cluster members, whose certificates are signed by one CA and may name their roles.
 
 use std::io;
 use std::net::SocketAddr;
@@ -123,14 +123,15 @@ impl PeerTls {
     /// Connects to `host` and `port`. The peer's certificate must be valid for `host`.
     ///
     /// # Errors
-    /// If the connection fails or the peer cannot be authenticated.
+    /// Fails if the connection cannot be established or the peer cannot be authenticated.
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<PeerStream> {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let open = async || {
             let addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
             let mut failed = io::Error::new(io::ErrorKind::NotFound, format!("{host} has no address"));
             for address in &addresses {
-                // Each address gets a share of the timeout, so that an unresponsive one leaves time for the others.
+                // Each address gets a share of the timeout, so that an unresponsive one leaves time for the
+                // others.
                 match timeout(CONNECT_TIMEOUT / addresses.len() as u32, TcpStream::connect(address)).await {
                     Ok(Ok(stream)) => return stream.set_nodelay(true).map(|()| stream),
                     Ok(Err(error)) => failed = error,
@@ -170,7 +171,8 @@ impl PeerTls {
     }
 }
 
-/// Returns whether the handshake failed because the peer does not use TLS, rather than because it was rejected.
+/// Returns whether the handshake failed because the peer does not use TLS, rather than because it was
+/// rejected.
 fn speaks_plain(error: &io::Error) -> bool {
     let tls = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
     tls.is_none_or(|error| matches!(error, rustls::Error::InvalidMessage(_)))

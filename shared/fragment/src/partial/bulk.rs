@@ -3,7 +3,7 @@
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{Exemplar, Labels, Points, Sample, decode_samples, encode_samples};
 
-/// Writes a kind, a count and the items.
+/// Writes the result type tag, the item count and the items.
 pub(super) fn list<T>(
     kind: u8,
     items: &[T],
@@ -15,7 +15,7 @@ pub(super) fn list<T>(
     items.iter().for_each(|item| write(item, out));
 }
 
-/// Reads what [`list`] wrote behind the kind.
+/// Reads the output of [`write_list`], after the caller has consumed the tag.
 pub(super) fn read<T>(
     input: &mut Reader<'_>,
     mut one: impl FnMut(&mut Reader<'_>) -> Result<T, CodecError>,

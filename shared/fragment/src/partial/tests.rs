@@ -1,3 +1,5 @@
+//! Tests of the encoding of partial results.
+
 use std::sync::Arc;
 
 use tricord_model::{FloatHistogram, Sample};
@@ -11,7 +13,8 @@ fn check(body: PartialBody) {
     same(&Partial::decode(&partial.encode().unwrap()).unwrap(), &partial);
 }
 
-/// States of groups have no equality of their own: different states may stand for the same sum.
+/// Compares the debug output. Aggregation states do not implement `PartialEq`, because different states can
+/// represent the same sum.
 #[track_caller]
 fn same(left: &Partial, right: &Partial) {
     assert_eq!(format!("{left:?}"), format!("{right:?}"));

@@ -22,7 +22,7 @@ use super::RequestLineFilter;
 
 const CASES: u64 = 4_000;
 
-/// Targets with the form that the filter gives them. hyper accepts the first [`VALID_TARGETS`] unescaped.
+/// Request targets before and after the filter. hyper accepts the first [`VALID_TARGET_COUNT`] unescaped.
 const TARGETS: [(&[u8], &[u8]); 8] = [
     (b"/", b"/"),
     (b"/a?b=%20{c}", b"/a?b=%20{c}"),
@@ -35,7 +35,7 @@ const TARGETS: [(&[u8], &[u8]); 8] = [
 ];
 const VALID_TARGETS: usize = 5;
 
-/// Body fragments that a filter with wrong framing would mistake for a request.
+/// Body fragments that a filter with a framing bug would mistake for a request.
 const BODY_FRAGMENTS: [&[u8]; 6] = [
     b"GET /\"x\" HTTP/1.1\r\n\r\n",
     b"GET /a b HTTP/1.1\n\n",

@@ -10,7 +10,8 @@ use tricord_runtime::Shutdown;
 use super::*;
 use crate::{bind, serve_http};
 
-/// Sends each piece on one connection and waits for its expected response. Returns everything received.
+/// Sends each input on one connection and waits until the received data ends with its expected suffix.
+/// Returns everything received.
 async fn talk(pieces: &[(&[u8], &str)]) -> String {
     let listener = bind("127.0.0.1:0", "--http-listen").await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -45,7 +45,8 @@ impl TestCa {
         (params.signed_by(&key, &self.authority).unwrap().pem(), key.serialize_pem())
     }
 
-    /// Sends a request over TLS, with the client certificate `own` if given, and returns the response.
+    /// Sends a request over TLS, with the certificate and key in `client_identity` if given, and returns the
+    /// response.
     async fn ask(&self, address: SocketAddr, own: Option<&(String, String)>) -> std::io::Result<String> {
         let mut roots = RootCertStore::empty();
         roots.add(self.authority.der().clone()).unwrap();

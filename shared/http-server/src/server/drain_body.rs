@@ -37,7 +37,8 @@ pub(super) struct DrainOnDropBody {
     silence: Option<Pin<Box<Sleep>>>,
 }
 
-/// Wraps the request body so that it is drained on drop and fails if a frame takes longer than `patience`.
+/// Wraps the request body so that it is drained on drop and fails if a frame takes longer than
+/// `frame_timeout`.
 pub(super) fn watched(
     request: Request<Incoming>,
     busy: ActiveRequestGuard,

@@ -1,8 +1,8 @@
 //! Separate timeouts for an idle HTTP/1 connection and for an incomplete request head.
 //!
-//! hyper has one timeout for both. Clients keep idle connections for minutes (Prometheus 5, the Collector
-//! 1.5, load balancers up to 10), and a shorter idle timeout would race with their next request. A head
-//! should arrive at once. HTTP/2 uses pings instead.
+//! hyper has one timeout for both. Clients keep idle connections open for minutes (Prometheus for 5, the
+//! OpenTelemetry Collector for 1.5, load balancers for up to 10), and a shorter idle timeout would race with
+//! their next request. A request head, in contrast, should arrive without delay. HTTP/2 uses pings instead.
 
 use std::convert::Infallible;
 use std::io;
@@ -53,7 +53,7 @@ struct State {
     since: Instant,
     /// The number of live [`ActiveRequestGuard`]s.
     busy: usize,
-    /// The number of [`HTTP2`] bytes received, or `None` after any other input.
+    /// The number of [`HTTP2_PREFACE_START`] bytes received so far, or `None` after any other input.
     preface: Option<usize>,
     /// Called if the first byte starts a TLS handshake.
     speaks_tls: Option<fn()>,
@@ -87,7 +87,8 @@ impl State {
 }
 
 impl IdleTracker {
-    /// Creates the tracker for a new connection. `speaks_tls` is called if the client starts a TLS handshake.
+    /// Creates the tracker for a new connection. `on_tls_handshake` is called if the client starts a TLS
+    /// handshake.
     pub(super) fn new(speaks_tls: fn()) -> Self {
         let (phase, since, speaks_tls) = (Phase::Idle, Instant::now(), Some(speaks_tls));
         Self(Arc::new(Mutex::new(State { phase, since, busy: 0, preface: Some(0), speaks_tls })))
@@ -146,7 +147,7 @@ impl IdleTracker {
         }
     }
 
-    /// Wraps `answering` in a hyper service that records when requests are active.
+    /// Wraps `service` in a hyper service that records when requests are active.
     pub(super) fn observe(
         &self,
         answering: ConnectionService,

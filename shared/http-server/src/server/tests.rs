@@ -1,4 +1,4 @@
-//! Servers on real sockets.
+//! Tests of timeouts, connection limits, panics and shutdown over real sockets.
 
 use std::sync::Arc;
 

@@ -88,7 +88,8 @@ async fn part(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
     }
 }
 
-/// Logs a failed handshake at a limited rate. The client may have no certificate, or may not trust the server's.
+/// Logs a failed handshake at a limited rate. The client may have no certificate, or may not trust the
+/// server's.
 fn tell_refused(client: io::Result<SocketAddr>, error: &io::Error) {
     static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60)));
     if let Some(others) = LOG_LIMITER.should_log() {

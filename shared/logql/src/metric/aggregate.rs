@@ -1,4 +1,4 @@
-//! Aggregations over series: `sum by (a) (…)`, `topk`, `sort`.
+//! Vector aggregations, such as `sum by (a) (…)`, `topk` and `sort`.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,11 @@ use tricord_series::{Ranking, StepGrid};
 use super::{Labels, Series};
 use crate::ast::{VectorAggregation, VectorOp};
 
-/// A value and the place of its series.
+/// A timestamp, the index of the series and the value.
 type Entry = (i64, usize, f64);
 
-/// Aggregates series that are sorted by labels; so are the results, unless they are sorted by value.
+/// Aggregates `series`, which must be sorted by labels. The result is also sorted by labels, except for
+/// `sort` and `sort_desc`.
 pub(super) fn aggregate(agg: &VectorAggregation, steps: StepGrid, series: Vec<Series>) -> Vec<Series> {
     match agg.op {
         VectorOp::Sort | VectorOp::SortDesc => sort(series, agg.op, steps),
@@ -26,7 +27,7 @@ pub(super) fn aggregate(agg: &VectorAggregation, steps: StepGrid, series: Vec<Se
     }
 }
 
-/// The values of each group by time, and in the order of the series within a time.
+/// Returns the samples of each group, ordered by time and then by series index.
 fn groups(agg: &VectorAggregation, series: &[Series]) -> BTreeMap<Labels, Vec<Entry>> {
     let mut groups: BTreeMap<Labels, Vec<Entry>> = BTreeMap::new();
     for (place, one) in series.iter().enumerate() {
@@ -35,7 +36,7 @@ fn groups(agg: &VectorAggregation, series: &[Series]) -> BTreeMap<Labels, Vec<En
         let entries = one.points.iter().map(|(time, value)| (*time, place, *value));
         groups.entry(labels).or_default().extend(entries);
     }
-    // The sort is stable, and made for runs that are in order.
+    // This sort is stable, and fast for input that consists of sorted runs.
     groups.values_mut().for_each(|entries| entries.sort_by_key(|(time, ..)| *time));
     groups
 }
@@ -63,7 +64,8 @@ fn reduce(op: VectorOp, step: &[Entry]) -> f64 {
     }
 }
 
-/// Keeps the first k of each group at each time; among equal values those whose labels come first.
+/// Keeps the top or bottom k series of each group at each step. Ties go to the series whose labels sort
+/// first.
 fn select(agg: &VectorAggregation, mut series: Vec<Series>) -> Vec<Series> {
     let wanted = agg.param.map_or(0, |wanted| usize::try_from(wanted).unwrap_or(usize::MAX));
     let ranking = Ranking { descending: agg.op != VectorOp::Bottomk, signed_zeros: true };
@@ -79,7 +81,7 @@ fn select(agg: &VectorAggregation, mut series: Vec<Series>) -> Vec<Series> {
     series
 }
 
-/// Sorts an instant's series by value. Over several steps there is no such order, and that of the labels stays.
+/// Sorts the result of an instant query by value. With several steps, the series remain sorted by labels.
 fn sort(mut series: Vec<Series>, op: VectorOp, steps: StepGrid) -> Vec<Series> {
     if steps.points == 1 {
         let ranking = Ranking { descending: op == VectorOp::SortDesc, signed_zeros: true };

@@ -1,4 +1,4 @@
-//! Operators between two sides: which of their series belong together, and what becomes of their values.
+//! Binary operators: vector matching, arithmetic, comparisons and set operators.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use super::{EvalError, Labels, Series, Value, join_equal};
 use crate::ast::{Binary, BinaryOp, Matching, Side};
 use crate::operator::{apply, of_numbers};
 
-/// Evaluates an operator over both of its sides.
+/// Applies a binary operator to its evaluated operands.
 pub(super) fn binary(expr: &Binary, left: Value, right: Value) -> Result<Value, EvalError> {
     let over = |series: Vec<Series>, value: &dyn Fn(f64) -> Option<f64>| {
         let apply = |mut one: Series| {
@@ -30,7 +30,7 @@ pub(super) fn binary(expr: &Binary, left: Value, right: Value) -> Result<Value, 
     }
 }
 
-/// The labels by which a series finds its partners.
+/// Returns the labels that vector matching compares.
 fn signature(labels: &Labels, matching: Option<&Matching>) -> Labels {
     let counts =
         |name: &String| matching.is_none_or(|matching| matching.labels.contains(name) == matching.on);
@@ -45,7 +45,7 @@ fn by_signature<'s>(series: &'s [Series], matching: Option<&Matching>) -> BTreeM
     groups
 }
 
-/// The times at which any of some series has a value.
+/// Returns the sorted timestamps at which any series in `group` has a value.
 fn times(group: &[&Series]) -> Vec<i64> {
     let mut times: Vec<i64> = group.iter().flat_map(|one| one.points.iter().map(|(time, _)| *time)).collect();
     times.sort_unstable();
@@ -53,7 +53,8 @@ fn times(group: &[&Series]) -> Vec<i64> {
     times
 }
 
-/// `and`, `or`, `unless`: whole samples stay or go by whether the other side has a partner at their time.
+/// Evaluates `and`, `or` or `unless`. Each sample is kept or dropped depending on whether the other side has
+/// a matching sample at the same time.
 fn set(expr: &Binary, left: Vec<Series>, right: Vec<Series>) -> Vec<Series> {
     let matching = expr.matching.as_ref();
     let judged_by = |judges: &[Series], mut kept: Vec<Series>, when: bool| {
@@ -76,7 +77,7 @@ fn set(expr: &Binary, left: Vec<Series>, right: Vec<Series>) -> Vec<Series> {
     }
 }
 
-/// Arithmetic and comparisons between series with partners.
+/// Evaluates an arithmetic or comparison operator between two vectors.
 fn matched(expr: &Binary, left: &[Series], right: &[Series]) -> Result<Vec<Series>, EvalError> {
     let matching = expr.matching.as_ref();
     let group = matching.and_then(|matching| matching.group.as_ref());
@@ -106,7 +107,7 @@ fn matched(expr: &Binary, left: &[Series], right: &[Series]) -> Result<Vec<Serie
         }
     }
     let results = join_equal(results);
-    // Series that could not be joined have values at the same time.
+    // Any remaining series with equal labels have samples at the same time.
     if results.windows(2).any(|pair| pair[0].labels == pair[1].labels) {
         let hint = match group {
             None => "many series match one: say so with group_left or group_right",
@@ -117,7 +118,8 @@ fn matched(expr: &Binary, left: &[Series], right: &[Series]) -> Result<Vec<Serie
     Ok(results)
 }
 
-/// The values of a group by time, of which there may be one at each.
+/// Returns the samples of a match group on the "one" side, sorted by time. Fails if two have the same
+/// timestamp.
 fn unique<'s>(group: &[&'s Series], side: &str) -> Result<Vec<(i64, f64, &'s Series)>, EvalError> {
     let values = |one: &&'s Series| {
         let one = *one;
@@ -134,7 +136,7 @@ fn unique<'s>(group: &[&'s Series], side: &str) -> Result<Vec<(i64, f64, &'s Ser
     Ok(points)
 }
 
-/// A series' labels, with some taken over from its partner.
+/// Returns `labels` with the `included` labels copied from the matched series.
 fn with_included(labels: &Labels, partner: &Labels, included: &[String]) -> Labels {
     let mut labels = labels.clone();
     for name in included {

@@ -1,4 +1,4 @@
-//! Evaluates what stands around the range aggregations of a query.
+//! Evaluates the operators above the range aggregations of a query.
 
 use tricord_model::{MatchOp, Matcher, compile_anchored};
 use tricord_promql::eval::expand;
@@ -11,10 +11,11 @@ use super::windows::series_of;
 use super::{EvalError, Labels, Series, Value};
 use crate::ast::{LabelReplace, LogExpr, MetricExpr, VectorOp};
 
-/// Evaluates an expression over what its [`parts`](super::parts) gave, merged over all shards.
+/// Evaluates a metric expression. `partials` has one entry, merged across all shards, for each of the
+/// expression's [`pushed_aggregations`](super::pushed_aggregations).
 ///
 /// # Errors
-/// [`EvalError`]
+/// Returns an [`EvalError`] if vector matching fails or an operand is invalid.
 pub fn evaluate(expr: &MetricExpr, steps: StepGrid, parts: Vec<Folded>) -> Result<Value, EvalError> {
     let value = value_of(expr, steps, &mut parts.into_iter())?;
     let by_value =
@@ -63,7 +64,7 @@ fn series(value: Value) -> Result<Vec<Series>, EvalError> {
     }
 }
 
-/// Sorts series by labels, and makes one of those that have the same and never a value at the same time.
+/// Sorts series by labels, and merges series with equal labels unless they have samples at the same time.
 pub(super) fn join_equal(mut series: Vec<Series>) -> Vec<Series> {
     series.sort_by(|a, b| a.labels.cmp(&b.labels));
     let mut joined: Vec<Series> = Vec::with_capacity(series.len());
@@ -105,7 +106,8 @@ fn label_replace(replace: &LabelReplace, mut series: Vec<Series>) -> Result<Vec<
 }
 
 impl LogExpr {
-    /// The labels whose values the selector fixes: those with one equality matcher and no other.
+    /// Returns the labels whose values the selector determines: each has an equality matcher and no other
+    /// matcher.
     pub(super) fn fixed_labels(&self) -> Labels {
         let alone =
             |matcher: &&Matcher| self.matchers.iter().filter(|other| other.name == matcher.name).count() == 1;

@@ -1,7 +1,8 @@
-//! Folds lines into states, on a data node.
+//! Aggregates log lines into mergeable states on a data node.
 //!
-//! A window takes in what lies in a range before its step, so with a long range a line counts for many steps. Lines that
-//! count for the same steps share a bucket, and a line touches that one alone; windows are put together afterwards.
+//! Each step has a window that covers the range before it, so with a long range a line contributes to many
+//! steps. Lines that contribute to the same steps share a bucket, and each line only updates its own bucket.
+//! The windows are assembled from the buckets later.
 
 use std::collections::{HashMap, VecDeque};
 use std::mem::size_of;
@@ -18,7 +19,7 @@ use crate::pipeline::{LineLabels, Needs};
 
 const ERROR: &str = "__error__";
 
-/// Folds lines into states, on a data node.
+/// Accumulates the lines of one range aggregation into buckets per series.
 #[derive(Debug)]
 pub struct Folder {
     kind: Kind,
@@ -27,28 +28,30 @@ pub struct Folder {
     windows: Windows,
     places: HashMap<Box<[u8]>, usize, RandomState>,
     series: Vec<Series>,
-    /// The labels of the line at hand, and those of the one before with the place of its series.
+    /// Buffer for the encoded labels of the current line.
     key: Vec<u8>,
+    /// The encoded labels and the series index of the previous line.
     last: Option<(Vec<u8>, usize)>,
     bytes: usize,
 }
 
-/// The buckets of a series, in the order of their steps.
+/// The buckets of one series, in step order.
 #[derive(Debug)]
 struct Series {
     buckets: VecDeque<Bucket>,
-    /// The place of the last line's bucket: the next one mostly goes there or right behind.
+    /// Index of the most recently used bucket. The next line usually belongs to this bucket or the one after
+    /// it.
     near: usize,
 }
 
 impl Series {
-    /// The place of a bucket, or where it belongs.
+    /// Returns the index of the bucket for `steps`, or its insertion point as `Err`, like a binary search.
     fn find(&self, steps: (u32, u32)) -> Result<usize, usize> {
         let at = |place: usize| self.buckets.get(place).map(Bucket::steps);
         let Some(near) = at(self.near) else {
             return self.buckets.binary_search_by_key(&steps, Bucket::steps);
         };
-        // Mostly there is a bucket for each step.
+        // There is usually one bucket per step, so try the predicted index first.
         let guess = (self.near as i64 + i64::from(steps.0) - i64::from(near.0)).max(0) as usize;
         match (at(guess), at(guess + 1)) {
             (Some(found), _) if found == steps => Ok(guess),
@@ -58,17 +61,18 @@ impl Series {
     }
 }
 
-/// A series that a [`Folder`] has.
+/// Identifies a series within a [`Folder`].
 #[derive(Clone, Copy, Debug)]
 pub struct Place(usize);
 
-/// Which steps a time counts for.
+/// Maps a timestamp to the steps whose windows contain it.
 #[derive(Clone, Copy, Debug)]
 struct Windows {
-    /// The ends of the windows: the query's grid, shifted by the offset.
+    /// The end times of the windows: the query's grid, shifted by the offset.
     grid: StepGrid,
     range_ns: i64,
-    /// The steps of the last time, and between which two it lay: after the first and up to the second they are the same.
+    /// The last lookup as `(after, until, steps)`. Every timestamp in `(after, until]` maps to the same
+    /// `steps`.
     near: (i64, i64, Option<(u32, u32)>),
 }
 
@@ -82,7 +86,7 @@ impl Windows {
         }
     }
 
-    /// The first and the last step whose window `(step - range, step]` has the time.
+    /// Returns the first and last step whose window `(step - range, step]` contains `time_ns`.
     #[inline]
     fn steps_of(&mut self, time_ns: i64) -> Option<(u32, u32)> {
         let (after, until, steps) = self.near;
@@ -90,7 +94,8 @@ impl Windows {
             return steps;
         }
         let steps = self.find(time_ns);
-        // Windows begin and end at whole steps, but for what the range has beyond them.
+        // The result only changes where a window starts or ends, so cache it between the two nearest
+        // boundaries.
         let until = |after_ns: i64| ceiling(time_ns.saturating_sub(after_ns), self.grid.step_ns);
         let ends = [self.grid.start_ns, self.grid.start_ns.saturating_sub(self.range_ns)]
             .map(|from_ns| until(from_ns).saturating_mul(self.grid.step_ns).saturating_add(from_ns));
@@ -108,13 +113,12 @@ impl Windows {
     }
 }
 
-/// The quotient, rounded up.
 fn ceiling(dividend: i64, divisor: i64) -> i64 {
     dividend.div_euclid(divisor) + i64::from(dividend.rem_euclid(divisor) != 0)
 }
 
 impl Folder {
-    /// Begins a part.
+    /// Creates an empty aggregator for `aggregation` over the query's `steps`.
     #[must_use]
     pub fn new(part: &Part, steps: StepGrid) -> Self {
         Self {
@@ -130,30 +134,31 @@ impl Folder {
         }
     }
 
-    /// The times of lines that matter, in nanoseconds: after the first, up to the second.
+    /// Returns the time range of the lines that affect the result, in nanoseconds. The start is exclusive and
+    /// the end is inclusive.
     #[must_use]
     pub fn times(&self) -> (i64, i64) {
         (self.windows.grid.start_ns.saturating_sub(self.windows.range_ns), self.windows.grid.end_ns)
     }
 
-    /// Which labels of lines are looked at.
+    /// Returns the labels that the pipeline must provide.
     #[must_use]
     pub fn needs(&self) -> Needs {
         self.projection.needs()
     }
 
-    /// About how many bytes the states take so far; at most so many series times steps, except where a function needs
-    /// every value.
+    /// Returns the approximate memory usage so far. It grows with the number of series times steps, or with
+    /// the number of lines for functions that keep every value.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Takes a line that has come through the pipeline, with the bytes of its text. Lines may come in any order; `order`
-    /// tells those of one time apart. Answers its series, unless its time counts for no step.
+    /// Adds a line that passed the pipeline. Lines may arrive in any order, and `order` breaks ties between
+    /// equal timestamps. Returns the line's series, or `None` if the line is outside every window.
     ///
     /// # Errors
-    /// [`EvalError`] where the line has an error that the query does not allow for.
+    /// Returns an [`EvalError`] if the line has a pipeline error and the query does not group by `__error__`.
     pub fn push(
         &mut self,
         labels: &LineLabels,
@@ -170,7 +175,8 @@ impl Folder {
         Ok(Some(Place(place)))
     }
 
-    /// Counts lines of a series that it has already: their time, how many there are of it, and the bytes of their texts.
+    /// Adds precomputed counts to an existing series. Each entry is a timestamp, a number of lines and their
+    /// total bytes.
     pub fn count(&mut self, place: Place, mut lines: &[(i64, u64, u64)]) {
         while let Some((time_ns, ..)) = lines.first() {
             let steps = self.windows.steps_of(*time_ns);
@@ -187,14 +193,15 @@ impl Folder {
         }
     }
 
-    /// Takes the number of one more line of a series that it has already.
+    /// Adds the unwrapped value of one line to an existing series.
     pub fn again(&mut self, place: Place, time_ns: i64, order: u64, value: f64) {
         if let Some(steps) = self.windows.steps_of(time_ns) {
             self.add(place.0, steps, Sample { time_ns, order, value }, 1);
         }
     }
 
-    /// Whether lines of one part of time, as long as `unit_ns` and ending at a whole number of them, count for the same steps.
+    /// Returns whether every window boundary is a multiple of `unit_ns`. If so, all lines in one such
+    /// interval contribute to the same steps, so they can be counted together.
     #[must_use]
     pub fn is_by(&self, unit_ns: i64) -> bool {
         let Windows { grid, range_ns, .. } = self.windows;
@@ -203,7 +210,7 @@ impl Folder {
             && (grid.points == 1 || grid.step_ns % unit_ns == 0)
     }
 
-    /// Refuses a line with an error; but who groups by the error wants to see it.
+    /// Rejects a line with a pipeline error, unless the query groups by `__error__`.
     fn check(&self, labels: &LineLabels) -> Result<(), EvalError> {
         match labels.get(ERROR) {
             Some(error) if !error.is_empty() && !self.projection.names(ERROR) => {
@@ -213,7 +220,8 @@ impl Folder {
         }
     }
 
-    /// The place of a line's series. Lines of one series mostly follow each other.
+    /// Returns the index of the line's series, and creates the series if it is new. Consecutive lines usually
+    /// belong to the same series, so the previous line is checked first.
     fn place(&mut self, labels: &LineLabels) -> usize {
         self.key.clear();
         self.projection.pack(labels, &mut self.key);
@@ -227,7 +235,7 @@ impl Folder {
             None => {
                 let place = self.series.len();
                 self.places.insert(self.key.as_slice().into(), place);
-                // Where there are very many series, most have a line or two.
+                // In high-cardinality queries, most series have only one or two lines.
                 let buckets = VecDeque::with_capacity(1);
                 self.bytes += size_of::<(Box<[u8]>, usize, Series)>() + self.key.len();
                 self.bytes += buckets.capacity() * size_of::<Bucket>();
@@ -263,7 +271,7 @@ impl Folder {
         }
     }
 
-    /// What came of all lines.
+    /// Returns the accumulated states, sorted by series key.
     #[must_use]
     pub fn finish(mut self) -> Folded {
         let mut series: Vec<FoldedSeries> = self
@@ -279,7 +287,7 @@ impl Folder {
     }
 }
 
-/// Names the error and the line's labels, so that the query can be mended.
+/// Builds an error that includes the line's labels, so that the user can fix the query.
 fn error_of_line(error: &str, labels: &LineLabels) -> EvalError {
     let pairs: Vec<String> = labels.iter().map(|(name, value, _)| format!("{name}={value:?}")).collect();
     EvalError::Data(format!(

@@ -1,4 +1,5 @@
-//! The states of a part's series: what shards answer, and what merges without loss.
+//! The partial result that a shard returns for a range aggregation, with its lossless merge and binary
+//! encoding.
 
 use std::cmp::Ordering;
 use std::mem::size_of;
@@ -8,33 +9,33 @@ use tricord_model::codec::{CodecError, Reader, Writer};
 use super::key::unpack;
 use super::state::{Kind, State};
 
-/// Lines that count for the same steps.
+/// The aggregated lines that contribute to the same range of steps.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Bucket {
-    /// The first of the steps.
+    /// The first step.
     pub(super) from: u32,
-    /// The last of them.
+    /// The last step (inclusive).
     pub(super) to: u32,
-    /// What the lines came to.
+    /// The aggregation state of the lines.
     pub(super) state: State,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct FoldedSeries {
-    /// Its labels, packed.
+    /// The encoded labels.
     pub(super) key: Box<[u8]>,
-    /// In the order of time, which is also that of the first and of the last steps.
+    /// The buckets in time order, so neither `from` nor `to` ever decreases.
     pub(super) buckets: Vec<Bucket>,
 }
 
-/// The states of a part's series, merged from any number of shards.
+/// The aggregation states of all series of a range aggregation, from one shard or merged from several.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Folded {
-    /// Ascending by their packed labels.
+    /// Sorted by key.
     pub(super) series: Vec<FoldedSeries>,
 }
 
-/// Merges two ascending lists; what is in both becomes one.
+/// Merges two sorted lists, and calls `combine` on elements that compare equal.
 fn merge_sorted<T>(
     left: Vec<T>,
     right: Vec<T>,
@@ -67,7 +68,8 @@ impl Bucket {
 }
 
 impl Folded {
-    /// Adds what other shards have. The result does not depend on the order.
+    /// Merges the partial result of other shards into this one. The result does not depend on the merge
+    /// order.
     pub fn merge(&mut self, other: Self) {
         let own = std::mem::take(&mut self.series);
         self.series = merge_sorted(
@@ -82,14 +84,14 @@ impl Folded {
         );
     }
 
-    /// Writes the states.
+    /// Appends the binary encoding to `out`.
     pub fn encode(&self, out: &mut Writer<'_>) {
         out.u64(self.series.len() as u64);
         let Some(first) = self.series.iter().find_map(|series| series.buckets.first()) else { return };
         first.state.encode_kind(out);
         let mut before: &[u8] = &[];
         for series in &self.series {
-            // Neighbours have most of their labels in common.
+            // Adjacent keys usually have a long common prefix, so only its length is written.
             let shared = before.iter().zip(&series.key).take_while(|(a, b)| a == b).count();
             out.u64(shared as u64);
             out.bytes(&series.key[shared..]);
@@ -105,10 +107,10 @@ impl Folded {
         }
     }
 
-    /// Reads what [`Folded::encode`] wrote.
+    /// Decodes the output of [`Folded::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] where the bytes are malformed.
+    /// Returns a [`CodecError`] if the input is malformed.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let count = input.count(3)?;
         let mut folded = Self::default();
@@ -131,7 +133,7 @@ impl Folded {
         Ok(folded)
     }
 
-    /// About how many bytes it takes in memory.
+    /// Returns the approximate memory usage.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let of_series = |series: &FoldedSeries| {
@@ -151,7 +153,7 @@ fn decode_buckets(kind: Kind, input: &mut Reader<'_>) -> Result<Vec<Bucket>, Cod
         let overflow = CodecError::Invalid("a step is out of range");
         let from = before.map_or(0, |(from, _)| from).checked_add(input.u32()?).ok_or(overflow.clone())?;
         let to = from.checked_add(input.u32()?).ok_or(overflow)?;
-        // Windows move on, so neither end of their steps ever goes back.
+        // Windows only move forward, so neither the first nor the last step may decrease.
         if before.is_some_and(|before| (from, to) <= before || to < before.1) {
             return Err(CodecError::Invalid("steps are out of order"));
         }

@@ -1,4 +1,4 @@
-//! The labels of a series, packed into one piece of memory: names and values behind their lengths.
+//! Series keys: the labels of a series, encoded as length-prefixed names and values in one buffer.
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 
@@ -6,19 +6,20 @@ use super::Part;
 use crate::ast::{Grouping, RangeOp};
 use crate::pipeline::{Category, LineLabels, Needs};
 
-/// Which labels of a line tell its series.
+/// Selects the labels of a line that identify its series.
 #[derive(Clone, Debug)]
 pub(super) enum Projection {
-    /// These, as far as it has them; sorted.
+    /// Only these labels, if the line has them. Sorted by name.
     Only(Vec<String>),
-    /// All but these.
+    /// All labels except these.
     Without(Vec<String>),
-    /// The names of those that its stream has.
+    /// The names of the stream labels, with empty values.
     Names,
 }
 
 impl Projection {
-    /// What remains of an aggregation's labels in its own groups, and then in those around it.
+    /// Applies the grouping of the range aggregation, and then the grouping that was pushed down from the
+    /// enclosing aggregation.
     pub(super) fn new(part: &Part) -> Self {
         let Part { range, groups, by_names } = part;
         if *by_names {
@@ -29,7 +30,7 @@ impl Projection {
         }
         let groupings = [range.grouping.as_ref(), groups.as_ref()].into_iter().flatten();
         let mut projection = groupings.fold(Self::Without(Vec::new()), Self::within);
-        // The number itself is no label of its series, unless someone groups by it.
+        // The unwrapped label is not part of the series unless a `by` clause lists it.
         if let (Self::Without(dropped), Some(unwrap)) = (&mut projection, &range.unwrap) {
             dropped.push(unwrap.label.clone());
         }
@@ -65,12 +66,12 @@ impl Projection {
         }
     }
 
-    /// Whether a label is asked for by name.
+    /// Returns whether a `by` clause explicitly selects `label`.
     pub(super) fn names(&self, label: &str) -> bool {
         matches!(self, Self::Only(names) if names.iter().any(|name| name == label))
     }
 
-    /// Writes the labels that remain of a line.
+    /// Appends the series key for a line's labels to `out`.
     pub(super) fn pack(&self, labels: &LineLabels, out: &mut Vec<u8>) {
         let mut out = Writer::new(out);
         let mut write = |name: &str, value: &str| {
@@ -95,13 +96,13 @@ impl Projection {
 }
 
 impl Grouping {
-    /// Whether a label is one of the groups'.
+    /// Returns whether the grouping keeps the label `name`.
     pub(super) fn keeps(&self, name: &str) -> bool {
         self.labels.iter().any(|label| label == name) != self.without
     }
 }
 
-/// Takes packed labels apart.
+/// Decodes a series key into label names and values.
 pub(super) fn unpack(key: &[u8]) -> Result<Vec<(String, String)>, CodecError> {
     let mut input = Reader::new(key);
     let mut labels = Vec::new();

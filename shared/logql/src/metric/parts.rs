@@ -1,9 +1,10 @@
-//! Finds what data nodes can fold of a query.
+//! Finds the range aggregations of a query that data nodes can compute.
 
 use super::Part;
 use crate::ast::{Grouping, MetricExpr, RangeAggregation, RangeOp, VectorAggregation, VectorOp};
 
-/// The parts of an expression, in the order in which [`evaluate`](super::evaluate) takes what they give.
+/// Returns the range aggregations of `expr`, in the order in which [`evaluate`](super::evaluate) expects
+/// their partial results.
 #[must_use]
 pub fn parts(expr: &MetricExpr) -> Vec<Part> {
     let mut parts = Vec::new();
@@ -27,7 +28,8 @@ fn collect(expr: &MetricExpr, around: Option<&VectorAggregation>, parts: &mut Ve
     }
 }
 
-/// Whether an aggregation's value over some series is the function's value over all of their lines.
+/// Returns whether applying `parent` to the per-series results equals applying the range function to all
+/// their lines together.
 fn folds_into(range: &RangeAggregation, around: VectorOp) -> bool {
     match around {
         VectorOp::Sum => matches!(
@@ -40,7 +42,7 @@ fn folds_into(range: &RangeAggregation, around: VectorOp) -> bool {
     }
 }
 
-/// An aggregation without groups has one of all series.
+/// Returns the grouping of `agg`. An aggregation without a grouping clause is equivalent to `by ()`.
 fn groups(agg: &VectorAggregation) -> Grouping {
     agg.grouping.clone().unwrap_or(Grouping { without: false, labels: Vec::new() })
 }

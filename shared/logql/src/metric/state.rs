@@ -1,4 +1,5 @@
-//! What is kept of the lines in one bucket: states that merge to the same bits in any order.
+//! The aggregation state of the lines in one bucket. Merging states in any order gives a bit-identical
+//! result.
 
 use std::mem::size_of;
 
@@ -7,7 +8,7 @@ use tricord_promql::aggregate::{ExactSum, Moments};
 
 use crate::ast::{RangeAggregation, RangeOp};
 
-/// A value at its place among the lines: by time, then by the order within one time.
+/// The value of one line. Samples are ordered by timestamp, and then by `order`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Sample {
     pub(super) time_ns: i64,
@@ -15,7 +16,7 @@ pub(super) struct Sample {
     pub(super) value: f64,
 }
 
-/// Which state a function needs.
+/// The type of state that a range function needs. The discriminant is the tag in the binary encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Count,
@@ -30,23 +31,23 @@ pub(super) enum Kind {
     Samples,
 }
 
-/// A state. Large ones are boxed, as counts are by far the commonest.
+/// The aggregation state of a bucket. Large variants are boxed, because counts are by far the most common.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum State {
-    /// Lines, or their bytes.
+    /// The number of lines or bytes.
     Count(u64),
     Min(f64),
     Max(f64),
     First(Box<Sample>),
     Last(Box<Sample>),
     Sum(Box<ExactSum>),
-    /// How many, and their sum.
+    /// The count and the sum of the values.
     Mean(Box<(u64, ExactSum)>),
     Spread(Box<Moments>),
-    /// All of them, in no order.
+    /// All values, unordered.
     #[expect(clippy::box_collection, reason = "keeps the other states at 16 bytes")]
     Values(Box<Vec<f64>>),
-    /// The same with their places.
+    /// All values with their timestamps, unordered.
     #[expect(clippy::box_collection, reason = "keeps the other states at 16 bytes")]
     Samples(Box<Vec<Sample>>),
 }
@@ -65,7 +66,7 @@ impl Kind {
         Self::Samples,
     ];
 
-    /// What an aggregation needs.
+    /// Returns the type of state that `range` needs.
     pub(super) fn of(range: &RangeAggregation) -> Self {
         match range.op {
             RangeOp::Rate if range.unwrap.is_some() => Self::Sum,
@@ -93,7 +94,8 @@ impl Kind {
     }
 }
 
-/// The smaller one; NaN only if there is nothing else. Zeros differ, so that no order of merging shows.
+/// Returns the smaller value, or NaN if both are NaN. Negative zero is smaller than positive zero, so that
+/// the result does not depend on the merge order.
 fn lesser(a: f64, b: f64) -> f64 {
     if a.is_nan() || (!b.is_nan() && b.total_cmp(&a).is_lt()) { b } else { a }
 }
@@ -103,7 +105,7 @@ fn greater(a: f64, b: f64) -> f64 {
 }
 
 impl Sample {
-    /// Where it stands; the value decides only between lines that nothing else tells apart.
+    /// Compares by timestamp and then by `order`. The value only breaks the remaining ties.
     pub(super) fn compare(&self, other: &Self) -> std::cmp::Ordering {
         (self.time_ns, self.order)
             .cmp(&(other.time_ns, other.order))
@@ -122,7 +124,7 @@ impl Sample {
 }
 
 impl State {
-    /// The state of one line, which counts for `amount` where lines or bytes are counted.
+    /// Creates the state for one line. `amount` is what the line adds to a line or byte count.
     pub(super) fn new(kind: Kind, sample: Sample, amount: u64) -> Self {
         let mut state = match kind {
             Kind::Count => return Self::Count(amount),
@@ -160,7 +162,7 @@ impl State {
         }
     }
 
-    /// Adds the lines of another state. States of different kinds never meet; if they did, this one stays.
+    /// Merges `other` into this state. Both must be of the same kind; otherwise, this state is unchanged.
     pub(super) fn merge(&mut self, other: &Self) {
         match (self, other) {
             (Self::Count(count), Self::Count(more)) => *count = count.saturating_add(*more),
@@ -197,7 +199,7 @@ impl State {
         }
     }
 
-    /// About how many bytes it holds outside of itself.
+    /// Returns the approximate size of the state's heap allocations.
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Self::Count(_) | Self::Min(_) | Self::Max(_) => 0,
@@ -210,7 +212,7 @@ impl State {
         }
     }
 
-    /// Writes the tag of its kind, which stands once for all states of a part.
+    /// Writes the tag of the state's kind. A partial result has one tag for all its states.
     pub(super) fn encode_kind(&self, out: &mut Writer<'_>) {
         out.u8(self.kind().tag());
     }
@@ -252,7 +254,8 @@ impl State {
                 Self::Values(Box::new(input.f64s(count)?))
             }
             Kind::Samples => {
-                // A time and an order take a byte each at least, a value eight.
+                // A sample takes at least 10 bytes: one each for the time and the order, and eight for the
+                // value.
                 let count = input.count(10)?;
                 let samples: Result<_, _> = (0..count).map(|_| Sample::decode(input)).collect();
                 Self::Samples(Box::new(samples?))

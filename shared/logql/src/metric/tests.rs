@@ -1,4 +1,5 @@
-//! What metric queries make of lines: windows against their definition, and expressions against answers written by hand.
+//! Tests of metric queries. Windows are compared with a naive implementation, and expressions with explicit
+//! expected results.
 
 mod expressions;
 mod windows;

@@ -1,4 +1,5 @@
-//! Puts the windows of a range aggregation together out of its buckets, and finishes its function over each.
+//! Assembles the windows of a range aggregation from its buckets, and computes the final value of each
+//! window.
 
 use tricord_series::StepGrid;
 
@@ -8,7 +9,7 @@ use super::key::unpack;
 use super::state::{Sample, State};
 use crate::ast::{RangeAggregation, RangeOp};
 
-/// The series of a range aggregation, sorted by labels.
+/// Computes the series of a range aggregation, sorted by labels.
 pub(super) fn series_of(range: &RangeAggregation, steps: StepGrid, folded: &Folded) -> Vec<Series> {
     if range.op == RangeOp::Absent {
         return absent(range, steps, folded);
@@ -18,7 +19,7 @@ pub(super) fn series_of(range: &RangeAggregation, steps: StepGrid, folded: &Fold
         .series
         .iter()
         .map(|series| Series {
-            // What was decoded has been checked.
+            // Keys were validated when the partial result was decoded.
             labels: unpack(&series.key).unwrap_or_default(),
             points: points(&series.buckets, steps, &finish),
         })
@@ -28,7 +29,8 @@ pub(super) fn series_of(range: &RangeAggregation, steps: StepGrid, folded: &Fold
     series
 }
 
-/// One wherever no line counts, under the labels that the selector fixes.
+/// Evaluates `absent_over_time`: the value 1 at every step without lines, labeled with the selector's
+/// equality matchers.
 fn absent(range: &RangeAggregation, steps: StepGrid, folded: &Folded) -> Vec<Series> {
     let mut covered: Vec<(u32, u32)> =
         folded.series.iter().flat_map(|series| series.buckets.iter().map(Bucket::steps)).collect();
@@ -46,13 +48,13 @@ fn absent(range: &RangeAggregation, steps: StepGrid, folded: &Folded) -> Vec<Ser
     if points.is_empty() { Vec::new() } else { vec![Series { labels: range.log.fixed_labels(), points }] }
 }
 
-/// The values at the steps that have lines.
+/// Returns the value at each step whose window contains lines.
 fn points(buckets: &[Bucket], steps: StepGrid, finish: &Finish) -> Vec<(i64, f64)> {
     let mut points = Vec::new();
     let mut windows = Sliding::new(buckets);
     let (mut first, mut next, mut step) = (0, 0, 0);
     while first < buckets.len() {
-        // Steps without lines are passed over.
+        // Skip steps without lines.
         if first == next {
             step = step.max(buckets[first].from);
         }
@@ -79,15 +81,16 @@ fn points(buckets: &[Bucket], steps: StepGrid, finish: &Finish) -> Vec<(i64, f64
     points
 }
 
-/// Merges the states of windows that move on, with a constant number of merges for each bucket and step.
+/// Merges the states in a sliding window with an amortized constant number of merges per bucket and step (the
+/// two-stack algorithm).
 ///
-/// The buckets of a window lie on both sides of a border. Those before it are merged from the border backwards, once for
-/// all places where a window may begin; those behind it are added as the window's end moves on. When its beginning
-/// passes the border, a new one is drawn at its end.
+/// A pivot splits the window's buckets. For the buckets before the pivot, `front` has the merged state for
+/// every possible window start. The remaining buckets are merged into `back` as the window's end advances.
+/// When the window's start reaches the pivot, the pivot moves to the window's end and `front` is rebuilt.
 struct Sliding<'b> {
     buckets: &'b [Bucket],
     border: usize,
-    /// The first is the bucket before the border, the next that one and its neighbour, and so on.
+    /// Element `i` is the merged state of the last `i + 1` buckets before the pivot.
     before: Vec<State>,
     behind: Option<State>,
     end: usize,
@@ -98,7 +101,7 @@ impl<'b> Sliding<'b> {
         Self { buckets, border: 0, before: Vec::new(), behind: None, end: 0 }
     }
 
-    /// The merged states from one place up to another; neither may go back from call to call.
+    /// Returns the merged state of the buckets `first..next`. Neither index may decrease between calls.
     fn over(&mut self, first: usize, next: usize) -> Option<State> {
         if first >= self.border {
             (self.border, self.end, self.behind) = (next, next, None);
@@ -126,10 +129,9 @@ impl<'b> Sliding<'b> {
     }
 }
 
-/// What a function makes of the lines of a window.
+/// Computes the value of a range function from the state of a window.
 struct Finish {
     op: RangeOp,
-    /// The range's length.
     seconds: f64,
     param: Option<f64>,
 }
@@ -149,7 +151,7 @@ impl Finish {
         if matches!(self.op, RangeOp::Rate | RangeOp::BytesRate) { value / self.seconds } else { value }
     }
 
-    /// The quantile between the two nearest values, in proportion.
+    /// Computes the quantile, with linear interpolation between the two nearest values.
     fn quantile(&self, buckets: &[Bucket]) -> f64 {
         let mut values = Vec::new();
         for bucket in buckets {
@@ -160,7 +162,7 @@ impl Finish {
         tricord_promql::value::quantile(self.param.unwrap_or(f64::NAN), &mut values)
     }
 
-    /// How fast a counter grows, over its resets.
+    /// Computes the per-second increase of a counter, corrected for resets.
     fn counter(&self, buckets: &[Bucket]) -> f64 {
         let mut samples: Vec<Sample> = Vec::new();
         for bucket in buckets {
@@ -174,8 +176,9 @@ impl Finish {
             samples.windows(2).filter(|pair| pair[1].value < pair[0].value).map(|pair| pair[0].value);
         let increase = last.value - first.value + resets.sum::<f64>();
         let spanned = last.time_ns.saturating_sub(first.time_ns) as f64 / 1e9;
-        // Loki means to extrapolate to the whole range as Prometheus does, but takes nanoseconds for milliseconds there:
-        // a millionth of the right share is left. Equal answers matter more than that millionth.
+        // Loki intends to extrapolate to the full range as Prometheus does, but treats nanoseconds as
+        // milliseconds, so only a millionth of the extrapolation remains. This reproduces the error in order
+        // to return the same results.
         let share = if spanned > 0.0 { self.seconds / spanned / 1e6 } else { 0.0 };
         increase * (1.0 + share) / self.seconds
     }

@@ -1,4 +1,4 @@
-//! What is checked once a query's syntax is known to be right: selectors, regular expressions, templates, patterns.
+//! Validates the selectors, regexes, templates and patterns of a syntactically correct query.
 
 use super::{MAX_REGEXES, ParseError, Parsed, path, pattern};
 use crate::ast::{
@@ -7,7 +7,8 @@ use crate::ast::{
 };
 use crate::template::Template;
 
-/// Checks all lines that a query reads. So many regular expressions have been compiled before.
+/// Validates every log expression in `expr`. `regex_count` is the number of regexes that parsing already
+/// compiled.
 pub(super) fn check(expr: &Expr, mut regexes: usize) -> Parsed<()> {
     match expr {
         Expr::Log(log) => check_log(log, &mut regexes),
@@ -15,7 +16,7 @@ pub(super) fn check(expr: &Expr, mut regexes: usize) -> Parsed<()> {
     }
 }
 
-/// Refuses more regular expressions than a query may have.
+/// Fails if `regex_count` exceeds [`MAX_REGEXES`].
 pub(super) fn count(regexes: usize) -> Parsed<()> {
     if regexes <= MAX_REGEXES {
         return Ok(());
@@ -48,7 +49,7 @@ fn in_stage(stage: impl std::fmt::Display, error: String) -> ParseError {
 }
 
 fn check_log(log: &LogExpr, regexes: &mut usize) -> Parsed<()> {
-    // Whoever reads all streams does so by mistake.
+    // A selector that would match every stream is almost certainly a mistake.
     if log.matchers.iter().all(tricord_model::Matcher::matches_empty) {
         return Err(ParseError::anywhere(
             "queries require at least one regexp or equality matcher that does not have an empty-compatible value. \
@@ -138,7 +139,7 @@ fn check_formats(formats: &[LabelFormat]) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks an expression whose named groups become labels.
+/// Validates the regex of a `regexp` stage, whose named groups become labels.
 fn check_regexp(regex: &str) -> Result<(), String> {
     let names: Vec<&str> = regex
         .split("(?")
@@ -150,7 +151,8 @@ fn check_regexp(regex: &str) -> Result<(), String> {
         if !error.message.contains("capture group") {
             return error.to_string();
         }
-        // The engine is stricter about names than Go's. Loki refuses them as well, but in words of its own.
+        // The regex engine rejects some group names that Go accepts. Loki rejects them too, so use Loki's
+        // messages.
         let wrong = names.iter().find(|name| name.starts_with(|c: char| c.is_ascii_digit()));
         let repeated = names.iter().enumerate().find(|(at, name)| names[..*at].contains(name));
         match (wrong, repeated) {

@@ -1,4 +1,4 @@
-//! Expressions with numbers: operators, aggregations over series, functions of them.
+//! Parses metric expressions: binary operators, vector aggregations and functions.
 
 use super::{ParseError, Parsed, Parser, literal};
 use crate::ast::{
@@ -10,10 +10,10 @@ use crate::parser::lexer::Kind;
 /// `bool on (a) group_left (b)`
 type Modifiers = (bool, Option<Matching>);
 
-/// A tree in a box, which keeps the recursion's frames small, and its height.
+/// An expression and the height of its tree. The box keeps the stack frames of the recursion small.
 type Tall = (Box<Expr>, usize);
 
-/// The operators of each level; those of a later level bind closer. `^` is above all of them.
+/// The binary operators, from lowest to highest precedence. `^` has a higher precedence than all of them.
 const LEVELS: [&[(&str, BinaryOp)]; 5] = [
     &[("or", BinaryOp::Or)],
     &[("and", BinaryOp::And), ("unless", BinaryOp::Unless)],
@@ -34,7 +34,7 @@ impl Parser<'_> {
         self.nested(|parser| parser.binary(0))
     }
 
-    /// Operators from a level on, left to right.
+    /// Parses left-associative operators with a precedence of at least `level`.
     fn binary(&mut self, level: usize) -> Parsed<Box<Expr>> {
         let mut left = self.power()?;
         while let Some((op, found)) = self.operator().filter(|(_, found)| *found >= level) {
@@ -54,7 +54,7 @@ impl Parser<'_> {
         })
     }
 
-    /// `a ^ b ^ c`, right to left; in a loop, so that long chains need no recursion.
+    /// Parses the right-associative chain `a ^ b ^ c`. It uses a loop to avoid deep recursion on long chains.
     fn power(&mut self) -> Parsed<Box<Expr>> {
         let mut last = (self.operand()?, self.height);
         let mut before: Vec<(Tall, Modifiers)> = Vec::new();
@@ -143,7 +143,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What has no expression in it.
+    /// Parses an operand that has no nested metric expression.
     fn leaf(&mut self) -> Parsed<Box<Expr>> {
         let metric = match *self.peek() {
             Kind::Word("{") => return Ok(Box::new(Expr::Log(self.log()?))),
@@ -167,7 +167,7 @@ impl Parser<'_> {
         Ok(Box::new(Expr::Metric(metric)))
     }
 
-    /// A number with or without a sign.
+    /// Parses a number with an optional sign.
     pub(super) fn signed(&mut self, expected: &str) -> Parsed<f64> {
         let negative = self.eat("-");
         let expected = if negative || self.eat("+") { "NUMBER" } else { expected };
@@ -175,7 +175,7 @@ impl Parser<'_> {
         Ok(if negative { -value } else { value })
     }
 
-    /// Refuses lines where numbers must be, with the token behind them.
+    /// Requires a metric expression. As in Loki, the error for a log query points at the following token.
     fn metric(&self, expr: Expr) -> Parsed<Box<MetricExpr>> {
         match expr {
             Expr::Metric(metric) => Ok(Box::new(metric)),
@@ -227,7 +227,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `by (a)` or `without (a)`, if it is at hand.
+    /// Parses an optional `by (a)` or `without (a)` clause.
     pub(super) fn grouping(&mut self) -> Parsed<Option<Grouping>> {
         let without = self.eat("without");
         if !without && !self.eat("by") {
@@ -262,13 +262,13 @@ impl Parser<'_> {
     }
 }
 
-/// The value of a number as written.
+/// Converts a number token to its value.
 pub(super) fn float(text: &str) -> Parsed<f64> {
     literal::float(text)
         .map_err(|error| ParseError::anywhere(format!("unable to parse literal as a float: {error}")))
 }
 
-/// Some number of an expression that is made of numbers alone.
+/// Returns the leftmost literal of an expression that consists only of literals.
 fn first_number(expr: &MetricExpr) -> Option<f64> {
     match expr {
         MetricExpr::Number(value) => Some(*value),
@@ -279,7 +279,7 @@ fn first_number(expr: &MetricExpr) -> Option<f64> {
     }
 }
 
-/// k of `topk` and its kin, which alone must have one.
+/// Parses the `k` parameter. `topk`, `bottomk` and `approx_topk` require it, and other operators reject it.
 fn vector_param(op: VectorOp, param: Option<&str>) -> Result<Option<u64>, String> {
     let name = op.as_str();
     if !matches!(op, VectorOp::Topk | VectorOp::Bottomk | VectorOp::ApproxTopk) {

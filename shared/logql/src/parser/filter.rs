@@ -1,4 +1,4 @@
-//! Tests of labels: `status >= 500 and (method = "GET" or took > 1s)`.
+//! Parses label filters, such as `status >= 500 and (method = "GET" or took > 1s)`.
 
 use tricord_model::MatchOp;
 
@@ -6,7 +6,7 @@ use super::lexer::Kind;
 use super::{Parsed, Parser};
 use crate::ast::{Comparison, LabelFilter};
 
-/// A filter and its height.
+/// A filter and the height of its tree.
 type Tall = (LabelFilter, usize);
 
 type Join = fn(Box<LabelFilter>, Box<LabelFilter>) -> LabelFilter;
@@ -16,8 +16,9 @@ impl Parser<'_> {
         self.nested(|parser| parser.joined(0))
     }
 
-    /// Filters with `or` between them (level 0), or `and` (level 1), which binds closer. Behind a comma or a mere space
-    /// stands all that follows: `a, b or c` is `a and (b or c)`, as in Loki.
+    /// Parses filters joined by operators of at least `level`: 0 for `or`, and 1 for `and`. A comma or a
+    /// space is an `and` whose right operand is everything that follows. As in Loki, `a, b or c` means
+    /// `a and (b or c)`.
     fn joined(&mut self, mut level: usize) -> Parsed<LabelFilter> {
         let mut before: Vec<Tall> = Vec::new();
         let mut left = loop {

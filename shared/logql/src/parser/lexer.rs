@@ -1,18 +1,18 @@
-//! Splits the text of a query into tokens, as Go's `text/scanner` does, whose habits LogQL has inherited: `//` begins a
-//! comment, a character without a meaning counts as a word, and `0B` is the beginning of a binary number.
+//! The LogQL lexer. It reproduces the quirks that Loki inherits from Go's `text/scanner`: `//` starts a
+//! comment, an unknown character is an identifier, and `0B` starts a binary literal.
 
 use super::literal;
 
-/// What a token is.
+/// The type and value of a token.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Kind<'a> {
-    /// The end of the text.
+    /// The end of the input.
     End,
-    /// What the lexer refuses, and why; nothing follows.
+    /// Invalid input, with the error message. This is always the last token.
     Wrong(String),
     Ident(&'a str),
     Str(String),
-    /// A number as written.
+    /// The source text of a number.
     Number(&'a str),
     /// `5m`, in nanoseconds.
     Duration(i64),
@@ -22,25 +22,26 @@ pub(super) enum Kind<'a> {
     Range(i64),
     /// `--strict` or `--keep-empty`
     Flag(&'static str),
-    /// A keyword, an operator or a bracket, in lower case.
+    /// A keyword, an operator or a bracket, in lowercase.
     Word(&'static str),
-    /// The name of a function, in lower case, where its arguments follow.
+    /// A function name that is followed by its arguments, in lowercase.
     Function(&'static str),
 }
 
-/// A token and its place.
+/// A token and its position in the query.
 #[derive(Clone, Debug)]
 pub(super) struct Token<'a> {
     pub(super) kind: Kind<'a>,
-    /// The byte at which it begins.
+    /// The byte offset of the token.
     pub(super) start: usize,
-    /// Loki counts no lines for tokens that are put together of several: errors there are "at line 0".
+    /// Whether Loki assembles this token from several scanner tokens. It reports errors at such tokens "at
+    /// line 0".
     pub(super) joined: bool,
 }
 
 const FLAGS: [&str; 2] = ["--strict", "--keep-empty"];
 
-/// Those of two characters come first.
+/// Two-character symbols come first, so that the longest match wins.
 const SYMBOLS: [&str; 26] = [
     "|=", "|~", "|>", "!=", "!~", "!>", "=~", "==", ">=", "<=", "=", ">", "<", "|", "{", "}", "(", ")", ",",
     "+", "-", "*", "/", "%", "^", "]",
@@ -71,7 +72,7 @@ const KEYWORDS: [&str; 22] = [
     "without",
 ];
 
-/// Words that mean something only before a bracket, or before `by (` and `without (`; elsewhere they are labels.
+/// Names that are functions only before `(`, `by (` or `without (`. Anywhere else, they are label names.
 const FUNCTIONS: [&str; 34] = [
     "absent_over_time",
     "approx_topk",
@@ -109,7 +110,7 @@ const FUNCTIONS: [&str; 34] = [
     "vector",
 ];
 
-/// Splits a text. The last token is [`Kind::End`] or [`Kind::Wrong`].
+/// Splits a query into tokens. The last token is [`Kind::End`] or [`TokenKind::Error`].
 pub(super) fn tokenize(input: &str) -> Vec<Token<'_>> {
     let mut tokens = Vec::with_capacity(input.len() / 4 + 2);
     let mut at = 0;
@@ -129,14 +130,15 @@ pub(super) fn tokenize(input: &str) -> Vec<Token<'_>> {
     tokens
 }
 
-/// A token that was read, and where the text goes on.
+/// A token and the byte offset of its end.
 struct Read<'a> {
     kind: Kind<'a>,
     end: usize,
     joined: bool,
 }
 
-/// Where the next token begins, or the comment that does not end.
+/// Returns the offset of the next token. Fails with the offset and a message if a block comment is
+/// unterminated.
 fn skip_blanks(input: &str, mut at: usize) -> Result<usize, (usize, String)> {
     loop {
         let rest = &input[at..];
@@ -167,7 +169,7 @@ fn next(input: &str, start: usize) -> Read<'_> {
         '`' => return string(literal::raw(rest)),
         '\'' => {
             return match literal::quoted(rest, '\'') {
-                // A character in quotes is a word like any other character without a meaning.
+                // A quoted character is an identifier, like any other unknown character.
                 Ok((text, len)) if text.chars().count() == 1 => read(Kind::Ident(&rest[..len]), len, false),
                 Ok(_) => read(Kind::Wrong("invalid char literal".to_owned()), 0, false),
                 Err(message) => read(Kind::Wrong(message), 0, false),
@@ -194,7 +196,7 @@ fn next(input: &str, start: usize) -> Read<'_> {
         return read(Kind::Word(symbol), symbol.len(), symbol.len() > 1);
     }
     if first == '!' && rest[1..].trim_start().starts_with(['=', '>']) {
-        // As a label it could not be written without a space.
+        // As an identifier, this `!` would be printed without the space and parse as an operator.
         return read(Kind::Wrong("unexpected '!'".to_owned()), 0, false);
     }
     let is_word = first == '_' || first.is_alphabetic();
@@ -219,7 +221,7 @@ fn range(rest: &str, start: usize) -> Read<'_> {
     Read { kind, end: start + len, joined: true }
 }
 
-/// A number, or with a unit right behind it a duration or a size.
+/// Lexes a number. If a unit follows directly, the token is a duration or a byte size.
 fn number(rest: &str, start: usize) -> Read<'_> {
     let read = |kind, len: usize, joined| Read { kind, end: start + len, joined };
     let len = match literal::number_len(rest) {

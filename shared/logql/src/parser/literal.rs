@@ -1,8 +1,8 @@
-//! Numbers, durations, sizes and strings: how far they reach, and what they stand for.
+//! Scans and converts number, duration, byte size and string literals.
 
 use crate::print::quoted as quote;
 
-/// The nanoseconds of Go's units.
+/// The units of Go durations and their length.
 const GO_UNITS: [(&str, u128); 8] = [
     ("ns", 1),
     ("us", 1000),
@@ -14,7 +14,7 @@ const GO_UNITS: [(&str, u128); 8] = [
     ("h", 3_600_000_000_000),
 ];
 
-/// The units of ranges, the longest first, in which order they must stand.
+/// The units of range durations and their length, in the descending order in which they must appear.
 const RANGE_UNITS: [(&str, u128); 7] = [
     ("y", 365 * 86_400_000_000_000),
     ("w", 7 * 86_400_000_000_000),
@@ -25,7 +25,7 @@ const RANGE_UNITS: [(&str, u128); 7] = [
     ("ms", 1_000_000),
 ];
 
-/// The length of the number that a text begins with, by the rules of Go's literals.
+/// Returns the length of the Go number literal at the start of `text`.
 pub(super) fn number_len(text: &str) -> Result<usize, String> {
     let byte = |at: usize| text.as_bytes().get(at).copied().unwrap_or(0).to_ascii_lowercase();
     let (name, mut at) = match (byte(0), byte(1)) {
@@ -75,7 +75,7 @@ pub(super) fn number_len(text: &str) -> Result<usize, String> {
     } else if hex && is_float {
         return Err("hexadecimal mantissa requires a 'p' exponent".to_owned());
     } else if decimal && !is_float && text.starts_with('0') {
-        // A leading zero means octal, even though the value is then read as a decimal number.
+        // A leading zero makes the literal octal for validation, although its value is parsed as decimal.
         if let Some(digit) = mantissa.chars().find(|c| matches!(c, '8' | '9')) {
             return Err(format!("invalid digit '{digit}' in octal literal"));
         }
@@ -86,7 +86,7 @@ pub(super) fn number_len(text: &str) -> Result<usize, String> {
     Ok(at)
 }
 
-/// Whether each underscore stands between digits, or between a prefix such as `0x` and a digit.
+/// Returns whether every underscore is between two digits, or between a prefix such as `0x` and a digit.
 fn underscores_separate_digits(text: &str, prefixed: bool) -> bool {
     let bytes = text.as_bytes();
     let is_digit = |b: &u8| if prefixed { b.is_ascii_hexdigit() } else { b.is_ascii_digit() };
@@ -98,7 +98,7 @@ fn underscores_separate_digits(text: &str, prefixed: bool) -> bool {
         .all(|(at, _)| digit(Some(at + 1)) && (digit(at.checked_sub(1)) || (prefixed && at == 2)))
 }
 
-/// The value of a number that [`number_len`] has measured.
+/// Converts a literal that [`number_len`] has scanned to its value.
 pub(super) fn float(text: &str) -> Result<f64, String> {
     let wrong = |why: &str| format!("strconv.ParseFloat: parsing {}: {why}", quote(text));
     let plain = text.replace('_', "").to_ascii_lowercase();
@@ -113,7 +113,7 @@ pub(super) fn float(text: &str) -> Result<f64, String> {
     }
 }
 
-/// `1.8p3`, without the prefix; whole numbers are no floats in Go.
+/// Parses a hexadecimal float such as `1.8p3`, without its prefix. Go requires the exponent.
 fn hex_float(text: &str) -> Option<f64> {
     let (mantissa, exponent) = text.split_once('p')?;
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
@@ -124,7 +124,8 @@ fn hex_float(text: &str) -> Option<f64> {
     Some(value * 2f64.powi(exponent.checked_sub(places)?))
 }
 
-/// The duration that a text begins with, given the length of its number, and the length of all of it.
+/// Scans a duration at the start of `text`, whose leading number ends at `number_end`. Returns the
+/// nanoseconds and the length of the literal.
 pub(super) fn duration_after(text: &str, number: usize) -> Option<(i64, usize)> {
     let in_unit = |c: char| c.is_numeric() || ".nuµmshdwy".contains(c);
     let len = number + text[number..].find(|c| !in_unit(c)).unwrap_or(text.len() - number);
@@ -135,7 +136,8 @@ pub(super) fn duration_after(text: &str, number: usize) -> Option<(i64, usize)> 
     go_duration(text).or_else(|| range_duration(text).ok()).map(|duration| (duration, len))
 }
 
-/// The size that a text begins with, likewise.
+/// Scans a byte size at the start of `text`, whose leading number ends at `number_end`. Returns the bytes and
+/// the length of the literal.
 pub(super) fn bytes_after(text: &str, number: usize) -> Option<(u64, usize)> {
     let in_unit = |c: char| c.is_ascii_digit() || ".BikKMGTP".contains(c);
     let text = &text[..number + text[number..].find(|c| !in_unit(c)).unwrap_or(text.len() - number)];
@@ -156,13 +158,13 @@ pub(super) fn bytes_after(text: &str, number: usize) -> Option<(u64, usize)> {
     u64::try_from(value).ok().map(|bytes| (bytes, text.len()))
 }
 
-/// A decimal number times a unit, without its fraction.
+/// Multiplies a decimal number by `unit` and rounds down.
 fn scaled(number: &str, unit: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if whole.is_empty() && fraction.is_empty() {
         return None;
     }
-    // No unit is fine enough for further digits to matter.
+    // Further digits are below the resolution of every unit.
     let fraction = fraction.get(..fraction.len().min(18))?;
     let digits = |text: &str| {
         if text.bytes().all(|b| b.is_ascii_digit()) { format!("0{text}").parse::<u128>().ok() } else { None }
@@ -171,7 +173,7 @@ fn scaled(number: &str, unit: u128) -> Option<u128> {
     digits(whole)?.checked_mul(unit)?.checked_add(part)
 }
 
-/// A duration as Go writes it: `-1h30m`, `1.5s`.
+/// Parses a Go duration, such as `-1h30m` or `1.5s`.
 fn go_duration(text: &str) -> Option<i64> {
     let (negative, mut rest) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
     let mut total = 0u128;
@@ -190,7 +192,7 @@ fn go_duration(text: &str) -> Option<i64> {
     i64::try_from(if negative { -total } else { total }).ok()
 }
 
-/// A duration as ranges have it: whole numbers, each unit once.
+/// Parses a range duration. The numbers must be integers, and each unit may appear once.
 pub(super) fn range_duration(text: &str) -> Result<i64, String> {
     if text == "0" {
         return Ok(0);
@@ -223,14 +225,15 @@ pub(super) fn range_duration(text: &str) -> Result<i64, String> {
     i64::try_from(total).map_err(|_| "duration out of range".to_owned())
 }
 
-/// The text of a string in backticks at the beginning of a text, and its length there.
+/// Scans a string in backticks at the start of `text`. Returns its value and the length of the literal.
 pub(super) fn raw(text: &str) -> Result<(String, usize), String> {
     let end = text[1..].find('`').ok_or("literal not terminated")?;
     // Go drops carriage returns.
     Ok((text[1..=end].replace('\r', ""), end + 2))
 }
 
-/// The same for a string in quotes, with escapes.
+/// Scans a quoted string at the start of `text` and resolves its escapes. Returns its value and the length of
+/// the literal.
 pub(super) fn quoted(text: &str, quote: char) -> Result<(String, usize), String> {
     let mut out = Vec::new();
     let mut chars = text.char_indices().skip(1);
@@ -245,7 +248,7 @@ pub(super) fn quoted(text: &str, quote: char) -> Result<(String, usize), String>
                 }
             }
             c if c == quote => {
-                // Lines that are no UTF-8 are mended likewise when they come in.
+                // Ingestion replaces invalid UTF-8 in log lines in the same way.
                 return Ok((String::from_utf8_lossy(&out).into_owned(), at + 1));
             }
             c => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
@@ -254,7 +257,8 @@ pub(super) fn quoted(text: &str, quote: char) -> Result<(String, usize), String>
     Err("literal not terminated".to_owned())
 }
 
-/// Appends what an escape stands for, and tells how many characters it has behind the backslash.
+/// Appends the value of an escape sequence to `out`, and returns the number of characters after the
+/// backslash.
 fn escape(text: &str, quote: char, out: &mut Vec<u8>) -> Result<usize, String> {
     let invalid = || "invalid char escape".to_owned();
     let first = text.chars().next().ok_or_else(invalid)?;

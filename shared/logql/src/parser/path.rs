@@ -1,16 +1,15 @@
-//! Reads paths of `json` (`a.b[0]["c d"]`) and keys of `logfmt`, with Loki's errors. The parser checks them with it, and
-//! pipelines take what it finds.
+//! Parses `json` paths such as `a.b[0]["c d"]` and `logfmt` keys, with Loki's error messages. Both query
+//! validation and pipelines use this module.
 
 use super::literal;
 
-/// A step into a JSON value.
+/// One step of a JSON path: an object key or an array index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PathStep {
     Key(String),
     Index(usize),
 }
 
-/// What a path is made of.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part<'t> {
     Dot,
@@ -22,7 +21,7 @@ enum Part<'t> {
     End,
 }
 
-/// Reads the part that a text begins with, and tells what follows it. What cannot begin a part ends the path.
+/// Returns the first token of `text` and the remaining input. An unknown character ends the path.
 fn part(text: &str) -> Result<(Part<'_>, &str), String> {
     let text = text.trim_start();
     let Some(first) = text.chars().next() else { return Ok((Part::End, text)) };
@@ -61,7 +60,7 @@ fn unexpected(found: &Part<'_>, field: &str, expected: &str) -> String {
     format!("syntax error: unexpected {found}{expecting}{expected}")
 }
 
-/// Refuses what stands right behind a name and cannot belong to it.
+/// Fails unless a name is followed by whitespace, a character in `allowed` or the end of the input.
 fn ends_name(rest: &str, allowed: &str) -> Result<(), String> {
     match rest.chars().next() {
         Some(c) if !c.is_whitespace() && !allowed.contains(c) => Err(format!("unexpected char {c}")),
@@ -69,7 +68,7 @@ fn ends_name(rest: &str, allowed: &str) -> Result<(), String> {
     }
 }
 
-/// The steps of a path of `json`, at least one.
+/// Parses the path of a `json` extraction. The result has at least one step.
 pub(crate) fn json(path: &str) -> Result<Vec<PathStep>, String> {
     steps(path).map_err(|error| format!("cannot parse expression [{path}]: {error}"))
 }
@@ -115,7 +114,7 @@ fn steps(path: &str) -> Result<Vec<PathStep>, String> {
     }
 }
 
-/// A key of `logfmt`: a name, or any text in quotes.
+/// Parses the key of a `logfmt` extraction: an identifier or a quoted string.
 pub(crate) fn logfmt(key: &str) -> Result<String, String> {
     name(key).map_err(|error| format!("cannot parse expression [{key}]: {error}"))
 }
@@ -128,7 +127,7 @@ fn name(key: &str) -> Result<String, String> {
             name.to_owned()
         }
         Part::Text(text) => text,
-        // Only names and strings mean something here.
+        // For logfmt keys, any other token is treated as the end of the input.
         _ => return Err(unexpected(&Part::End, "KEY", "STRING or KEY")),
     };
     match part(rest)?.0 {

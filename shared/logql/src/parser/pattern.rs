@@ -1,14 +1,14 @@
-//! Checks patterns such as `<ip> - <_>`, and what `ip(…)` takes.
+//! Validates patterns such as `<ip> - <_>`, and the argument of `ip(…)`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// A part of a pattern: a capture's name, or a text.
+/// A capture with its name, or a run of literal text.
 enum Part<'a> {
     Capture(&'a str),
     Literal,
 }
 
-/// Splits a pattern. What looks like a capture but has no name for a label is text.
+/// Splits a pattern into tokens. Angle brackets around an invalid label name are literal text.
 fn split(pattern: &str) -> Vec<Part<'_>> {
     let mut parts = Vec::new();
     let mut rest = pattern;
@@ -43,7 +43,7 @@ fn refuse_neighbours(parts: &[Part<'_>]) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the pattern of the stage `pattern`.
+/// Validates the pattern of a `pattern` stage.
 pub(super) fn check_parser(pattern: &str) -> Result<(), String> {
     if pattern.is_empty() {
         return Err("parse error at line 1, col 1: syntax error: unexpected $end, \
@@ -68,7 +68,7 @@ pub(super) fn check_parser(pattern: &str) -> Result<(), String> {
     refuse_neighbours(&parts)
 }
 
-/// Checks the pattern of a line filter, which has no names.
+/// Validates the pattern of a line filter, which must not have named captures.
 pub(super) fn check_filter(pattern: &str) -> Result<(), String> {
     let parts = split(pattern);
     refuse_neighbours(&parts)?;
@@ -82,7 +82,7 @@ pub(super) fn check_filter(pattern: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks an address, a range `a-b` or a prefix `a/8`.
+/// Validates an IP address, a range `a-b` or a CIDR prefix `a/8`.
 pub(super) fn check_ip(pattern: &str) -> Result<(), String> {
     let range = |(from, to): (&str, &str)| match (from.parse(), to.parse()) {
         (Ok(IpAddr::V4(from)), Ok(IpAddr::V4(to))) => from <= to,

@@ -1,10 +1,10 @@
-//! Functions over ranges of lines: `rate({a="b"} | json | unwrap c [5m] offset 1h)`.
+//! Parses range aggregations, such as `rate({a="b"} | json | unwrap c [5m] offset 1h)`.
 
 use super::lexer::Kind;
 use super::{ParseError, Parsed, Parser, expr};
 use crate::ast::{Conversion, LogExpr, RangeAggregation, RangeOp, Unwrap};
 
-/// What a function over a range is given.
+/// The argument of a range aggregation.
 struct Ranged {
     log: LogExpr,
     unwrap: Option<Unwrap>,
@@ -50,8 +50,8 @@ impl Parser<'_> {
         Ok(RangeAggregation { op, param, log, unwrap, range_ns, offset_ns, grouping })
     }
 
-    /// Lines with a range, which stands before or behind the pipeline. Brackets go around all of it, or around what
-    /// stands before the range.
+    /// Parses a log expression with its range, which may precede or follow the pipeline. Parentheses may
+    /// enclose the entire argument, or the part before the range.
     fn ranged(&mut self) -> Parsed<Ranged> {
         if !self.eat("(") {
             let (log, unwrap) = self.unwrapped()?;
@@ -71,14 +71,15 @@ impl Parser<'_> {
         Ok(inner)
     }
 
-    /// A selector with what stands before its range.
+    /// Parses a selector, its pipeline and an optional `unwrap`.
     fn unwrapped(&mut self) -> Parsed<(LogExpr, Option<Unwrap>)> {
         let log = self.log()?;
         let unwrap = self.unwrap()?;
         Ok((log, unwrap))
     }
 
-    /// Takes the range, and what stands behind it if nothing but a selector was before it.
+    /// Parses the range and the offset. If only a selector preceded the range, also parses the pipeline that
+    /// follows it.
     fn with_range(
         &mut self,
         mut log: LogExpr,
@@ -86,7 +87,7 @@ impl Parser<'_> {
         stages_may_follow: bool,
     ) -> Parsed<Ranged> {
         let Kind::Range(range_ns) = *self.peek() else {
-            // Behind `| unwrap x` little else can follow.
+            // Loki lists the alternatives only directly after `| unwrap x`, where there are just two.
             let is_bare = unwrap.as_ref().is_some_and(|unwrap| unwrap.filters.is_empty());
             return Err(self.unexpected(if is_bare { "RANGE or |" } else { "" }));
         };
@@ -106,7 +107,7 @@ impl Parser<'_> {
         Ok(Ranged { log, unwrap, range_ns, offset_ns })
     }
 
-    /// `| unwrap bytes(x) | y="z"`, if it is at hand.
+    /// Parses an optional `| unwrap bytes(x) | y="z"`.
     fn unwrap(&mut self) -> Parsed<Option<Unwrap>> {
         if !self.is_at("|") || *self.ahead(1) != Kind::Word("unwrap") {
             return Ok(None);
@@ -153,7 +154,7 @@ fn can_group(op: RangeOp) -> bool {
     )
 }
 
-/// Whether a function takes lines with, or without, an unwrapped number.
+/// Returns whether `op` is valid with `unwrap` (if `has_unwrap` is set) or without it.
 fn takes(op: RangeOp, unwrapped: bool) -> bool {
     match op {
         RangeOp::Rate | RangeOp::Absent => true,

@@ -1,4 +1,4 @@
-//! Selectors and the stages behind them.
+//! Parses stream selectors and pipeline stages.
 
 use tricord_model::MatchOp;
 
@@ -10,7 +10,7 @@ use crate::ast::{
 };
 
 impl Parser<'_> {
-    /// A selector with its stages. It ends before an `unwrap`, which only ranges take.
+    /// Parses a selector and its stages. It stops before `unwrap`, which is only valid in range aggregations.
     pub(super) fn log(&mut self) -> Parsed<LogExpr> {
         self.expect("{", "")?;
         let mut matchers = Vec::new();
@@ -87,7 +87,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `ip("10.0.0.0/8")`, which must be at hand.
+    /// Parses `ip("10.0.0.0/8")`. The current token must be `ip`.
     pub(super) fn ip(&mut self) -> Parsed<String> {
         self.bump();
         self.expect("(", "(")?;
@@ -142,7 +142,7 @@ impl Parser<'_> {
         Ok(LineParser::Logfmt { strict, keep_empty, fields: self.extractions()? })
     }
 
-    /// `a="b.c", d`, or nothing.
+    /// Parses a list such as `a="b.c", d`, which may be empty.
     fn extractions(&mut self) -> Parsed<Vec<Extraction>> {
         let mut fields = Vec::new();
         if !matches!(self.peek(), Kind::Ident(_)) {

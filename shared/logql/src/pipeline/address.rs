@@ -1,8 +1,8 @@
-//! `ip("…")`: addresses anywhere in a text.
+//! The `ip("…")` filter, which searches a string for IP addresses in a range.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// An address, a prefix or a range, as its first and its last address.
+/// An inclusive range of IP addresses, parsed from a single address, a CIDR prefix or `first-last`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Addresses {
     V4(Ipv4Addr, Ipv4Addr),
@@ -46,7 +46,8 @@ impl Addresses {
         text.parse().is_ok_and(|address: Ipv4Addr| first <= address && address <= last)
     }
 
-    /// Whether a text has such an address; those with a port, in brackets or at the end of a sentence count.
+    /// Returns whether `text` contains an address in this range. The address may have a port, be in brackets
+    /// or end a sentence.
     pub(super) fn is_in(self, text: &str) -> bool {
         text.as_bytes()
             .split(|byte| !byte.is_ascii_hexdigit() && !matches!(byte, b'.' | b':'))
@@ -55,7 +56,7 @@ impl Addresses {
             .any(|run| self.is_in_run(run.trim_end_matches('.')))
     }
 
-    /// `run` has only characters that addresses consist of.
+    /// Checks a `run` that consists only of hexadecimal digits, dots and colons.
     fn is_in_run(self, run: &str) -> bool {
         if run.bytes().filter(|byte| *byte == b':').count() > 1 {
             let address = run.parse::<Ipv6Addr>().or_else(|_| run.strip_suffix(':').unwrap_or(run).parse());

@@ -1,5 +1,5 @@
-//! The label of which only the number matters: the one that is unwrapped, or compared with numbers. Lines that differ in it
-//! alone need not go through the pipeline one by one.
+//! A fast path for a label that the query only uses as a number, by unwrapping it or comparing it with
+//! numbers. Lines that differ only in that label do not have to run through the pipeline individually.
 
 use super::filter::{Filter, Test, each_label};
 use super::labels::{ERROR, LineLabels, SUFFIX, Wanted};
@@ -9,12 +9,14 @@ use super::step::{Step, Work};
 use super::{Needs, Short};
 use crate::ast::{Conversion, LabelFilter, Stage, Unwrap};
 
-/// Begins the number that stands for a word while it is found out where the words of a line go; its place follows.
+/// To trace which words of a line end up in the label, each word is replaced by a numeric marker: this
+/// prefix, followed by the word's index.
 const SAMPLE: &str = "73105";
-/// Digits of that place.
+/// Width of the zero-padded index in a marker.
 const DIGITS: usize = 3;
 
-/// What a query asks of a label's number.
+/// A label that is only used as a number, with the comparisons and the conversion that the query applies to
+/// it.
 #[derive(Clone, Debug)]
 pub struct Amount {
     label: String,
@@ -22,26 +24,26 @@ pub struct Amount {
     unwrap: Option<Conversion>,
 }
 
-/// What becomes of a line by the number of its label.
+/// The outcome of evaluating the numeric label of a line.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Weighed {
-    /// It is dropped.
+    /// A comparison failed, so the line is dropped.
     No,
-    /// It stays as far as the number goes, and this is unwrapped; 0 where nothing is.
+    /// All comparisons passed. Holds the unwrapped value, or 0 if the query has no `unwrap`.
     Yes(f64),
 }
 
-/// The text of the label in lines that differ only in some words.
+/// The value of the numeric label, as a template for lines that differ only in their variable words.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AmountText {
-    /// With a byte `1` for each word.
+    /// The label value, with the placeholder byte `0x01` for each variable word.
     pub text: String,
-    /// Which words these are, by their places in the whole line.
+    /// For each placeholder, the index of its word in the full line.
     pub words: Vec<usize>,
 }
 
 impl Amount {
-    /// None where no label is looked at for its number alone.
+    /// Returns `None` if no label is used only as a number.
     pub(super) fn new(stages: &[&Stage], unwrap: Option<&Unwrap>, needs: &Needs) -> Option<Self> {
         let Needs::Only(needed) = needs else { return None };
         let parser = stages.iter().position(|stage| matches!(stage, Stage::Parser(_)))?;
@@ -70,13 +72,14 @@ impl Amount {
         Some(Self { label, tests, unwrap: unwrap.map(|unwrap| unwrap.conversion) })
     }
 
-    /// The label.
+    /// Returns the name of the label.
     #[must_use]
     pub fn label(&self) -> &str {
         &self.label
     }
 
-    /// What becomes of a line whose label has this text; none where that is no such number, and the pipeline has to say.
+    /// Evaluates the comparisons and the `unwrap` on a label value. Returns `None` if the value cannot be
+    /// converted, in which case the line must run through the pipeline.
     #[must_use]
     pub fn weigh(&self, text: &str) -> Option<Weighed> {
         let value = match self.unwrap {
@@ -90,7 +93,8 @@ impl Amount {
         Some(if passes { Weighed::Yes(value) } else { Weighed::No })
     }
 
-    /// Where a shorter line has the label's text, as its parser finds it; none where other labels have words of it too.
+    /// Runs `parser` on a projected line to find the words that make up the label's value. Returns `None` if
+    /// that fails, or if another label contains one of these words.
     pub(super) fn find(&self, parser: &Step, wanted: Option<&Wanted>, short: &Short) -> Option<AmountText> {
         if short.text.contains(SAMPLE) || short.words.len() >= 10usize.pow(DIGITS as u32) {
             return None;
@@ -136,7 +140,7 @@ impl Amount {
     }
 }
 
-/// The filters of which each has to pass.
+/// Flattens nested `and` filters into a list of filters that must all match.
 fn each_of_all<'f>(filter: &'f LabelFilter, all: &mut Vec<&'f LabelFilter>) {
     match filter {
         LabelFilter::And(left, right) => {
@@ -147,7 +151,7 @@ fn each_of_all<'f>(filter: &'f LabelFilter, all: &mut Vec<&'f LabelFilter>) {
     }
 }
 
-/// A comparison with a number, and its label.
+/// Returns the label and the comparison if `filter` is a numeric comparison.
 fn test(filter: &LabelFilter) -> Option<(String, Test)> {
     match Filter::new(filter) {
         Ok(Filter::Compared(label, test)) => Some((label, test)),

@@ -1,10 +1,11 @@
-//! `decolorize`: takes the control sequences of terminals out of a line.
+//! The `decolorize` stage, which removes ANSI escape sequences from a line.
 
 const ESCAPE: char = '\u{1b}';
-/// One character for `ESC [`.
+/// The control sequence introducer, a single character that is equivalent to `ESC [`.
 const CSI: char = '\u{9b}';
 
-/// Appends a line without its control sequences; false where it has none, and nothing is appended.
+/// Appends `line` to `out` without its escape sequences. Returns `false` and appends nothing if the line
+/// contains neither `ESC` nor `CSI`.
 pub(super) fn strip(line: &str, out: &mut String) -> bool {
     let begins = |c: char| c == ESCAPE || c == CSI;
     if !line.contains(begins) {
@@ -27,10 +28,10 @@ pub(super) fn strip(line: &str, out: &mut String) -> bool {
     true
 }
 
-/// What follows the sequence that a text begins with; none where it is not one.
+/// Returns the input after the escape sequence at the start of `text`, or `None` if the sequence is invalid.
 fn sequence(text: &str) -> Option<&str> {
     if let Some(title) = text.strip_prefix("\u{1b}]") {
-        // A title or a link, up to a bell or `ESC \`.
+        // An operating system command, such as a title or a link. It ends with `BEL` or `ESC \`.
         let end = title.find(['\u{7}', ESCAPE])?;
         let after = &title[end..];
         return after.strip_prefix('\u{7}').or_else(|| after.strip_prefix("\u{1b}\\"));
@@ -40,7 +41,7 @@ fn sequence(text: &str) -> Option<&str> {
         let command = command.trim_start_matches(|c| (' '..='/').contains(&c));
         return command.strip_prefix(|c| ('@'..='~').contains(&c));
     }
-    // Two characters, or three to choose a set of them.
+    // A two-character sequence, or a three-character sequence that selects a character set.
     let short = text.strip_prefix(ESCAPE)?.trim_start_matches(['(', ')', '#']);
     short.strip_prefix(|c| ('0'..='~').contains(&c))
 }

@@ -1,4 +1,4 @@
-//! Label filters.
+//! Compiles and evaluates label filters.
 
 use tricord_model::Matcher;
 
@@ -7,10 +7,10 @@ use super::labels::LineLabels;
 use crate::ast::{Comparison, LabelFilter};
 use crate::numbers::{bytes, duration, number};
 
-/// What a filter sets where a value is not what it compares with.
+/// The value of `__error__` if a label value cannot be converted for a comparison.
 const LABEL_FILTER_ERROR: &str = "LabelFilterErr";
 
-/// What the number in a label is compared with.
+/// A comparison of a label value with a number, a duration or a byte size.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Test {
     Number(Comparison, f64),
@@ -19,10 +19,10 @@ pub(super) enum Test {
 }
 
 impl Test {
-    /// Whether a text passes.
+    /// Returns whether the label value `text` satisfies the comparison.
     ///
     /// # Errors
-    /// When it is no such number.
+    /// Returns an error message if `text` cannot be converted to the type of the comparison.
     pub(super) fn holds(self, text: &str) -> Result<bool, String> {
         Ok(match self {
             Self::Number(how, value) => how.holds(&number(text)?, &value),
@@ -32,7 +32,7 @@ impl Test {
     }
 }
 
-/// A label filter that is ready to run.
+/// A compiled label filter expression.
 #[derive(Clone, Debug)]
 pub(super) enum Filter {
     Text(Matcher),
@@ -64,7 +64,8 @@ impl Filter {
         })
     }
 
-    /// Whether a line passes. One whose value is no number, where one is asked for, does, with an error.
+    /// Returns whether a line matches. If a label value cannot be converted for a numeric comparison, that
+    /// comparison matches and sets `__error__`.
     pub(super) fn passes(&self, labels: &mut LineLabels) -> bool {
         match self {
             Self::Text(matcher) => matcher.matches(labels.tested(&matcher.name).unwrap_or_default()),
@@ -89,7 +90,7 @@ fn compares(labels: &mut LineLabels, label: &str, test: Test) -> bool {
     }
 }
 
-/// Calls a function with each label that a filter looks at.
+/// Calls `visit` with the name of each label that `filter` reads.
 pub(super) fn each_label<'a>(filter: &'a LabelFilter, each: &mut impl FnMut(&'a str)) {
     match filter {
         LabelFilter::Text(matcher) => each(&matcher.name),

@@ -1,13 +1,13 @@
-//! Texts that are looked for in many lines.
+//! Substring search for a fixed set of needles that is applied to many lines.
 
 use regex_automata::util::prefilter::Prefilter;
 use regex_automata::{MatchKind, Span};
 
-/// Finds the first of some texts.
+/// Finds the leftmost occurrence of any of its needles.
 #[derive(Clone, Debug)]
 pub(super) struct Finder {
     texts: Vec<String>,
-    /// None where there is an empty text, or more of them than it takes.
+    /// The accelerated searcher. `None` if a needle is empty or there are too many needles for it.
     fast: Option<Prefilter>,
 }
 
@@ -19,9 +19,9 @@ impl Finder {
         Self { texts, fast }
     }
 
-    /// Where the first of the texts begins and ends, from a byte on.
+    /// Returns the start and end of the leftmost match at or after the byte offset `from`.
     pub(super) fn find(&self, line: &str, from: usize) -> Option<(usize, usize)> {
-        // No text begins within a character.
+        // A match cannot start inside a UTF-8 character.
         let from = (from..=line.len()).find(|at| line.is_char_boundary(*at))?;
         if let Some(fast) = &self.fast {
             let found = fast.find(line.as_bytes(), Span { start: from, end: line.len() })?;

@@ -1,5 +1,5 @@
-//! The parser `json`: its own scanner, since numbers stay as they are written and broken JSON gives what stands before
-//! the break.
+//! The `json` parser stage. It has its own scanner, because numbers must keep their original spelling, and
+//! malformed JSON must still yield the fields before the error.
 
 mod path;
 
@@ -19,21 +19,21 @@ const NAMES_TOO_LONG: &str =
 const BASE_NAME_BYTES: usize = 64 << 10;
 const NAME_BYTES_PER_LINE_BYTE: usize = 16;
 
-/// A value as it stands in a line.
+/// A JSON value, borrowed from the line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Value<'l> {
-    /// What stands between the quotes, and whether it has escapes.
+    /// The content between the quotes, and whether it contains escapes.
     Text(&'l str, bool),
     /// A number, `true` or `false`.
     Plain(&'l str),
     Null,
-    /// Only where its end was looked for.
+    /// The source text of an object. Not produced while flattening, which descends into objects instead.
     Object(&'l str),
     Array(&'l str),
 }
 
 impl<'l> Value<'l> {
-    /// The text for a label; one whose escapes are wrong is empty.
+    /// Returns the value as a label value. A string with an invalid escape becomes empty.
     pub(super) fn text<'a>(self, buffer: &'a mut String) -> &'a str
     where
         'l: 'a,
@@ -52,13 +52,14 @@ impl<'l> Value<'l> {
     }
 }
 
-/// Where the next byte that is no white space stands.
+/// Returns the offset of the first non-whitespace byte at or after `from`.
 pub(super) fn after_space(bytes: &[u8], from: usize) -> usize {
     let rest = bytes.get(from..).unwrap_or_default();
     from + rest.iter().take_while(|byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r')).count()
 }
 
-/// Where the first quote or backslash stands. Eight bytes at a time, since most of a line is inside of quotes.
+/// Returns the offset of the first quote or backslash. It scans eight bytes at a time, because most of a line
+/// is inside strings.
 fn quote_or_escape(bytes: &[u8]) -> Option<usize> {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     let zeros = |word: u64| word.wrapping_sub(ONES) & !word & (ONES << 7);
@@ -74,7 +75,8 @@ fn quote_or_escape(bytes: &[u8]) -> Option<usize> {
     Some(words.len() * 8 + at)
 }
 
-/// The text that begins behind a quote, whether it has escapes, and the place behind its other quote.
+/// Scans a string whose content starts at `from`. Returns the raw content, whether it contains escapes, and
+/// the offset after the closing quote.
 pub(super) fn text(line: &str, from: usize) -> Result<(&str, bool, usize), &'static str> {
     let bytes = line.as_bytes();
     let (mut at, mut escaped) = (from, false);
@@ -88,7 +90,7 @@ pub(super) fn text(line: &str, from: usize) -> Result<(&str, bool, usize), &'sta
     }
 }
 
-/// The place behind an array or object that begins at a place.
+/// Returns the offset after the array or object that starts at `from`.
 pub(super) fn after_block(line: &str, from: usize) -> Option<usize> {
     let bytes = line.as_bytes();
     let open = bytes[from];
@@ -110,7 +112,7 @@ pub(super) fn after_block(line: &str, from: usize) -> Option<usize> {
     None
 }
 
-/// The value that begins at a place, and the place behind it.
+/// Scans the value that starts at `offset`, and returns it with its end offset.
 pub(super) fn value(line: &str, at: usize) -> Result<(Value<'_>, usize), &'static str> {
     let bytes = line.as_bytes();
     match bytes.get(at) {
@@ -126,12 +128,12 @@ pub(super) fn value(line: &str, at: usize) -> Result<(Value<'_>, usize), &'stati
     }
 }
 
-/// A number or a word.
+/// Scans a number, `true`, `false` or `null`.
 fn plain(line: &str, at: usize) -> Result<(Value<'_>, usize), &'static str> {
     let ends = |byte: &u8| matches!(byte, b' ' | b'\n' | b'\r' | b'\t' | b',' | b'}' | b']');
     let rest = &line.as_bytes()[at..];
     let end = at + rest.iter().position(ends).unwrap_or(rest.len());
-    // It ends before an ASCII character or with the line, and begins behind one.
+    // Both ends are character boundaries, because they are next to an ASCII byte or at the end of the line.
     match &line[at..end] {
         "null" => Ok((Value::Null, end)),
         word @ ("true" | "false") => Ok((Value::Plain(word), end)),
@@ -142,7 +144,7 @@ fn plain(line: &str, at: usize) -> Result<(Value<'_>, usize), &'static str> {
     }
 }
 
-/// Appends a text without its escapes; false where one is wrong.
+/// Appends `raw` to `out` with its escapes resolved. Returns `false` if an escape is invalid.
 pub(super) fn unescape(raw: &str, out: &mut String) -> bool {
     let mut rest = raw;
     while let Some(at) = rest.find('\\') {
@@ -167,7 +169,7 @@ pub(super) fn unescape(raw: &str, out: &mut String) -> bool {
     true
 }
 
-/// The character of `\uXXXX`, from behind the `u`; it may take two of them.
+/// Decodes the `XXXX` of a `\uXXXX` escape and advances `rest`. A surrogate pair consumes a second escape.
 fn code(rest: &mut &str) -> Option<char> {
     let four = |text: &str| {
         let digits = text.get(..4).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))?;
@@ -183,12 +185,12 @@ fn code(rest: &mut &str) -> Option<char> {
     char::from_u32(0x10000 + ((first - 0xd800) << 10) + (second - 0xdc00))
 }
 
-/// Makes labels of all fields of an object; keeps its buffers from line to line.
+/// Flattens all fields of a JSON object into labels. It reuses its buffers between lines.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fields {
-    /// The name of the field that is read, with those of the objects around it.
+    /// The flattened name of the current field, prefixed with the keys of the enclosing objects.
     name: String,
-    /// How long the names of the objects around are.
+    /// For each enclosing object, the length of its prefix in `name`.
     outer: Vec<usize>,
     text: String,
 }
@@ -237,7 +239,7 @@ impl Fields {
         }
     }
 
-    /// Reads a key from behind its quote, up to the value.
+    /// Reads the key whose content starts at `from` into `self.name`, and returns the offset of its value.
     fn key(&mut self, line: &str, from: usize) -> Result<usize, &'static str> {
         let (raw, escaped, end) = text(line, from)?;
         self.name.truncate(self.outer.last().copied().unwrap_or(0));
@@ -252,7 +254,8 @@ impl Fields {
         Ok(after_space(line.as_bytes(), colon + 1))
     }
 
-    /// Where the next field begins behind a value; none behind the end of the outermost object.
+    /// Skips the comma and any closing braces after a value. Returns the offset of the next field, or `None`
+    /// after the outermost object.
     fn after_value(&mut self, bytes: &[u8], mut at: usize) -> Result<Option<usize>, &'static str> {
         loop {
             at = after_space(bytes, at);

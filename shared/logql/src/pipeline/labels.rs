@@ -1,30 +1,32 @@
-//! The labels of a line, while it goes through a pipeline and afterwards.
+//! The label set of a log line during and after pipeline execution.
 
 use tricord_model::Labels;
 
 use super::Category;
 
-/// The label that names what failed.
+/// Label that holds the error type.
 pub(super) const ERROR: &str = "__error__";
-/// The label that says why.
+/// Label that holds the error message.
 pub(super) const ERROR_DETAILS: &str = "__error_details__";
-/// Follows the name of a label whose own name the stream or the metadata already has.
+/// Suffix for a label whose name conflicts with a stream label or with structured metadata.
 pub(super) const SUFFIX: &str = "_extracted";
 
-/// The labels of a line that has gone through a pipeline.
+/// The labels of a log line in a pipeline.
 ///
-/// All texts lie in one buffer. It begins with those of the stream, which stay from line to line.
+/// All names and values are stored in one buffer. The stream labels come first, so they can be reused for
+/// every line of the stream.
 #[derive(Clone, Debug, Default)]
 pub struct LineLabels {
     text: String,
     /// Sorted by name.
     entries: Vec<Entry>,
-    /// The stream's own entries, and how much of the buffer is theirs.
+    /// The stream labels, which every line starts with. They occupy the first `stream_bytes` bytes of the
+    /// buffer.
     stream: Vec<Entry>,
     stream_bytes: usize,
     error: Option<&'static str>,
     error_details: String,
-    /// For a name with its suffix.
+    /// Scratch buffer for building a name with `EXTRACTED_SUFFIX`.
     name: String,
 }
 
@@ -33,13 +35,14 @@ struct Entry {
     name: Piece,
     value: Piece,
     category: Category,
-    /// Whether the stream has a label of this name, whatever a stage has made of it.
+    /// Whether the stream has a label with this name, even if a stage has changed or removed it.
     of_stream: bool,
-    /// Taken away by a stage. A parser does not bring it back.
+    /// Whether a stage removed the label. The entry stays so that a later parser does not add the label
+    /// again.
     gone: bool,
 }
 
-/// A part of the buffer.
+/// A byte range in the buffer of a `LineLabels`.
 #[derive(Clone, Copy, Debug)]
 struct Piece {
     start: u32,
@@ -47,13 +50,13 @@ struct Piece {
 }
 
 impl LineLabels {
-    /// A label's value.
+    /// Returns the value of a label.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
         self.shown(name).map(|entry| self.piece(entry.value))
     }
 
-    /// All labels, sorted by name.
+    /// Iterates over all labels in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str, Category)> {
         let shown = self.entries.iter().filter(|entry| !entry.gone);
         shown.map(|entry| (self.piece(entry.name), self.piece(entry.value), entry.category))
@@ -82,7 +85,7 @@ impl LineLabels {
         self.entries.insert(at, Entry { name, value, category, of_stream: false, gone: false });
     }
 
-    /// The lines that follow are of this stream.
+    /// Sets the stream labels for subsequent lines.
     pub(super) fn set_stream(&mut self, labels: &Labels) {
         self.text.clear();
         self.entries.clear();
@@ -95,7 +98,7 @@ impl LineLabels {
         self.stream_bytes = self.text.len();
     }
 
-    /// Begins a line, with the labels of the stream and its metadata.
+    /// Resets the label set to the stream labels plus the structured metadata of the next line.
     pub(super) fn begin(&mut self, metadata: &[(&str, &str)]) {
         self.text.truncate(self.stream_bytes);
         self.entries.clear();
@@ -126,8 +129,8 @@ impl LineLabels {
         self.name = long;
     }
 
-    /// A label that a parser has found. What the stream or the metadata has keeps its name, and of parsed labels the
-    /// first stays.
+    /// Adds a label extracted by a parser. If the name conflicts with a stream or metadata label, the new
+    /// label gets `EXTRACTED_SUFFIX`. If a label is parsed twice, the first value wins.
     pub(super) fn parsed(&mut self, name: &str, value: &str) {
         match self.place(name) {
             Err(at) => self.insert(at, name, value, Category::Parsed),
@@ -145,19 +148,19 @@ impl LineLabels {
         }
     }
 
-    /// Whether the stream or the metadata has a label of this name.
     pub(super) fn is_taken(&self, name: &str) -> bool {
         self.place(name).is_ok_and(|at| self.entries[at].category != Category::Parsed)
     }
 
-    /// A label that a parser was asked for and has not found: empty, unless there is one of this name.
+    /// Records that a parser did not find a requested label: adds it with an empty value unless it already
+    /// exists.
     pub(super) fn missing(&mut self, name: &str) {
         if let Err(at) = self.place(name) {
             self.insert(at, name, "", Category::Parsed);
         }
     }
 
-    /// Whether a parser has given a label of this name.
+    /// Returns whether a label with this name exists in the `Parsed` category.
     pub(super) fn has_parsed(&self, name: &str) -> bool {
         self.place(name).is_ok_and(|at| self.entries[at].category == Category::Parsed)
     }
@@ -168,7 +171,7 @@ impl LineLabels {
         (entry.value, entry.category, entry.gone) = (value, Category::Parsed, false);
     }
 
-    /// Gives a label a value, whatever it had before.
+    /// Sets a label, overwriting any previous value.
     pub(super) fn set(&mut self, name: &str, value: &str) {
         match self.place(name) {
             Ok(at) => self.replace(at, value),
@@ -176,7 +179,7 @@ impl LineLabels {
         }
     }
 
-    /// Gives a label another name; without such a label nothing happens.
+    /// Renames a label. Does nothing if `from` does not exist.
     pub(super) fn rename(&mut self, from: &str, to: &str) {
         let Some(Entry { value, .. }) = self.shown(from) else { return };
         if from == to {
@@ -192,14 +195,13 @@ impl LineLabels {
         }
     }
 
-    /// Takes a label away.
     pub(super) fn remove(&mut self, name: &str) {
         if let Ok(at) = self.place(name) {
             self.entries[at].gone = true;
         }
     }
 
-    /// Takes away what is not to be kept. What tells of an error stays in any case.
+    /// Removes the labels for which `keep` returns false. The error labels are always retained.
     pub(super) fn retain(&mut self, keep: impl Fn(&str, &str) -> bool) {
         for at in 0..self.entries.len() {
             let Entry { name, value, .. } = self.entries[at];
@@ -209,14 +211,14 @@ impl LineLabels {
         }
     }
 
-    /// Something failed with this line.
+    /// Records an error for the current line.
     pub(super) fn fail(&mut self, error: &'static str, details: &str) {
         self.error = Some(error);
         self.error_details.clear();
         self.error_details.push_str(details);
     }
 
-    /// Forgets what failed, or why.
+    /// Clears the error type or the error details, depending on which error label `label` names.
     pub(super) fn forget(&mut self, label: &str) {
         match label {
             ERROR => self.error = None,
@@ -225,8 +227,8 @@ impl LineLabels {
         }
     }
 
-    /// What a label filter sees: errors as a label of their own, without details. A label that a parser has named like
-    /// them is none.
+    /// Returns the value of a label as label filters see it. `__error__` is the recorded error and
+    /// `__error_details__` is always absent; parsed labels with those names are ignored.
     pub(super) fn tested(&self, name: &str) -> Option<&str> {
         match name {
             ERROR => self.error,
@@ -235,7 +237,7 @@ impl LineLabels {
         }
     }
 
-    /// Makes labels of the errors.
+    /// Adds the recorded error and its details as labels.
     pub(super) fn finish(&mut self) {
         if let Some(error) = self.error {
             self.set(ERROR, error);
@@ -248,12 +250,13 @@ impl LineLabels {
     }
 }
 
-/// Which labels parsers need to find.
+/// The names of the labels that parsers must extract.
 #[derive(Clone, Debug)]
 pub(super) struct Wanted {
-    /// As parsers name them, before a suffix.
+    /// Sorted names. A name that ends in `EXTRACTED_SUFFIX` is also listed without it, because parsers see it
+    /// that way.
     names: Vec<String>,
-    /// Whether a parser may stop when it has found them all, and leave errors behind that unmet.
+    /// Whether a parser may stop once it has found all names, which hides errors in the rest of the line.
     may_stop: bool,
 }
 
@@ -281,18 +284,18 @@ impl Wanted {
         &self.names
     }
 
-    /// Whether earlier parsers have left nothing to find.
+    /// Returns whether earlier parsers have extracted all names, so that further parsers can be skipped.
     pub(super) fn is_found(&self, labels: &LineLabels) -> bool {
         self.may_stop && self.names.iter().all(|name| labels.has_parsed(name))
     }
 }
 
-/// Takes what a parser finds.
+/// Receives the labels that a parser extracts and tracks which required labels have been found.
 #[derive(Debug)]
 pub(super) struct Sink<'a> {
     labels: &'a mut LineLabels,
     wanted: Option<&'a Wanted>,
-    /// A bit for each wanted name.
+    /// One bit per required name.
     found: u64,
 }
 
@@ -301,7 +304,7 @@ impl<'a> Sink<'a> {
         Self { labels, wanted, found: 0 }
     }
 
-    /// Whether somebody looks at a label of this name.
+    /// Returns whether the query needs the label, and marks it as found.
     #[inline]
     pub(super) fn wants(&mut self, name: &str) -> bool {
         let Some(wanted) = self.wanted else { return true };
@@ -309,7 +312,8 @@ impl<'a> Sink<'a> {
         if let Some(at) = found.filter(|_| wanted.may_stop) {
             self.found |= 1 << at;
         }
-        // Who asks for errors alone means those of stages, not what the line calls so.
+        // A query that requires `__error__` refers to pipeline errors, not to a field with that name in the
+        // line.
         found.is_some() && name != ERROR
     }
 
@@ -317,7 +321,7 @@ impl<'a> Sink<'a> {
         self.labels.parsed(name, value);
     }
 
-    /// Whether all has been found, so that the rest of the line need not be read.
+    /// Returns whether all required labels have been found, so that the parser can skip the rest of the line.
     #[inline]
     pub(super) fn is_full(&self) -> bool {
         self.wanted
@@ -325,7 +329,8 @@ impl<'a> Sink<'a> {
     }
 }
 
-/// Appends a name as labels may have it: what they cannot have becomes `_`, and no digit comes first.
+/// Appends `name` as a valid label name: replaces invalid characters with `_` and prefixes a leading digit
+/// with `_`.
 pub fn push_name(out: &mut String, name: &str) {
     if out.is_empty() && name.starts_with(|c: char| c.is_ascii_digit()) {
         out.push('_');

@@ -1,4 +1,4 @@
-//! Line filters.
+//! Line filters: `|=`, `!=`, `|~`, `!~`, `|>` and `!>`.
 
 use regex_automata::meta::Regex;
 
@@ -9,25 +9,27 @@ use super::regex::compile_test;
 use super::required::required;
 use crate::ast::{LineFilter, LineNeedle, LineOp};
 
-/// A line filter that is ready to run.
+/// A compiled line filter.
 #[derive(Clone, Debug)]
 pub struct LineTest {
-    /// Whether a line passes where one of the tests holds, or where none does.
+    /// If true, a line passes when any substring or matcher matches it. If false, it passes when none does.
     passes: bool,
     texts: Option<Finder>,
     others: Vec<Test>,
     literals: Option<Literals>,
 }
 
-/// Texts by which a test can be told on a part of a line.
+/// Substrings that let storage evaluate a line filter without reconstructing the complete line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Literals {
-    /// Where the test finds something, the line has one of these. None is empty.
+    /// Every line that matches the filter's expression contains at least one of these strings. They are never
+    /// empty.
     pub any: Vec<String>,
-    /// Whether letters may differ in case; then all of them are ASCII. `ſ` may count as an `s`, and the sign for Kelvin as a
-    /// `k`.
+    /// Whether matching is case-insensitive, in which case all strings are ASCII. `ſ` may match `s`, and the
+    /// Kelvin sign may match `k`.
     pub ignore_case: bool,
-    /// Whether the test finds something in every line that has one.
+    /// Whether every line that contains one of the strings matches the filter's expression, so that no
+    /// further check is needed.
     pub is_enough: bool,
 }
 
@@ -61,19 +63,19 @@ impl LineTest {
         Ok(Self { passes, texts: (!texts.is_empty()).then(|| Finder::new(&texts)), others, literals })
     }
 
-    /// Whether a line passes where the test finds something; else where it does not.
+    /// Returns true if the filter keeps matching lines (`|=`, `|~`, `|>`) and false if it drops them.
     #[must_use]
     pub fn passes_with_it(&self) -> bool {
         self.passes
     }
 
-    /// What tells without the whole line, where there is something.
+    /// Returns the substrings that a match requires, if they could be determined.
     #[must_use]
     pub fn literals(&self) -> Option<&Literals> {
         self.literals.as_ref()
     }
 
-    /// Whether a line passes.
+    /// Returns whether the line passes the filter.
     #[inline]
     #[must_use]
     pub fn passes(&self, line: &str) -> bool {
@@ -111,7 +113,7 @@ impl Literals {
     }
 }
 
-/// Whether a character stands for itself alone in a regular expression.
+/// Returns whether `c` is known to have no special meaning in a regular expression.
 fn is_plain(c: char) -> bool {
     c.is_ascii_alphanumeric() || " _-:/,;='\"@#%&<>~!".contains(c)
 }

@@ -1,37 +1,37 @@
-//! The parser `logfmt`: `key=value` pairs.
+//! The `logfmt` parser, which extracts labels from `key=value` pairs.
 
 use super::json::{text, unescape};
 use super::labels::{LineLabels, Sink, push_name};
 use crate::ast::Extraction;
 use crate::parser::path;
 
-/// Reads pairs; keeps its buffers from line to line.
+/// The `logfmt` stage. Reuses its buffers across lines.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Logfmt {
     strict: bool,
     keep_empty: bool,
     fields: Vec<Field>,
-    /// What has been found for each field, if anything.
+    /// For each of `fields`, whether it was found in the current line, and its value.
     values: Vec<(bool, String)>,
     name: String,
     unescaped: String,
 }
 
-/// A label, and the key whose value it takes.
+/// A label to extract and the key that supplies its value.
 #[derive(Clone, Debug)]
 struct Field {
     label: String,
     key: String,
 }
 
-/// A pair, or what is wrong at a byte.
+/// A key and its value, or the byte offset and message of a syntax error.
 pub(super) type Pair<'l> = Result<(&'l str, Text<'l>), (usize, &'static str)>;
 
-/// A value, and whether it has escapes.
+/// A value as it appears in the line, and whether it contains escape sequences.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Text<'l>(&'l str, bool);
 
-/// Goes through the pairs of a line.
+/// Iterator over the pairs of a logfmt line.
 pub(super) struct Pairs<'l> {
     line: &'l str,
     at: usize,
@@ -42,12 +42,12 @@ impl<'l> Pairs<'l> {
         Self { line, at: 0 }
     }
 
-    /// Where the last pair ends.
+    /// Returns the byte offset of the end of the most recently read pair.
     pub(super) fn at(&self) -> usize {
         self.at
     }
 
-    /// The value from behind the `=`.
+    /// Reads the value that follows a `=`.
     fn value(&mut self) -> Result<Text<'l>, (usize, &'static str)> {
         let (line, start) = (self.line, self.at);
         if line.as_bytes().get(start) == Some(&b'"') {
@@ -99,18 +99,18 @@ impl Logfmt {
         Ok(Self { strict, keep_empty, fields, values, ..Self::default() })
     }
 
-    /// Whether it looks for certain keys only.
+    /// Returns whether the stage extracts only explicitly listed fields.
     pub(super) fn has_fields(&self) -> bool {
         !self.fields.is_empty()
     }
 
-    /// Whether a key is asked for by name.
+    /// Returns whether `key` matches the key or label name of a listed field.
     pub(super) fn looks_for(&self, key: &str) -> bool {
         self.fields.iter().any(|field| field.key == key || field.label == key)
     }
 
-    /// Goes through the pairs until `each` answers false. What is malformed ends the line where it is to be strict, else
-    /// it is left out up to the next white space.
+    /// Calls `visit` for each pair until it returns false. Malformed input is an error in strict mode;
+    /// otherwise it is skipped up to the next whitespace.
     fn pairs<'l>(
         &self,
         line: &'l str,
@@ -136,7 +136,7 @@ impl Logfmt {
         Ok(())
     }
 
-    /// Makes labels of all pairs; of equal keys the first counts.
+    /// Extracts all pairs as labels. For duplicate keys, the first value wins.
     pub(super) fn read(&mut self, line: &str, sink: &mut Sink<'_>) -> Result<(), String> {
         let (mut name, mut unescaped) = (std::mem::take(&mut self.name), std::mem::take(&mut self.unescaped));
         let result = self.pairs(line, |key, Text(raw, escaped)| {
@@ -154,14 +154,15 @@ impl Logfmt {
         result
     }
 
-    /// Makes labels of the pairs that are asked for, by their key or by the label's name; of equal ones the last counts.
+    /// Extracts the listed fields, matching either their key or their label name. For duplicate keys, the
+    /// last value wins.
     pub(super) fn read_fields(&mut self, line: &str, labels: &mut LineLabels) -> Result<(), String> {
         let (mut values, mut unescaped) =
             (std::mem::take(&mut self.values), std::mem::take(&mut self.unescaped));
         values.iter_mut().for_each(|(found, _)| *found = false);
         let result = self.pairs(line, |key, Text(raw, escaped)| {
             for (field, (found, value)) in self.fields.iter().zip(&mut values) {
-                // Where the name is taken and gets a suffix, the first counts after all.
+                // Exception: if the name conflicts with a stream or metadata label, the first value wins.
                 let is_done = *found && labels.is_taken(&field.label);
                 if !is_done && (field.key == key || field.label == key) {
                     *found = true;
@@ -183,7 +184,7 @@ impl Logfmt {
     }
 }
 
-/// A value without its escapes; one whose escapes are wrong is empty.
+/// Returns the unescaped value, or an empty string if it has an invalid escape sequence.
 fn plain<'a>(raw: &'a str, escaped: bool, buffer: &'a mut String) -> &'a str {
     if !escaped {
         return raw;

@@ -1,4 +1,5 @@
-//! Texts that storage can look for before it reads a block: lines without them cannot pass.
+//! Derives needles from a query: substrings that every matching line must contain. Storage uses them to skip
+//! blocks.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,31 +13,33 @@ use crate::ast::{
     LabelFilter, LabelFormat, LabelValue, LineFilter, LineNeedle, LineOp, LogExpr, Parser, Stage,
 };
 
-/// Begins an escape that may stand for any character in JSON and in quoted values. A needle for what a parser finds has it
-/// among its texts: a block that knows to have none needs to look for the others only.
+/// Prefix of a `\u` escape, which can encode any character in JSON and in quoted logfmt values. Needles for
+/// parsed values include it as an alternative. For a block that contains no such escape, only the other
+/// alternatives matter.
 const ESCAPE: &str = "\\u";
 
-/// Colours may stand in the middle of a text, until `decolorize` takes them out.
+/// Characters that start an ANSI escape sequence, which can split a substring until `decolorize` removes it.
 const COLOURS: [&str; 2] = ["\u{1b}", "\u{9b}"];
 
-/// Made at ingest, and perhaps not stored as a text.
+/// This label is derived at ingestion and may not be stored as a string, so it yields no needle.
 const LEVEL: &str = tricord_model::logs::DETECTED_LEVEL;
 
-/// A line passes only where its text or a value of its metadata has one of some texts, or perhaps a label of its stream.
+/// A set of alternative substrings. A line can pass the pipeline only if its text or one of its metadata
+/// values contains one of them (or a stream label does, see `may_be_label`).
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Needle {
-    /// The texts; none is empty.
+    /// The alternatives. They are never empty strings.
     pub any: Vec<String>,
-    /// Whether letters may differ in case. Then the texts are in lower case, and their letters are ASCII; `ſ` counts as an
-    /// `s`, and the sign for Kelvin as a `k`.
+    /// Whether matching is case-insensitive. If so, the alternatives are lowercase ASCII; `ſ` matches `s`,
+    /// and the Kelvin sign matches `k`.
     pub ignore_case: bool,
-    /// Whether a label of the stream makes up for it, as for what label filters look for.
+    /// Whether a stream label value can also satisfy the needle. True for needles derived from label filters.
     #[serde(skip)]
     pub may_be_label: bool,
 }
 
 impl Needle {
-    /// Whether a text has one of them.
+    /// Returns whether `text` contains one of the alternatives.
     #[must_use]
     pub fn is_in(&self, text: &str) -> bool {
         if !self.ignore_case {
@@ -51,7 +54,8 @@ impl Needle {
         self.any.iter().any(|one| text.contains(one.as_str()))
     }
 
-    /// Whether a stream makes up for it with one of its labels: its lines may do without.
+    /// Returns whether a stream label satisfies the needle, in which case the stream's lines need not contain
+    /// it.
     #[must_use]
     pub fn is_in_labels(&self, labels: &Labels) -> bool {
         self.may_be_label && labels.iter().any(|(_, value)| self.is_in(value))
@@ -63,7 +67,8 @@ impl Needle {
         (!needle.any.is_empty() && !needle.any.iter().any(String::is_empty)).then_some(needle)
     }
 
-    /// Only ASCII letters have the same other case everywhere.
+    /// Reduces each alternative to its longest ASCII run in lowercase, because case folding is only
+    /// consistent for ASCII.
     fn without_case(&self) -> Option<Self> {
         let longest = |text: &String| {
             let run = text.split(|c: char| !c.is_ascii()).max_by_key(|run| run.len())?;
@@ -73,7 +78,7 @@ impl Needle {
         Some(Self { any, ignore_case: true, may_be_label: self.may_be_label })
     }
 
-    /// One of both.
+    /// Returns a needle that is satisfied if either needle is.
     fn or(mut self, other: Self) -> Option<Self> {
         if self.ignore_case != other.ignore_case {
             let other = other.without_case()?;
@@ -88,18 +93,19 @@ impl Needle {
     }
 }
 
-/// The needles of a query; a line has to have all of them. There may be none.
+/// Returns the needles of a query, possibly none. A matching line satisfies all of them.
 #[must_use]
 pub fn needles(log: &LogExpr) -> Vec<Needle> {
     let (lines, labels) = read(log);
     lines.into_iter().chain(labels).collect()
 }
 
-/// Those that come from label filters.
+/// Returns only the needles derived from label filters.
 pub(super) fn of_labels(log: &LogExpr) -> Vec<Needle> {
     read(log).1
 }
 
+/// Returns the needles from line filters and the needles from label filters.
 fn read(log: &LogExpr) -> (Vec<Needle>, Vec<Needle>) {
     let (mut lines, mut labels) = (Vec::new(), Vec::new());
     let mut state = State::default();
@@ -118,28 +124,29 @@ fn read(log: &LogExpr) -> (Vec<Needle>, Vec<Needle>) {
     (lines, labels)
 }
 
-/// What the line is at a stage.
+/// How the current line relates to the stored line.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 enum Line {
     #[default]
     Stored,
-    /// A part of what is stored, with other spellings.
+    /// Extracted by `unpack`: a substring of the stored line, except for escape sequences.
     Unpacked,
-    /// Anything.
+    /// Rewritten by `line_format`, so unrelated to the stored line.
     Formatted,
 }
 
-/// What is known at a stage.
+/// Tracks how the preceding stages have changed the line and its labels.
 #[derive(Debug, Default)]
 struct State {
     line: Line,
-    /// Texts that a line may have in place of one that it is read to have.
+    /// Escape prefixes that the stored line may contain instead of a literal that a later stage sees.
     spellings: Vec<&'static str>,
-    /// Labels whose values may be in no line.
+    /// Labels set by a template. Their values need not appear in the stored line.
     made: HashSet<String>,
-    /// Any label may be of this kind.
+    /// Whether a parser ran on a formatted line, so that any label may be computed.
     is_all_made: bool,
-    /// Labels that are `true` where the line has a text.
+    /// Labels set by `{{ contains "..." __line__ }}`, with the needles that a line must satisfy for the label
+    /// to be `true`.
     tests: HashMap<String, Vec<Needle>>,
 }
 
@@ -170,7 +177,7 @@ impl State {
         let label = &format.label;
         self.tests.remove(label);
         match &format.value {
-            // Without the other label it keeps its value.
+            // If the source label is missing, the target keeps its value, so it never stops being computed.
             LabelValue::Rename(from) => {
                 if self.made.contains(from) {
                     self.made.insert(label.clone());
@@ -185,12 +192,14 @@ impl State {
         }
     }
 
-    /// What a line is to have where a value read out of it has one of some texts.
+    /// Returns the needle for a value that is extracted from the stored line and contains one of
+    /// `alternatives`.
     fn written(&self, texts: Vec<String>, ignore_case: bool) -> Option<Needle> {
         if self.spellings.is_empty() {
             return Needle::new(texts, ignore_case);
         }
-        // These have escapes of their own.
+        // These characters have short escapes such as `\"`, so only the longest run without them is searched
+        // for.
         let is_escaped = |c: char| matches!(c, '"' | '\\' | '/' | '\'') || c.is_control();
         let longest = |text: &String| text.split(is_escaped).max_by_key(|run| run.len()).map(str::to_owned);
         let mut any: Vec<String> = texts.iter().map(longest).collect::<Option<_>>()?;
@@ -198,7 +207,7 @@ impl State {
         Needle::new(any, ignore_case)
     }
 
-    /// What is needed where the line has one of some texts.
+    /// Returns the needles for a current line that contains one of `alternatives`.
     fn in_line(&self, texts: Vec<String>, ignore_case: bool) -> Vec<Needle> {
         match self.line {
             Line::Stored if !self.spellings.contains(&COLOURS[0]) => Needle::new(texts, ignore_case),
@@ -235,7 +244,7 @@ impl State {
             LabelFilter::Or(left, right) => {
                 any_of([self.label_filter(left), self.label_filter(right)].into_iter())
             }
-            // A number may be written in many ways, and is no text if it is none.
+            // Numeric filters yield no needle, because the same number can be written in many ways.
             _ => Vec::new(),
         }
     }
@@ -260,7 +269,8 @@ impl State {
     }
 }
 
-/// What is needed where one of several things holds, of which each needs something.
+/// Combines the needles of the branches of an `or`, using the most selective needle of each. Returns nothing
+/// if any branch has no needle.
 fn any_of(mut each: impl ExactSizeIterator<Item = Vec<Needle>>) -> Vec<Needle> {
     if each.len() == 1 {
         return each.next().unwrap_or_default();
@@ -279,7 +289,8 @@ fn any_of(mut each: impl ExactSizeIterator<Item = Vec<Needle>>) -> Vec<Needle> {
     any.into_iter().collect()
 }
 
-/// The text of a template that says whether the line has one, as Grafana asks for the logs of a span.
+/// Returns the literal in a `{{ contains "literal" __line__ }}` template. Grafana uses this template to find
+/// the logs of a span.
 fn contained(template: &str) -> Option<&str> {
     let action = template.trim().strip_prefix("{{")?.strip_suffix("}}")?.trim();
     let (text, rest) = action.strip_prefix("contains")?.trim_start().strip_prefix('"')?.split_once('"')?;

@@ -1,4 +1,4 @@
-//! `unwrap`: the number in a label.
+//! The `unwrap` stage, which converts a label value to a sample value.
 
 use super::filter::Filter;
 use super::labels::LineLabels;
@@ -7,7 +7,7 @@ use crate::numbers::{bytes, duration, number};
 
 const UNWRAP_ERROR: &str = "SampleExtractionErr";
 
-/// An `unwrap` that is ready to run.
+/// A compiled `unwrap` expression with the label filters that follow it.
 #[derive(Clone, Debug)]
 pub(super) struct Number {
     label: String,
@@ -21,8 +21,8 @@ impl Number {
         Ok(Self { label: unwrap.label.clone(), conversion: unwrap.conversion, filters })
     }
 
-    /// The number of a line; none where it lacks the label or a filter drops it, and 0 with an error where the label has
-    /// something else.
+    /// Returns the sample value of a line, or `None` if the label is missing or a filter drops the line. If
+    /// the conversion fails, records an error in `labels` and uses 0.
     pub(super) fn unwrap(&self, labels: &mut LineLabels) -> Option<f64> {
         let text = labels.tested(&self.label)?;
         let value = converted(self.conversion, text).unwrap_or_else(|error| {
@@ -33,7 +33,7 @@ impl Number {
     }
 }
 
-/// The number in a text.
+/// Parses a label value as a number, a size in bytes or a duration in seconds.
 pub(super) fn converted(conversion: Conversion, text: &str) -> Result<f64, String> {
     match conversion {
         Conversion::None => number(text),

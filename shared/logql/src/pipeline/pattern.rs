@@ -1,17 +1,17 @@
-//! Patterns: texts with gaps, as in `<ip> - <_>`.
+//! Pattern expressions such as `<ip> - <_>`, used by the `pattern` parser and the `|>` and `!>` line filters.
 
 use super::find::Finder;
 
-/// A piece of a pattern.
+/// One element of a pattern.
 #[derive(Clone, Debug)]
 enum Part {
-    /// A text that must be there.
+    /// Text that must appear in the line.
     Text(String, Finder),
-    /// What lies between, and its name unless it is `<_>`.
+    /// A capture and its name, or `None` for `<_>`.
     Gap(Option<String>),
 }
 
-/// A pattern that was read; no two gaps touch, nor do two texts.
+/// A parsed pattern. Literals and captures strictly alternate.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
     parts: Vec<Part>,
@@ -44,12 +44,13 @@ impl Pattern {
         Ok(Self { parts })
     }
 
-    /// For `|>` and `!>`.
+    /// Parses the pattern of a `|>` or `!>` line filter.
     pub(super) fn filter(pattern: &str) -> Result<Self, String> {
         Self::new(pattern)
     }
 
-    /// For the parser `pattern`, which needs names.
+    /// Parses the pattern of a `pattern` stage, which requires at least one named capture and no duplicate
+    /// names.
     pub(super) fn parser(pattern: &str) -> Result<Self, String> {
         let read = Self::new(pattern)?;
         let mut seen: Vec<&str> = Vec::new();
@@ -69,7 +70,7 @@ impl Pattern {
         })
     }
 
-    /// The texts between the gaps.
+    /// Iterates over the literals between the captures.
     pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
         self.parts.iter().filter_map(|part| match part {
             Part::Text(text, _) => Some(text.as_str()),
@@ -77,7 +78,7 @@ impl Pattern {
         })
     }
 
-    /// Whether the pattern covers the whole line, with at least a character in each gap.
+    /// Returns whether the pattern matches the entire line, with at least one character in each capture.
     pub(super) fn covers(&self, line: &str) -> bool {
         let (mut at, mut in_gap) = (0, false);
         for (index, part) in self.parts.iter().enumerate() {
@@ -93,7 +94,8 @@ impl Pattern {
             } else if index + 1 == self.parts.len() {
                 return line.len() > at + text.len() && line.ends_with(text.as_str());
             } else {
-                // The first place is as good as any: what follows has the more room.
+                // Taking the first occurrence is safe because it leaves the most input for the remaining
+                // nodes.
                 let Some((_, end)) = finder.find(line, at + 1) else { return false };
                 at = end;
             }
@@ -102,7 +104,8 @@ impl Pattern {
         if in_gap { at < line.len() } else { at == line.len() }
     }
 
-    /// Gives what lies in the gaps. The last one before a text that is not there takes the rest of the line.
+    /// Calls `visit` with the name and value of each named capture. If the literal after a capture is
+    /// missing, that capture takes the rest of the line and matching stops.
     pub(super) fn capture<'l>(&self, line: &'l str, mut each: impl FnMut(&str, &'l str)) {
         if line.is_empty() {
             return;
@@ -135,7 +138,7 @@ impl Pattern {
     }
 }
 
-/// The name of the gap that a text begins with.
+/// Returns the capture name if `text` starts with `<name>`.
 fn gap(text: &str) -> Option<&str> {
     let (name, _) = text.strip_prefix('<')?.split_once('>')?;
     let starts = name.starts_with(|c: char| c == '_' || c.is_ascii_alphabetic());

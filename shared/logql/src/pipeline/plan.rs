@@ -1,18 +1,18 @@
-//! Which stages run, in which order, and which labels they need.
+//! Pipeline planning: reorders stages, removes unused stages and determines which labels must be extracted.
 
 use super::Needs;
 use super::filter::each_label;
 use super::labels::{ERROR, Wanted};
 use crate::ast::{LabelFilter, LabelPick, LabelValue, LogExpr, Parser, Stage, Unwrap};
 
-/// The stages of a query that have to run.
+/// The stages to run, in execution order.
 pub(super) struct Plan<'q> {
     pub(super) stages: Vec<&'q Stage>,
-    /// The labels that parsers have to find; none is all.
+    /// The labels that parsers must extract. `None` means all labels.
     pub(super) wanted: Option<Wanted>,
 }
 
-/// Plans a query. `text_matters` says whether somebody looks at the line that comes out.
+/// Plans the pipeline of a query. `needs_line` is whether the caller uses the output line.
 pub(super) fn plan<'q>(
     log: &'q LogExpr,
     unwrap: Option<&'q Unwrap>,
@@ -24,14 +24,14 @@ pub(super) fn plan<'q>(
     let wanted = wanted(&stages, unwrap, needs).map(Wanted::new);
     errors_last(&mut stages);
     if wanted.as_ref().is_some_and(Wanted::is_empty) {
-        // Nobody looks at what they find. `unpack` also makes the line.
+        // No parsed label is used, so remove the parsers. `unpack` stays because it also replaces the line.
         stages.retain(|stage| !matches!(stage, Stage::Parser(parser) if *parser != Parser::Unpack));
     }
     Plan { stages, wanted }
 }
 
-/// Line filters look at the line as the last format left it, and come before all else there: `decolorize` before them does
-/// not matter to them, and they spare the other stages work.
+/// Moves each line filter up to just after the last preceding `line_format` or `unpack`, so that dropped
+/// lines skip the other stages. As a result, line filters see the line as it was before any `decolorize`.
 pub(super) fn in_order(stages: &[Stage]) -> Vec<&Stage> {
     let mut ordered = Vec::with_capacity(stages.len());
     let mut filters_end = 0;
@@ -51,7 +51,7 @@ pub(super) fn in_order(stages: &[Stage]) -> Vec<&Stage> {
     ordered
 }
 
-/// Leaves out what makes a line that nobody looks at; its errors are not met then.
+/// Removes `line_format` stages whose output is unused. Their errors are then not reported.
 fn leave_out_formats(stages: &mut Vec<&Stage>, text_matters: bool) {
     let asks = |text: &str| text.contains("__line__");
     let mut matters = text_matters;
@@ -69,15 +69,15 @@ fn leave_out_formats(stages: &mut Vec<&Stage>, text_matters: bool) {
     }
 }
 
-/// A value that is no number is met while the line is parsed: filters on errors see it although they stand before the filter
-/// that asks for a number.
+/// Moves `__error__` filters to the end of each run of label filters. Number conversion errors count as parse
+/// errors, so an `__error__` filter must see them even if it precedes the numeric filter.
 fn errors_last(stages: &mut [&Stage]) {
     for group in stages.chunk_by_mut(|a, b| matches!((a, b), (Stage::Label(_), Stage::Label(_)))) {
         group.sort_by_key(|stage| looks_at_errors(stage));
     }
 }
 
-/// Whether a stage filters by what has failed.
+/// Returns whether the stage is a label filter on `__error__`.
 pub(super) fn looks_at_errors(stage: &Stage) -> bool {
     let mut found = false;
     if let Stage::Label(filter) = stage {
@@ -86,7 +86,7 @@ pub(super) fn looks_at_errors(stage: &Stage) -> bool {
     found
 }
 
-/// The labels that somebody looks at; none if that may be any.
+/// Returns the labels that the stages or the caller use, or `None` if any label may be used.
 fn wanted(stages: &[&Stage], unwrap: Option<&Unwrap>, needs: &Needs) -> Option<Vec<String>> {
     let Needs::Only(names) = needs else { return None };
     let mut names = names.clone();
@@ -121,7 +121,8 @@ fn wanted(stages: &[&Stage], unwrap: Option<&Unwrap>, needs: &Needs) -> Option<V
     Some(names)
 }
 
-/// The labels that a template may ask for; none if that may be any. It is no matter if some of them are not labels.
+/// Returns the labels that a template may read, or `None` if it may read any label. Extra names that are not
+/// labels are harmless.
 fn labels_in_template(text: &str) -> Option<Vec<String>> {
     let mut names = Vec::new();
     for action in text.split("{{").skip(1) {

@@ -1,4 +1,5 @@
-//! A quick look at a line before it is parsed: does it have what the filters behind the parser ask for?
+//! Cheap checks that reject a line before it is fully parsed, based on the label filters that follow the
+//! parser.
 
 use tricord_model::Labels;
 
@@ -11,31 +12,32 @@ use super::plan::{Plan, looks_at_errors};
 use super::step::{Step, Work};
 use crate::ast::{LogExpr, Parser, Stage};
 
-/// After so many lines it is found out anew whether looking for labels pays.
+/// The label prefilter measures its selectivity again after this number of lines.
 const ROUND: u32 = 4096;
-/// So many lines tell.
+/// Number of lines used to measure the selectivity.
 const SAMPLE: u32 = 64;
 
-/// What is looked for.
+/// Rejects lines that are missing a required substring or that fail the label filters after a partial parse.
 #[derive(Clone, Debug)]
 pub(super) struct Probe {
     texts: Vec<Text>,
     labels: Option<LabelProbe>,
 }
 
-/// A text that a line needs.
+/// A needle that a line must satisfy, with its compiled searcher.
 #[derive(Clone, Debug)]
 struct Text {
     needle: Needle,
     finder: Finder,
-    /// Whether the stream has it, and its lines may do without.
+    /// Whether a label of the current stream satisfies the needle, so that its lines need not contain it.
     is_in_stream: bool,
 }
 
-/// Parses for the labels of the filters behind the first parser alone.
+/// Extracts only the labels used by the filters that directly follow the first parser, and runs those
+/// filters.
 #[derive(Clone, Debug)]
 struct LabelProbe {
-    /// The steps up to the last of these filters.
+    /// Number of steps up to and including the last of those filters.
     end: usize,
     wanted: Wanted,
     seen: u32,
@@ -43,11 +45,12 @@ struct LabelProbe {
 }
 
 impl Probe {
-    /// `filters` are the line filters in front, which are not among the steps that [`Probe::passes`] gets.
+    /// Returns `None` if the query cannot benefit from a prefilter. `line_filter_count` is the number of
+    /// leading line filters, which are not among the steps passed to [`Prefilter::may_match`].
     pub(super) fn new(log: &LogExpr, plan: &Plan<'_>, filters: usize) -> Option<Self> {
         let stages = &plan.stages[filters..];
         let parser = stages.iter().position(|stage| matches!(stage, Stage::Parser(_)))?;
-        // Expressions that ignore case are not faster than a parser.
+        // A case-insensitive search is no faster than parsing the line.
         let needles = of_labels(log).into_iter().filter(|needle| !needle.ignore_case);
         let texts =
             needles.map(|needle| Text { finder: Finder::new(&needle.any), needle, is_in_stream: false });
@@ -62,7 +65,7 @@ impl Probe {
         }
     }
 
-    /// False where the filters will drop the line.
+    /// Returns false if the label filters are certain to drop the line.
     pub(super) fn passes(
         &mut self,
         steps: &mut [Step],
@@ -87,7 +90,7 @@ impl LabelProbe {
         };
         let is_filter = |stage: &&Stage| matches!(stage, Stage::Label(_)) && !looks_at_errors(stage);
         let behind = stages[parser + 1..].iter().take_while(|stage| is_filter(stage)).count();
-        // Where few labels are wanted anyway, parsing for these is no less.
+        // If the parser already extracts only a few labels, a partial parse saves nothing.
         if !reads_all || behind == 0 || wanted.is_some() || !stages[..parser].iter().all(is_filter) {
             return None;
         }
@@ -106,7 +109,7 @@ impl LabelProbe {
         if self.seen == 0 {
             self.passed = 0;
         }
-        // Most lines pass, and would be parsed twice.
+        // Skip the check if most sampled lines passed, because passing lines are parsed twice.
         if self.seen > SAMPLE && self.passed > SAMPLE / 2 {
             return true;
         }

@@ -1,4 +1,4 @@
-//! Regular expressions over lines.
+//! Regular expression line filters and the `regexp` parser.
 
 use std::borrow::Cow;
 
@@ -13,13 +13,16 @@ fn compile(pattern: &str) -> Result<Regex, String> {
     compile_search(pattern).map_err(|error| error.to_string())
 }
 
-/// Compiles an expression for a mere test: groups may have one name twice.
+/// Compiles the regular expression of a line filter. Duplicate group names are allowed because captures are
+/// not used.
 pub(super) fn compile_test(pattern: &str) -> Result<Regex, String> {
     let pattern = &*text_in_any_case(pattern).map_or(Cow::Borrowed(pattern), Cow::Owned);
     compile(pattern).or_else(|error| compile(&without_names(pattern)).map_err(|_| error))
 }
 
-/// The commonest search, a text or some of them in any case, compares lower case: `ſ` is no `s` there, as it is elsewhere.
+/// Rewrites `(?i)` followed by a literal or an alternation of literals, the most common search, so that it
+/// compares lowercase strings. In that form `ſ` does not match `s`, unlike in other expressions. Returns
+/// `None` if no rewrite is needed.
 fn text_in_any_case(pattern: &str) -> Option<String> {
     let texts = pattern.strip_prefix("(?i)")?;
     let is_plain =
@@ -28,7 +31,7 @@ fn text_in_any_case(pattern: &str) -> Option<String> {
     is_text.then(|| format!("(?i){}", texts.replace(['s', 'S'], "(?-i:[sS])")))
 }
 
-/// Takes the names of groups away.
+/// Turns named groups into unnamed groups.
 fn without_names(pattern: &str) -> String {
     let mut out = String::with_capacity(pattern.len());
     let mut rest = pattern;
@@ -39,7 +42,8 @@ fn without_names(pattern: &str) -> String {
             rest = after;
             continue;
         }
-        // What follows a backslash is no bracket.
+        // Copy an escaped character with its backslash, so that `\(` is not mistaken for the start of a
+        // group.
         let escaped = if c == '\\' { rest[1..].chars().next().map_or(0, char::len_utf8) } else { 0 };
         let (taken, after) = rest.split_at(c.len_utf8() + escaped);
         out.push_str(taken);
@@ -48,11 +52,11 @@ fn without_names(pattern: &str) -> String {
     out
 }
 
-/// The parser `regexp`.
+/// The `regexp` stage.
 #[derive(Clone, Debug)]
 pub(super) struct Groups {
     regex: Regex,
-    /// The number and the name of each named group.
+    /// The index and name of each named group.
     names: Vec<(usize, String)>,
     captures: Captures,
 }
@@ -68,7 +72,8 @@ impl Groups {
         Ok(Self { captures: regex.create_captures(), regex, names })
     }
 
-    /// Makes labels of the named groups, of those without a part in the match empty ones.
+    /// Extracts the named groups as labels. A group that does not participate in the match yields an empty
+    /// value.
     pub(super) fn read(&mut self, line: &str, sink: &mut Sink<'_>) {
         self.regex.captures(line, &mut self.captures);
         if !self.captures.is_match() {

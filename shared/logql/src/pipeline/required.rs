@@ -1,26 +1,27 @@
-//! Texts that every match of a regular expression has.
+//! Extracts the literals that every match of a regular expression must contain.
 
-/// What a match has: one text out of each list, in any order and place.
+/// The literals required by a regular expression. Every match contains at least one literal from each list,
+/// in any order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Required {
     pub(super) lists: Vec<Vec<String>>,
-    /// Whether letters may differ in case.
+    /// Whether the literals must be compared case-insensitively.
     pub(super) ignore_case: bool,
 }
 
-/// Groups in groups; deeper ones are not looked into.
+/// Maximum group nesting depth. More deeply nested expressions yield no literals.
 const MAX_DEPTH: usize = 20;
-/// The longest list.
+/// Maximum number of literals in one list. A longer list is discarded.
 const MAX_TEXTS: usize = 32;
 
-/// Finds them in an expression that compiles. What it does not know gives none.
+/// Extracts the required literals from a valid regular expression. Unsupported syntax yields no literals.
 pub(super) fn required(pattern: &str) -> Required {
     let mut reader = Reader { rest: pattern, depth: 0, ignore_case: false };
     let lists = reader.alternatives().filter(|_| reader.rest.is_empty()).unwrap_or_default();
     Required { lists, ignore_case: reader.ignore_case }
 }
 
-/// The list whose shortest text is the longest.
+/// Returns the list whose shortest literal is longest.
 fn best(lists: Vec<Vec<String>>) -> Option<Vec<String>> {
     lists.into_iter().max_by_key(|list| list.iter().map(String::len).min())
 }
@@ -31,21 +32,21 @@ struct Reader<'p> {
     ignore_case: bool,
 }
 
-/// Lists, or none where something is not understood.
+/// Lists of required literals, or `None` if the expression uses unsupported syntax.
 type Lists = Option<Vec<Vec<String>>>;
 
-/// What stands in an expression.
+/// One element of a regular expression, without its repetition operator.
 enum Item {
-    /// Characters that stand for themselves.
+    /// Literal characters.
     Text(String),
-    /// What a group requires.
+    /// The literal lists that a group requires.
     Group(Vec<Vec<String>>),
-    /// Anything else.
+    /// An element that requires no literal, such as a character class or an anchor.
     Other,
 }
 
 impl Reader<'_> {
-    /// Reads up to the end of the group.
+    /// Parses alternatives up to the end of the current group.
     fn alternatives(&mut self) -> Lists {
         let mut lists = self.sequence()?;
         if !self.rest.starts_with('|') {
@@ -94,7 +95,7 @@ impl Reader<'_> {
         Some(lists)
     }
 
-    /// Takes a repetition, and says whether it may be none at all.
+    /// Consumes a repetition operator, if there is one, and returns whether it may allow zero occurrences.
     fn repetition(&mut self) -> Option<bool> {
         let (is_optional, rest) = match self.rest.chars().next()? {
             '*' | '?' => (true, &self.rest[1..]),
@@ -130,7 +131,8 @@ impl Reader<'_> {
             let ends = inner[end..].starts_with(')');
             self.rest = &inner[end + 1..];
             if ends {
-                // A repetition would be one of what stands before the flags.
+                // A repetition operator after `(?flags)` would apply to the preceding item, which is not
+                // supported.
                 return (!self.rest.starts_with(['*', '+', '?', '{'])).then_some(Item::Other);
             }
         }
@@ -144,14 +146,15 @@ impl Reader<'_> {
         Some(Item::Group(lists))
     }
 
-    /// What follows a backslash.
+    /// Parses the escape sequence after a backslash.
     fn escape(&mut self) -> Option<Item> {
         let c = self.rest.chars().next()?;
         let after = &self.rest[c.len_utf8()..];
         let (item, rest) = match c {
             'Q' => {
                 let (text, after) = after.split_once("\\E").unwrap_or((after, ""));
-                // An empty quotation leaves what stands before it to be repeated.
+                // After an empty `\Q\E`, a repetition operator would apply to the preceding item, which is
+                // not supported.
                 (if text.is_empty() { return None } else { Item::Text(text.to_owned()) }, after)
             }
             'd' | 'D' | 'w' | 'W' | 's' | 'S' | 'b' | 'B' | 'A' | 'z' => (Item::Other, after),
@@ -171,17 +174,17 @@ impl Reader<'_> {
     }
 }
 
-/// What follows `{2}`, `{2,}` or `{2,3}`; other braces stand for themselves.
+/// Returns the input after `{2}`, `{2,}` or `{2,3}`, or `None` if the brace is a literal.
 fn after_counts(text: &str) -> Option<&str> {
     let (counts, after) = text.strip_prefix('{')?.split_once('}')?;
     let is_count = counts.starts_with(|c: char| c.is_ascii_digit());
     (is_count && counts.bytes().all(|byte| byte == b',' || byte.is_ascii_digit())).then_some(after)
 }
 
-/// What follows a class, from behind its bracket.
+/// Returns the input after a character class. `text` starts after the opening bracket.
 fn after_class(text: &str) -> Option<&str> {
     let mut rest = text.strip_prefix('^').unwrap_or(text);
-    // A bracket that comes first is one of the characters.
+    // A leading `]` is a member of the class.
     rest = rest.strip_prefix(']').unwrap_or(rest);
     loop {
         let c = rest.chars().next()?;

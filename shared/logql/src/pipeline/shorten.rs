@@ -1,8 +1,11 @@
-//! Shorter lines in which a parser finds the same: what nobody looks for is left out.
+//! Line projection: removes the JSON or logfmt fields that a query does not use, so that the parser extracts
+//! the same labels from a shorter line.
 //!
-//! It is done once for all lines that differ only in some words, in which a byte `1` stands for each of these. The words are
-//! runs of ASCII letters, digits and `_`, or times and ids with signs between these, so within quotes they cannot change what
-//! a line is made of. Outside of quotes only numbers may stand in JSON, and nothing with a space in logfmt.
+//! Projection runs once per line template. A template represents all lines that differ only in certain
+//! variable words, each replaced by the byte `0x01`. A word is a run of ASCII letters, digits and `_`, or a
+//! timestamp or ID that joins such runs with punctuation. Inside quotes, a word therefore cannot change the
+//! structure of the line. Outside quotes, a word must be a number in JSON and must not contain a space in
+//! logfmt.
 
 use super::amount::{Amount, AmountText};
 use super::json::{Fields, Paths, after_space, text, value};
@@ -10,37 +13,39 @@ use super::labels::{LineLabels, Sink, Wanted, push_name};
 use super::logfmt::{Logfmt, Pairs};
 use super::step::Step;
 
-/// Stands for a word.
+/// Represents a variable word in a line template.
 pub(super) const MARK: char = '\u{1}';
 
-/// Leaves out of lines what a parser does not look for.
+/// Removes the fields that a query does not use from line templates.
 #[derive(Clone, Debug)]
 pub struct Shortener {
     parser: Parser,
-    /// The label of which only the number matters, and what finds it.
+    /// The label that is used only for its numeric value, with the parser step and required names that
+    /// extract it.
     amount: Option<(Amount, Step, Option<Wanted>)>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Parser {
-    /// Labels as parsers name them.
+    /// Holds the required label names, in the flattened form that the parser produces.
     Json(Wanted),
     JsonPaths(Paths),
     Logfmt(Logfmt, Option<Wanted>),
 }
 
-/// What is left of lines that differ only in some words.
+/// A line template reduced to the fields that a query uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Short {
-    /// With a byte `1` for each word that is left.
+    /// The reduced template, with a `0x01` byte for each remaining word.
     pub text: String,
-    /// Which words these are, by their places in the whole line.
+    /// The index of each remaining word in the original template.
     pub words: Vec<usize>,
-    /// Which words have to be digits for this to hold, whether they are left or not.
+    /// Indexes of the words that must consist of digits for the projection to be valid, including removed
+    /// words.
     pub digits: Vec<usize>,
-    /// Which must not have a space.
+    /// Indexes of the words that must not contain a space for the projection to be valid.
     pub solid: Vec<usize>,
-    /// The text of the label of which only the number matters, if it is found.
+    /// The text of the label that is used only for its numeric value, if it was found.
     pub amount: Option<AmountText>,
 }
 
@@ -49,16 +54,16 @@ impl Shortener {
         Self { parser, amount }
     }
 
-    /// What is asked of the label of which only the number matters, if there is one.
+    /// Returns how the query uses the label that it needs only as a number, if there is such a label.
     #[must_use]
     pub fn amount(&self) -> Option<&Amount> {
         self.amount.as_ref().map(|(amount, ..)| amount)
     }
 
-    /// The shorter line; none where the whole one has to be read.
+    /// Projects a line template. Returns `None` if its lines must be parsed in full.
     #[must_use]
     pub fn shorten(&self, line: &str) -> Option<Short> {
-        // A digit may stand wherever a word may.
+        // Build a sample line to parse. A digit is valid wherever a word is.
         let sample = line.replace(MARK, "1");
         let mut short = match &self.parser {
             Parser::Json(wanted) => {
@@ -94,7 +99,7 @@ impl Shortener {
     }
 }
 
-/// Puts a shorter line together.
+/// Builds a `ProjectedLine` from ranges of a template.
 struct Parts<'l> {
     line: &'l str,
     short: Short,
@@ -121,7 +126,7 @@ impl<'l> Parts<'l> {
 }
 
 fn json(line: &str, sample: &str, is_wanted: impl Fn(&str) -> bool) -> Option<Short> {
-    // Nothing may be wrong in what is left out.
+    // Validate the entire line, because removing a malformed field would hide a parse error.
     let mut labels = LineLabels::default();
     Fields::default().read(sample, &mut Sink::new(&mut labels, None)).ok()?;
     let bytes = sample.as_bytes();
@@ -161,7 +166,7 @@ fn json(line: &str, sample: &str, is_wanted: impl Fn(&str) -> bool) -> Option<Sh
     is_whole.then_some(parts.short)
 }
 
-/// The marks that stand outside of quotes.
+/// Returns the indexes of the placeholders that are outside quotes.
 fn outside_of_quotes(line: &str) -> Vec<usize> {
     let (mut found, mut number, mut is_quoted, mut bytes) = (Vec::new(), 0, false, line.bytes());
     while let Some(byte) = bytes.next() {

@@ -1,4 +1,4 @@
-//! The stages of a pipeline, ready to run.
+//! Compiled pipeline stages and their execution.
 
 use super::colour;
 use super::filter::Filter;
@@ -17,7 +17,7 @@ const JSON_ERROR: &str = "JSONParserErr";
 const LOGFMT_ERROR: &str = "LogfmtParserErr";
 const TEMPLATE_ERROR: &str = "TemplateFormatErr";
 
-/// A stage that is ready to run.
+/// A compiled pipeline stage.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Line(LineTest),
@@ -35,24 +35,24 @@ pub(super) enum Step {
     Keep(Vec<LabelPick>),
 }
 
-/// Where `label_format` takes a value from.
+/// The source of a `label_format` value.
 #[derive(Clone, Debug)]
 pub(super) enum Format {
     Rename(String),
     Template(Template),
 }
 
-/// A line on its way.
+/// The state of one line as it moves through the pipeline.
 pub(super) struct Work<'a> {
     pub(super) labels: &'a mut LineLabels,
-    /// What parsers need to find; none is all.
+    /// The labels that parsers must extract. `None` means all labels.
     pub(super) wanted: Option<&'a Wanted>,
-    /// The line as it is stored.
+    /// The stored line.
     pub(super) original: &'a str,
-    /// What became of it, if something did.
+    /// The current line if `is_rewritten` is set.
     pub(super) text: &'a mut String,
     pub(super) is_rewritten: bool,
-    /// For the next text that is made.
+    /// Output buffer for the next rewrite or template.
     pub(super) spare: &'a mut String,
     pub(super) time_ns: i64,
     pub(super) now_ns: i64,
@@ -85,7 +85,7 @@ impl Step {
         })
     }
 
-    /// Runs the stage; false drops the line.
+    /// Runs the stage. Returns false if the line is dropped.
     pub(super) fn run(&mut self, work: &mut Work<'_>) -> bool {
         let line = if work.is_rewritten { work.text.as_str() } else { work.original };
         match self {
@@ -141,7 +141,7 @@ impl Step {
         }
     }
 
-    /// Makes a new text of the line.
+    /// Runs a stage that replaces the line.
     fn rewrite(&mut self, work: &mut Work<'_>) {
         work.spare.clear();
         let line = if work.is_rewritten { work.text.as_str() } else { work.original };
@@ -180,7 +180,7 @@ fn format(format: &LabelFormat) -> Result<(String, Format), String> {
     Ok((format.label.clone(), value))
 }
 
-/// Renders into the spare text; false with an error where that fails.
+/// Renders the template into `state.scratch`. On failure, records the error in the labels and returns false.
 fn render(template: &Template, work: &mut Work<'_>) -> bool {
     work.spare.clear();
     let line = if work.is_rewritten { work.text.as_str() } else { work.original };
@@ -216,7 +216,7 @@ fn drop_label(labels: &mut LineLabels, pick: &LabelPick) {
     if name.starts_with("__error") { labels.forget(name) } else { labels.remove(name) }
 }
 
-/// What a template sees of a line.
+/// The line data that a template can access.
 struct View<'a> {
     labels: &'a LineLabels,
     line: &'a str,

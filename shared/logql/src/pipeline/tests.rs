@@ -1,4 +1,4 @@
-//! Tests of whole pipelines, with trees built by hand.
+//! Tests that run complete pipelines on manually built syntax trees.
 
 use tricord_model::{Labels, Matcher};
 
@@ -37,7 +37,7 @@ fn run_one(pipeline: &mut Pipeline, line: &str) -> Option<String> {
 fn check(stages: Vec<Stage>, needs: &Needs, line: &str, expected: Option<&str>) {
     let mut pipeline = Pipeline::new(&log(stages), None, needs, 0).unwrap();
     pipeline.set_stream(&Labels::from_pairs([("app", "shop")]));
-    // Twice, since buffers stay.
+    // Run twice to check that buffers are reused correctly.
     for _ in 0..2 {
         assert_eq!(run_one(&mut pipeline, line).as_deref(), expected);
     }
@@ -100,7 +100,7 @@ fn labels_of_the_stream_and_the_metadata_answer_filters_behind_a_parser() {
 fn lines_give_the_same_whether_or_not_most_of_them_pass() {
     let mut pipeline = Pipeline::new(&log(vec![json(), above("a", 1.0)]), None, &Needs::All, 0).unwrap();
     for round in 0..10_000 {
-        // Long runs of one kind, so that it is found out that looking for the label pays, and that it does not.
+        // Alternate long runs of passing and failing lines, so that the label prefilter turns off and on.
         let passes = round / 3000 % 2 == 0;
         let line = if passes { r#"{"a":2,"b":3}"# } else { r#"{"a":1,"b":3}"# };
         assert_eq!(run_one(&mut pipeline, line), passes.then(|| format!("{line} a=2 b=3 id=7")));

@@ -1,11 +1,12 @@
-//! The parser `unpack`: an object whose `_entry` is the line, and whose other texts are labels.
+//! The `unpack` parser. The line is a JSON object: `_entry` holds the original line and the other string
+//! fields become labels.
 
 use super::json::{NO_END_OF_OBJECT, Value, after_space, text, value};
 use super::labels::{Sink, push_name};
 
 const ENTRY: &str = "_entry";
 
-/// Unpacks lines; keeps its buffers from line to line.
+/// The `unpack` stage. Reuses its buffers across lines.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unpack {
     name: String,
@@ -13,7 +14,8 @@ pub(super) struct Unpack {
 }
 
 impl Unpack {
-    /// Puts the packed line into `entry` and says whether there was one; without it there are no labels either.
+    /// Writes the `_entry` field to `entry` and returns whether it exists. If it does not, no labels are
+    /// extracted.
     pub(super) fn read(
         &mut self,
         line: &str,
@@ -48,7 +50,7 @@ impl Unpack {
     }
 }
 
-/// Calls a function with each field of an object that is a text.
+/// Calls `visit` with the key and value of each string field of a JSON object.
 fn texts<'l>(line: &'l str, mut each: impl FnMut(Value<'l>, Value<'l>)) -> Result<(), &'static str> {
     let bytes = line.as_bytes();
     let mut at = 1;

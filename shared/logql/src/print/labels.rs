@@ -1,4 +1,4 @@
-//! How tests, formats and lists of labels are written.
+//! Formats label matchers, label filters and the arguments of `label_format`, `drop` and `keep`.
 
 use std::fmt::{self, Display, Formatter};
 

@@ -1,13 +1,14 @@
-//! What `format_query` answers: short queries on one line, long ones with a line for each part.
+//! The pretty printer for the `format_query` API. Short queries stay on one line; long queries get one line
+//! per component.
 
 use super::{operator, quoted, range, vector_name};
 use crate::ast::{Binary, Expr, LogExpr, MetricExpr, Unwrap};
 use crate::operator::of_numbers;
 
-/// Longer queries are broken up.
+/// Longer expressions are split over several lines.
 const MAX_LINE_CHARS: usize = 100;
 
-/// A query as people like to read it.
+/// Formats a query for display, with line breaks and indentation. Constant subexpressions are folded.
 #[must_use]
 pub fn pretty(expr: &Expr) -> String {
     let mut out = Vec::new();
@@ -22,7 +23,7 @@ fn line(depth: usize, text: &str) -> String {
     format!("{}{text}", "  ".repeat(depth))
 }
 
-/// Adds a part on one line if it fits.
+/// Appends `text` as one line if it fits, and returns whether it did.
 fn fits(text: &str, depth: usize, out: &mut Vec<String>) -> bool {
     let is_short = text.chars().count() <= MAX_LINE_CHARS;
     if is_short {
@@ -40,7 +41,8 @@ fn log_lines(log: &LogExpr, depth: usize, out: &mut Vec<String>) {
     out.extend(log.stages.iter().map(|stage| line(depth + 1, &stage.to_string())));
 }
 
-/// Operators get brackets only where they stand beside another one.
+/// A multi-line binary expression is parenthesized only if it is itself an operand of a binary operator
+/// (`is_operand`).
 fn metric_lines(metric: &MetricExpr, depth: usize, beside_operator: bool, out: &mut Vec<String>) {
     if fits(&metric.to_string(), depth, out) {
         return;
@@ -96,7 +98,6 @@ fn metric_lines(metric: &MetricExpr, depth: usize, beside_operator: bool, out: &
     }
 }
 
-/// The expression with sums of numbers and the like worked out.
 fn folded(metric: &MetricExpr) -> MetricExpr {
     let mut metric = metric.clone();
     fold(&mut metric);
@@ -118,7 +119,8 @@ fn fold(metric: &mut MetricExpr) {
     }
 }
 
-/// The value of an operator between two numbers, if it is one that can be written.
+/// Returns the result of a binary operation on two number literals, if it is finite and can therefore be
+/// written as a literal.
 fn constant(binary: &Binary) -> Option<f64> {
     let (MetricExpr::Number(left), MetricExpr::Number(right)) = (&binary.left, &binary.right) else {
         return None;

@@ -1,14 +1,14 @@
-//! Numbers, durations and sizes in the forms in which Go prints them.
+//! Formats numbers, durations and byte sizes as Go does.
 
 use tricord_promql::format::float_g;
 
-/// Six digits behind the point, or as many as the number needs.
+/// Formats a number with six decimal places, or with full precision if six would change its value.
 pub(super) fn six_places(value: f64) -> String {
     let text = format!("{value:.6}");
     if text.parse() == Ok(value) { text } else { float_g(value) }
 }
 
-/// `1h30m0s`, `1.5s`, `20ms`
+/// Formats a duration like Go's `time.Duration`, for example `1h30m0s`, `1.5s` or `20ms`.
 pub(super) fn go_duration(ns: i64) -> String {
     let sign = if ns < 0 { "-" } else { "" };
     let ns = ns.unsigned_abs();
@@ -37,7 +37,7 @@ pub(super) fn go_duration(ns: i64) -> String {
     }
 }
 
-/// `20kB`, `1.5MB`; every digit where rounding would lose some.
+/// Formats a size such as `20kB` or `1.5MB`. Falls back to plain bytes if a larger unit would lose precision.
 pub(super) fn bytes(size: u64) -> String {
     let units = ["kB", "MB", "GB", "TB"];
     let power = size.checked_ilog10().unwrap_or(0) / 3;
@@ -48,7 +48,7 @@ pub(super) fn bytes(size: u64) -> String {
             format!("{}.{}{unit}", size / tenth / 10, size / tenth % 10)
         }
         Some(unit) if size.is_multiple_of(tenth * 10) => format!("{}{unit}", size / tenth / 10),
-        // `0B` would be read as the beginning of a binary number.
+        // The lexer would treat `0B` as the start of a binary literal.
         _ if size == 0 => "0kB".to_owned(),
         _ => format!("{size}B"),
     }

@@ -1,4 +1,4 @@
-//! Functions for times. The zone of the server is UTC.
+//! Date and time template functions. The local time zone is always UTC.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -35,13 +35,13 @@ pub(super) static TABLE: &[Function] = &[
     Function::new("unixToTime", &[Kind::Text], |_, args| unix_to_time(&characters(args.text(0)))),
 ];
 
-/// The methods of times in addition to the engine's. Months and weekdays are plain strings.
+/// Methods on time values, in addition to those of the engine. Months and weekdays are plain strings.
 pub(super) static METHODS: &[Function] = &[
     Function::new("Month", &[], |_, args| Ok(Value::text(args.time(0).month_name()))),
     Function::new("Weekday", &[], |_, args| Ok(Value::text(args.time(0).weekday_name()))),
 ];
 
-/// Numbers are seconds since 1970, and what is no time at all means now.
+/// Converts a value to a time. Integers are Unix seconds; any other non-time value yields the query time.
 fn to_time(env: &Env<'_>, value: &Value<'_>) -> GoTime {
     match value {
         Value::Time(time) => GoTime::utc(time.at),
@@ -52,7 +52,7 @@ fn to_time(env: &Env<'_>, value: &Value<'_>) -> GoTime {
     }
 }
 
-/// A date that cannot be read is the first moment of the year 1.
+/// Parses a time with a Go layout. Invalid input yields Go's zero time, January 1 of year 1.
 fn read(layout: &str, text: &str, zone: &TimeZone) -> Value<'static> {
     Value::Time(time::parse(layout, text, zone).unwrap_or_else(GoTime::zero))
 }
@@ -62,7 +62,8 @@ fn epoch(env: &Env<'_>, value: &Value<'_>, unit_ns: i128) -> Result<Value<'stati
     env.text(time.at.as_nanosecond().div_euclid(unit_ns).to_string())
 }
 
-/// The number of digits tells days, seconds, milli-, micro- and nanoseconds apart.
+/// Parses a Unix timestamp. Its length determines the unit: days, seconds, milliseconds, microseconds or
+/// nanoseconds.
 fn unix_to_time(text: &str) -> Result<Value<'static>, String> {
     let failed = |reason: String| format!("unable to parse time '{text}': {reason}");
     let number: i64 = text.parse().map_err(|_| {

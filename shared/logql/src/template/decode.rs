@@ -1,7 +1,7 @@
 //! URL and base64 decoding with Go's errors.
 //!
-//! These are hand-written because the errors are visible in query results. The `percent-encoding` crate accepts invalid
-//! escapes, and the `base64` crate rejects newlines and reports different offsets.
+//! These are hand-written because the errors are visible in query results. The `percent-encoding` crate
+//! accepts invalid escapes, and the `base64` crate rejects newlines and reports different offsets.
 
 use tricord_template::escape::quote;
 

@@ -1,10 +1,12 @@
-//! `fromJson`: objects become maps, numbers floats; what is no JSON becomes nothing.
+//! The `fromJson` template function. Objects become maps, numbers become floats, and invalid JSON becomes
+//! nil.
 
 use tricord_template::budget::{Budget, STEP_COST};
 use tricord_template::text::characters;
 use tricord_template::value::{MapEntries, Value};
 
-/// Deeper documents count as none: reading, printing and dropping them would need as much stack.
+/// More deeply nested documents are treated as invalid, because parsing, printing and dropping them is
+/// recursive.
 const MAX_DEPTH: usize = 100;
 
 pub(super) fn parse(text: &[u8], budget: &Budget) -> Result<Value<'static>, String> {
@@ -26,7 +28,7 @@ struct Reader<'t> {
     exhausted: Option<String>,
 }
 
-/// None where the text is no JSON.
+/// The `parse_*` methods return `None` on invalid JSON or when the budget is exhausted.
 impl Reader<'_> {
     fn rest(&self) -> &[u8] {
         &self.text.as_bytes()[self.at..]
@@ -119,7 +121,7 @@ impl Reader<'_> {
             digits(self)?;
         }
         let number: f64 = self.text[start..self.at].parse().ok()?;
-        // One that is too large is left out, not the whole document.
+        // A number that overflows becomes nil instead of invalidating the document.
         Some(if number.is_finite() { Value::Float(number) } else { Value::Nil })
     }
 
@@ -156,7 +158,8 @@ impl Reader<'_> {
         u32::from_str_radix(value, 16).ok()
     }
 
-    /// Half a pair alone becomes U+FFFD: senders cut texts anywhere.
+    /// Parses the rest of a `\u` escape. An unpaired surrogate becomes U+FFFD, because clients may truncate
+    /// strings anywhere.
     fn unicode(&mut self) -> Option<char> {
         let first = self.hex()?;
         if (0xd800..0xdc00).contains(&first) && self.rest().starts_with(b"\\u") {

@@ -1,4 +1,4 @@
-//! Functions for numbers. They take texts too, and what is no number counts as 0.
+//! Arithmetic template functions. They also accept strings; a value that is not a number counts as 0.
 
 use tricord_template::dialect::{Args, Kind};
 use tricord_template::literal;
@@ -91,14 +91,14 @@ fn divided(args: &Args<'_>, by: fn(i64, i64) -> i64) -> Result<Value<'static>, S
     }
 }
 
-/// One that is no number makes the answer none.
+/// Computes the minimum or maximum of the arguments. The result is NaN if any argument is NaN.
 fn extreme(args: &Args<'_>, choose: fn(f64, f64) -> f64) -> Value<'static> {
     let numbers = args.0.iter().map(float);
     let chosen = numbers.reduce(|a, b| if a.is_nan() || b.is_nan() { f64::NAN } else { choose(a, b) });
     Value::Float(chosen.unwrap_or_default())
 }
 
-/// Halves go up, unless a third argument names another limit.
+/// Rounds up if the remaining fraction is at least the optional third argument, which defaults to 0.5.
 fn round<'a>(_: &Env<'a>, args: Args<'a>) -> Result<Value<'a>, String> {
     let up_from = args.0.get(2).map_or(0.5, float);
     let power = 10f64.powi(i32::try_from(args.int(1)).unwrap_or(i32::MAX));
@@ -107,7 +107,8 @@ fn round<'a>(_: &Env<'a>, args: Args<'a>) -> Result<Value<'a>, String> {
     Ok(Value::Float(rounded / power))
 }
 
-/// Computes in decimals, so that 0.1 and 0.2 are 0.3; where there are too many digits for that, in floats.
+/// Combines the arguments with decimal arithmetic, so that 0.1 + 0.2 is 0.3. Falls back to floats if the
+/// digits overflow.
 fn decimal(
     args: &Args<'_>,
     start: Option<f64>,
@@ -134,7 +135,7 @@ fn decimal(
     Ok(Value::Float(result.unwrap_or_default().0))
 }
 
-/// `digits` times ten to the power of `exponent`.
+/// A decimal number with the value `digits * 10^exponent`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Decimal {
     digits: i128,
@@ -142,7 +143,7 @@ struct Decimal {
 }
 
 impl Decimal {
-    /// Division keeps so many digits after the point.
+    /// Number of decimal places in the result of a division.
     const DIVISION_DIGITS: i32 = 16;
 
     fn new(number: f64) -> Option<Self> {

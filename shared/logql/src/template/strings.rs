@@ -73,12 +73,13 @@ fn not_negative(count: i64) -> Result<usize, String> {
     usize::try_from(count).map_err(|_| "strings: negative Repeat count".into())
 }
 
-/// Maps each character to one other, as Go does: `ß` has no upper case of its own.
+/// Maps a character to a single uppercase character, as Go does. For example, `ß` stays unchanged.
 fn upper_character(character: char) -> char {
     let mut mapped = character.to_uppercase();
     match (mapped.next(), mapped.next()) {
         (Some(only), None) => only,
-        // Greek letters with an iota below have a single form for titles, which Go takes for their upper case.
+        // For Greek letters with an iota subscript, Go uses the single-character title case form as the
+        // uppercase.
         _ => match u32::from(character) {
             code @ 0x1f80..=0x1faf if code & 8 == 0 => char::from_u32(code + 8).unwrap_or(character),
             code @ (0x1fb3 | 0x1fc3 | 0x1ff3) => char::from_u32(code + 9).unwrap_or(character),
@@ -102,7 +103,7 @@ fn lower(text: &[u8]) -> Vec<u8> {
     characters(text).chars().map(lower).collect::<String>().into_bytes()
 }
 
-/// The first letter of each word in upper case; digits and `_` belong to words.
+/// Converts the first letter of each word to title case. Digits and `_` are word characters.
 fn title(text: &[u8]) -> Vec<u8> {
     let mut begins = true;
     let in_title = |character: char| match character {
@@ -132,7 +133,7 @@ fn find(text: &[u8], wanted: &[u8]) -> Option<usize> {
     if wanted.is_empty() { Some(0) } else { text.windows(wanted.len()).position(|window| window == wanted) }
 }
 
-/// An empty text is found before each character and at the end.
+/// Replaces up to `limit` occurrences of `old`. An empty `old` matches before each character and at the end.
 fn replace(env: &Env<'_>, text: &[u8], old: &[u8], new: &[u8], limit: usize) -> FunctionResult<'static> {
     let mut out = env.builder();
     let mut rest = text;
@@ -141,7 +142,7 @@ fn replace(env: &Env<'_>, text: &[u8], old: &[u8], new: &[u8], limit: usize) -> 
             let mut length = 0;
             if count > 0 {
                 let Some(&first) = rest.first() else { break };
-                // A broken byte counts as a character.
+                // An invalid UTF-8 byte counts as one character.
                 let size = [1, 2, 3, 4]
                     .into_iter()
                     .find(|&size| std::str::from_utf8(&rest[..size.min(rest.len())]).is_ok());
@@ -181,7 +182,7 @@ fn trim_by(text: Text<'_>, left: bool, right: bool, drops: impl Fn(char) -> bool
             end = start + valid[start..].trim_end_matches(&drops).len();
         }
     } else {
-        // A broken byte counts as U+FFFD.
+        // An invalid UTF-8 byte counts as U+FFFD.
         let characters: Vec<(char, usize)> = text
             .utf8_chunks()
             .flat_map(|chunk| {
@@ -214,7 +215,7 @@ fn trim_suffix(mut args: Args<'_>, of: usize, suffix: usize) -> FunctionResult<'
     Ok(Value::Text(text.slice(0..end)))
 }
 
-/// The first bytes, or the last ones where the count is negative.
+/// Returns the first `count` bytes, or the last bytes if `count` is negative.
 fn trunc(mut args: Args<'_>) -> FunctionResult<'_> {
     let text = args.take_text(1);
     let count = args.int(0);
@@ -261,7 +262,7 @@ fn indent(env: &Env<'_>, args: &Args<'_>, prefix: &[u8]) -> FunctionResult<'stat
     env.text(out.into_bytes())
 }
 
-/// Cuts or fills a text to a number of characters; to the right its end is kept.
+/// Truncates or pads a string to a width in characters. Right alignment keeps the end of the string.
 fn align<'a>(env: &Env<'a>, mut args: Args<'a>, to_right: bool) -> FunctionResult<'a> {
     let text = args.take_text(1);
     let Ok(wanted) = usize::try_from(args.int(0)) else { return Ok(Value::Text(text)) };

@@ -1,4 +1,4 @@
-//! What Go's templates do beyond the recorded answers, what a template may cost, and that no text breaks it.
+//! Template tests: Go compatibility beyond the recorded Loki responses, resource limits and random input.
 
 use proptest::prelude::*;
 
@@ -37,7 +37,8 @@ impl Scope for Line {
     }
 }
 
-/// What comes out, or the error, with a word before it that says which step it is from.
+/// Returns the outcome and the output or error message. The outcome is `renders`, `fails` (execution error)
+/// or `refused` (parse error).
 fn render(template: &str) -> (&'static str, String) {
     let mut out = String::new();
     match Template::parse(template).map(|template| template.render(&Line, &mut out)) {
@@ -47,7 +48,8 @@ fn render(template: &str) -> (&'static str, String) {
     }
 }
 
-/// Each line has a template, what becomes of it, and the text; Go 1.19 and sprig 3.2 gave the answers.
+/// Each line of the data file has a template, its outcome and its output, recorded with Go 1.19 and sprig
+/// 3.2.
 #[test]
 fn answers_as_go() {
     let mut wrong = Vec::new();
@@ -111,7 +113,7 @@ fn groups_are_put_in() {
     assert_eq!(render("{{ regexReplaceAll `(` `abc` `x` }}").0, "fails");
 }
 
-/// Each of these would take minutes, gigabytes or all of the stack.
+/// Without limits, each of these templates would run for minutes, allocate gigabytes or overflow the stack.
 #[test]
 fn costs_are_bounded() {
     let nested = "{{ range 100000 }}".repeat(5) + &"{{ end }}".repeat(5);
@@ -169,7 +171,7 @@ fn a_failed_line_leaves_the_template_usable() {
     assert_eq!(out, "before 55");
 }
 
-/// Words that make most of a template valid, so that the later steps are reached too.
+/// Generates mostly valid template fragments, so that some inputs parse and are executed.
 fn piece() -> impl Strategy<Value = String> {
     let words = [
         "{{",
@@ -226,7 +228,7 @@ fn piece() -> impl Strategy<Value = String> {
     prop_oneof![
         4 => prop::sample::select(words.to_vec()).prop_map(str::to_owned),
         2 => prop::sample::select(names.clone()).prop_map(|name| format!("{name} ")),
-        // A call that often fits.
+        // A function call that is often well formed.
         3 => (prop::sample::select(names), prop::collection::vec(prop::sample::select(words[23..].to_vec()), 0..5))
             .prop_map(|(name, words)| format!("{{{{ {name} {} }}}}", words.join(" "))),
         1 => any::<String>(),

@@ -1,4 +1,4 @@
-//! Functions that read sizes and durations.
+//! Template functions that parse byte sizes and durations.
 
 use tricord_template::dialect::Kind;
 use tricord_template::text::characters;
@@ -18,7 +18,7 @@ pub(super) static TABLE: &[Function] = &[
     Function::new("duration_seconds", ONE, |_, args| seconds(&characters(args.text(0))).map(Value::Float)),
 ];
 
-/// A duration such as `1h15m30.918s`; days are unknown to Go.
+/// Parses a duration such as `1h15m30.918s` into seconds. As in Go, days are not supported.
 fn seconds(text: &str) -> Result<f64, String> {
     let ns = numbers::duration(text)?;
     Ok((ns / 1_000_000_000) as f64 + (ns % 1_000_000_000) as f64 / 1e9)

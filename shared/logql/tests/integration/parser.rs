@@ -1,9 +1,9 @@
-//! What the parser takes, what it makes of it, and what it tells those whose query it refuses.
+//! Parser tests: accepted syntax, printed output and error messages.
 
 use tricord_logql::ast::{Expr, LabelFilter, MetricExpr, Stage};
 use tricord_logql::{parse, parse_selector, pretty};
 
-/// A query and how its tree is printed; the print must give the same tree.
+/// Checks that `query` prints as `printed`, and that `printed` parses to the same tree.
 #[track_caller]
 fn check(query: &str, printed: &str) {
     let tree = parse(query).unwrap();

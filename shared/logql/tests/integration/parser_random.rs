@@ -1,4 +1,4 @@
-//! No text makes the parser panic, and each tree parses back from what is printed of it.
+//! Property tests: the parser never panics, and every printed tree parses back to the same tree.
 
 use proptest::collection::vec;
 use proptest::option;
@@ -8,7 +8,7 @@ use tricord_logql::pipeline::{Needs, Pipeline};
 use tricord_logql::{parse, parse_checked, pretty};
 use tricord_model::{MatchOp, Matcher};
 
-/// Words of the language, so that some of the random texts are queries.
+/// LogQL tokens, so that some random inputs are valid queries.
 const WORDS: [&str; 50] = [
     "{",
     "}",
@@ -63,7 +63,7 @@ const WORDS: [&str; 50] = [
 ];
 
 fn label() -> impl Strategy<Value = String> {
-    // Some are the names of functions, which are labels wherever no arguments follow.
+    // Includes function names, which are valid label names when no arguments follow.
     prop::sample::select(vec!["app", "level", "duration", "ip", "rate", "x_1", "__error__", "größe"])
         .prop_map(str::to_owned)
 }
@@ -140,7 +140,7 @@ fn stage() -> impl Strategy<Value = Stage> {
         let path = prop::sample::select(vec!["a", "b"]).prop_map(str::to_owned);
         vec((label(), path).prop_map(|(label, path)| Extraction { label, path }), 0..3)
     };
-    // The last one has a value, as a line filter with `!=` behind a mere name would be taken for one.
+    // End with a matcher, because a bare name followed by a `!=` line filter would parse as a matcher.
     let picks = || {
         (vec(label(), 0..3), matcher()).prop_map(|(names, last)| {
             names.into_iter().map(LabelPick::Name).chain([LabelPick::Matching(last)]).collect::<Vec<_>>()
@@ -216,7 +216,7 @@ fn binary(
 ) -> MetricExpr {
     let arithmetic = [BinaryOp::Add, BinaryOp::Sub, BinaryOp::Pow, BinaryOp::Compare(Comparison::Less)];
     let sets = [BinaryOp::Or, BinaryOp::And, BinaryOp::Unless];
-    // Sets are made of series.
+    // Set operators require series on both sides.
     let has_series = |expr: &MetricExpr| !matches!(expr, MetricExpr::Number(_) | MetricExpr::Binary(_));
     let op = if has_series(&left) && has_series(&right) { sets[op % 3] } else { arithmetic[op % 4] };
     MetricExpr::Binary(Box::new(Binary { op, left, right, return_bool, matching }))

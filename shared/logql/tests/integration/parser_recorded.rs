@@ -1,4 +1,4 @@
-//! What a real server takes and refuses, held against the parser: 1,400 recorded questions with their answers.
+//! Compares the parser with 1,400 requests and responses recorded from a Loki server.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -6,11 +6,12 @@ use std::path::Path;
 use serde_json::Value;
 use tricord_logql::{parse, parse_selector, pretty};
 
-/// Errors that come from the parser, unlike those of other parameters or of the data.
+/// Prefixes that distinguish parser errors from errors caused by other parameters or by the data.
 const PARSER_ERRORS: [&str; 3] =
     ["parse error", "only label matchers are supported", "multi variant queries are disabled"];
 
-/// A repeated name in a regular expression, which our engine refuses where nothing is made of the names.
+/// This query has a duplicate capture group name in a regular expression, which Tricord rejects even though
+/// the names are unused.
 const REFUSED_ONLY_HERE: [&str; 1] = ["a-regex-dialect-029"];
 
 struct Case {
@@ -47,11 +48,11 @@ fn cases() -> Vec<Case> {
     cases
 }
 
-/// What the parser says to a query where it is asked.
+/// Parses the query as the case's endpoint would and returns the error, if any.
 fn error(case: &Case) -> Option<String> {
     let takes_selectors = ["labels", "label_values", "series", "index_stats", "detected_labels", "patterns"]
         .contains(&&*case.kind);
-    // An empty query asks for everything there.
+    // On these endpoints an empty query selects everything.
     if takes_selectors && case.query.is_empty() {
         return None;
     }
@@ -110,7 +111,8 @@ fn printed_queries_parse_back() {
             writeln!(differences, "{} {}\n  printed: {printed}\n  again: {again:?}", case.id, case.query)
                 .unwrap();
         }
-        // What people read has sums of numbers worked out, so the tree may differ, but not for long.
+        // Pretty printing folds constants, so the tree may change. Formatting it again must give the same
+        // output.
         let read = pretty(&tree);
         let again = parse(&read).map(|again| pretty(&again));
         if again.as_ref() != Ok(&read) {

@@ -1,4 +1,4 @@
-//! How many bytes of lines pipelines take in a second, on one core.
+//! Measures single-core pipeline throughput in bytes per second.
 
 use std::fmt::Write as _;
 use std::time::Instant;

@@ -1,4 +1,5 @@
-//! The whole language against the answers of a real server: questions over recorded data, answered in memory.
+//! Runs recorded LogQL queries over in-memory data and compares the results with the responses of a Loki
+//! server.
 
 mod answer;
 mod compare;
@@ -20,7 +21,7 @@ use compare::{comparable, equal};
 use data::{Stream, cases, streams, streams_of_answers};
 use params::Params;
 
-/// Answers in which we differ on purpose, each with its reason.
+/// Cases in which Tricord deliberately differs from Loki, with the reason.
 const DIFFERENT: [(&str, &str); 9] = [
     ("a-sort-001", "equal values come in an order of hashes; ours goes by labels"),
     ("a-drop-021", "so do lines of one time whose streams a stage makes one"),
@@ -36,10 +37,11 @@ const DIFFERENT: [(&str, &str); 9] = [
     ("a-regex-dialect-029", "two groups of one name are refused, as they are in selectors"),
 ];
 
-/// What the recorded server got over OTLP after the questions about everything else.
+/// Cases whose responses contain the streams that were sent over OTLP after all other queries had been
+/// recorded.
 const SENT_LATER: [&str; 3] = ["a-otlp-001", "a-otlp-006", "a-otlp-007"];
 
-/// Asks each case over the streams that were there at its time.
+/// Calls `visit` for each case with the streams that existed when it was recorded.
 fn ask_all(mut ask: impl FnMut(&Value, &[Stream])) {
     let cases = cases();
     let first = streams();

@@ -1,4 +1,5 @@
-//! Templates against the recorded answers of a real server: the lines of one stream, whose labels are made here.
+//! Compares template output with recorded Loki responses for one stream. The test parses the stream's logfmt
+//! labels itself.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use tricord_logql::template::{Scope, Template};
 
 const SELECTOR: &str = r#"{service_name="units"} | logfmt"#;
 
-/// Midnight of some day: recorded times count from there.
+/// An arbitrary midnight UTC. Recorded timestamps are offsets from it.
 const MIDNIGHT_NS: i64 = 1_772_668_800_000_000_000;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -49,7 +50,7 @@ fn json_lines(name: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// The stream's lines with their labels; in this stream no key comes twice and no value has escapes.
+/// Loads the stream's lines with their labels. This stream has no duplicate keys and no escape sequences.
 fn lines() -> Vec<Line> {
     let stream =
         json_lines("data.jsonl").into_iter().find(|stream| stream["stream"]["service_name"] == "units");
@@ -75,7 +76,7 @@ fn lines() -> Vec<Line> {
     stream["values"].as_array().unwrap().iter().map(line).collect()
 }
 
-/// A text at the start of a query, and what follows it.
+/// Parses the string literal at the start of `query` and returns it with the remaining input.
 fn text(query: &str) -> Option<(String, &str)> {
     if let Some(raw) = query.strip_prefix('`') {
         let (text, rest) = raw.split_once('`')?;
@@ -87,7 +88,7 @@ fn text(query: &str) -> Option<(String, &str)> {
         escaped = character == '\\' && !escaped;
         ends
     })?;
-    // In these queries the escapes are those of JSON.
+    // These queries use only escape sequences that are also valid in JSON.
     Some((serde_json::from_str(&query[..end + 2]).ok()?, &query[end + 2..]))
 }
 
@@ -97,7 +98,7 @@ enum Stage {
     Rename(String, String),
 }
 
-/// The stages behind the parser; none where there are others than formats.
+/// Parses the stages after `SELECTOR`. Returns `None` unless all of them are `line_format` or `label_format`.
 fn stages(query: &str) -> Option<Vec<Stage>> {
     let mut stages = Vec::new();
     let mut rest = query.strip_prefix(SELECTOR)?.trim();

@@ -1,7 +1,7 @@
-//! The buckets of rule groups that this process may evaluate, renewed in the background.
+//! Acquires leases on the rule group buckets that this process evaluates, and renews them in the background.
 //!
-//! Each lease is counted from when the request left, so it ends here before metadata lends the bucket to somebody else. A
-//! change of leaders takes less time than a lease.
+//! A lease is measured from the time its request was sent, so it expires in this process before the metadata
+//! service grants the bucket to another process. A leader election is shorter than a lease.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,63 +16,67 @@ use super::Cluster;
 use crate::members::Members;
 use crate::rules::{RuleBuckets, RuleKey, RuleLease};
 
-/// How long it is tried each time, and how long a process that ends waits for its goodbye to be taken.
+/// Total timeout for a lease request, including the final request that releases the leases at shutdown.
 const LIMIT: Duration = Duration::from_secs(2);
-/// How long one member may take; well below the lease, so that others are asked in time.
+/// Timeout for a call to one member. It is much shorter than a lease, which leaves time to try other members.
 pub(super) const TRY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The wait after a failure.
+/// Delay after a failed request, before jitter.
 const RETRY: Duration = Duration::from_millis(500);
-/// So many failures in a row are told. A change of leaders takes fewer, and so does the start of a cluster.
+/// Number of consecutive failures that triggers a warning. A leader election or cluster startup causes fewer.
 const TOLD: u32 = 8;
-/// At least so far apart are two requests, however often rules change.
+/// Minimum interval between lease requests, even if rules change more often.
 const MIN_GAP: Duration = Duration::from_millis(100);
-/// At most so far, whatever metadata says.
+/// Upper limit on the renewal interval that the metadata service specifies.
 const MAX_GAP: Duration = Duration::from_secs(10);
 
-/// Running leases. They are not renewed once this is dropped, and others get the buckets when the leases are over.
+/// Handle to this process's rule leases. Dropping it stops the renewals, and the buckets move to other
+/// processes when the leases expire.
 pub struct RuleLeases {
     buckets: Arc<watch::Sender<Arc<RuleBuckets>>>,
     stop: oneshot::Sender<Stop>,
     done: oneshot::Receiver<()>,
 }
 
-/// Whether to say goodbye.
+/// Signal to release the leases before stopping. If the sender is dropped instead, the leases are left to
+/// expire.
 struct Stop;
 
 impl RuleLeases {
-    /// The lease of a group, where it runs now. To be asked right before whatever only one process may do, which then has to
-    /// be done by [`RuleLease::until`].
+    /// Returns the lease for a rule group, if this process holds an unexpired lease. Call it immediately
+    /// before work that only one process may do, and finish that work by [`RuleLease::until`].
     #[must_use]
     pub fn lease(&self, key: &RuleKey) -> Option<RuleLease> {
         self.buckets().lease(key.bucket(), Instant::now())
     }
 
-    /// All leases, as they were renewed last.
+    /// Returns all leases as of the last renewal.
     #[must_use]
     pub fn buckets(&self) -> Arc<RuleBuckets> {
         self.buckets.borrow().clone()
     }
 
-    /// Tells when buckets come and go, not when they are renewed. A lease may end without a word: that takes a clock.
+    /// Returns a receiver that is notified when buckets are gained or lost. Renewals do not trigger a
+    /// notification. A lease can also expire without a notification, so callers must check its expiry time.
     #[must_use]
     pub fn changed(&self) -> watch::Receiver<Arc<RuleBuckets>> {
         self.buckets.subscribe()
     }
 
-    /// Gives everything back, so that others go on at once. Only after the last evaluation has ended. Takes a few seconds at
-    /// most.
+    /// Releases all leases, so that other processes take over immediately. Call it only after the last
+    /// evaluation has finished. Takes at most a few seconds.
     pub async fn stop(self) {
-        // Both fail only when the task has ended already.
+        // These fail only if the task has already exited.
         let _ = self.stop.send(Stop);
         let _ = self.done.await;
     }
 }
 
-/// Everything the task needs.
+/// Background task that requests and renews the leases.
 pub(super) struct Lender {
     cluster: Cluster,
     members: Members,
-    /// Another one for each process that there ever was: the leases of a former one at the same address are not its own.
+    /// Unique per process start, so that a restarted process at the same address does not inherit the old
+    /// leases.
     ruler: String,
     address: String,
 }
@@ -82,7 +86,7 @@ impl Lender {
         Self { cluster, members, ruler: Uuid::new_v4().simple().to_string(), address: address.to_owned() }
     }
 
-    /// Starts the task.
+    /// Spawns the renewal task.
     pub(super) fn start(self) -> RuleLeases {
         let buckets: Arc<watch::Sender<Arc<RuleBuckets>>> = Arc::default();
         let (stop, stopped) = oneshot::channel();
@@ -96,7 +100,7 @@ impl Lender {
     }
 
     async fn run(self, buckets: &watch::Sender<Arc<RuleBuckets>>, mut stopped: oneshot::Receiver<Stop>) {
-        // Until there is a map there may be no cluster.
+        // The cluster may not exist until the first shard map arrives.
         let mut maps = self.cluster.changed();
         tokio::select! {
             _ = &mut stopped => return,
@@ -135,7 +139,8 @@ impl Lender {
             failures = if result.is_ok() { 0 } else { failures.saturating_add(1) };
             let rest = async {
                 sleep(MIN_GAP).await;
-                // When others come or go, there may be something for this process.
+                // Renew early if rulers join or leave, because buckets may have been reassigned to this
+                // process.
                 let _ = timeout(wait.saturating_sub(MIN_GAP), changed.changed()).await;
             };
             tokio::select! {
@@ -151,7 +156,7 @@ impl Lender {
         }
     }
 
-    /// Asks for leases; answers also when the request left.
+    /// Requests leases, or releases them if `leaving` is set. Returns the send time and the response.
     async fn ask(
         &self,
         held: &RuleBuckets,

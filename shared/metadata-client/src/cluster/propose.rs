@@ -1,4 +1,4 @@
-//! Proposals of primaries: another place for one shard.
+//! Proposals with which a primary changes the configuration of its shard, and the cluster's restoring state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,23 +11,24 @@ use tricord_wire::{Error, ErrorKind, Metadata};
 use super::Cluster;
 use crate::convert;
 
-/// What metadata answered to a proposed configuration.
+/// The metadata service's response to a proposed shard configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
-    /// Whether the proposal holds now.
+    /// Whether the proposed configuration is now in effect.
     pub accepted: bool,
-    /// What holds now, proposed or not; its epoch is the one to propose against next.
+    /// The current configuration, whether or not the proposal was accepted. Use its epoch for the next
+    /// proposal.
     pub config: ShardConfig,
-    /// Why the proposal was refused, for people.
+    /// Human-readable reason for a rejection.
     pub message: String,
 }
 
 impl Cluster {
-    /// Proposes another configuration of one shard, compare-and-set on its epoch. A refusal is an `Ok` with what
-    /// holds instead; repeating an accepted proposal is harmless.
+    /// Proposes a new shard configuration with a compare-and-set on the epoch. A rejection is returned as
+    /// `Ok` with the current configuration. Repeating an accepted proposal is harmless.
     ///
     /// # Errors
-    /// The last failure when no leader answered within `limit`; the proposal may have been taken all the same.
+    /// The last error if no leader responds within `timeout`. The proposal may still have been accepted.
     pub async fn propose(
         &self,
         from: NodeId,
@@ -50,11 +51,12 @@ impl Cluster {
         self.send_proposal(request, limit).await
     }
 
-    /// Proposes to be the only in-sync replica of a shard without client data, with all others joining, before it is
-    /// filled from a backup; `min_insync` does not hold for that. As [`Cluster::propose`] otherwise.
+    /// Proposes that `from` become the only in-sync replica of a shard that has no client data, in
+    /// preparation for a restore. All other replicas move to the joining set, and `min_insync` does not
+    /// apply. Otherwise it behaves like [`ClusterHandle::propose`].
     ///
     /// # Errors
-    /// As [`Cluster::propose`].
+    /// Same as [`ClusterHandle::propose`].
     pub async fn propose_restore(
         &self,
         from: NodeId,
@@ -82,10 +84,11 @@ impl Cluster {
         self.send_proposal(request, limit).await
     }
 
-    /// Enters or leaves the restoring state for the named backup. Repeating the call is harmless.
+    /// Enters or leaves the restoring state for the named backup. The call is idempotent.
     ///
     /// # Errors
-    /// `Conflict` while another backup is being restored or builds are mixed; otherwise as [`Cluster::propose`].
+    /// `Conflict` while another backup is being restored or the cluster runs mixed versions, or the errors of
+    /// [`ClusterHandle::propose`].
     pub async fn set_restoring(&self, backup: &str, restoring: bool, limit: Duration) -> Result<(), Error> {
         let call = |member: Arc<dyn Metadata>| {
             let request = pb::SetRestoringRequest { backup: backup.to_owned(), restoring };
@@ -109,7 +112,7 @@ impl Cluster {
         })
     }
 
-    /// The compare-and-set of metadata, for tests without it.
+    /// Emulates the metadata service's compare-and-set on a fixed shard map.
     fn propose_fixed(&self, expected: Epoch, proposed: &ShardConfig, min_insync: usize) -> Proposal {
         let mut proposal = Proposal { accepted: false, config: proposed.clone(), message: String::new() };
         self.0.map.send_modify(|map| {

@@ -1,4 +1,4 @@
-//! Groups of rules: read, changed, and shared with the other processes that evaluate them.
+//! Calls that read and change rule groups, and that join the set of processes evaluating them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,20 +12,20 @@ use super::Cluster;
 use super::leases::{Lender, RuleLeases, TRY_TIMEOUT};
 use crate::rules::{RuleGroups, RuleKey};
 
-/// What this process knows of the rules.
+/// This process's cache of the rule groups.
 #[derive(Default)]
 pub(super) struct Known {
-    /// The newest revision that metadata has told of.
+    /// The newest revision that the shard map watch has reported.
     pub(super) revision: Arc<watch::Sender<u64>>,
-    /// What was read last.
+    /// The most recently fetched rule groups.
     groups: Mutex<Arc<RuleGroups>>,
 }
 
 impl Cluster {
-    /// All groups of rules, as they are now. Only what has changed since the last call is sent.
+    /// Fetches the current rule groups. Only the changes since the last call are transferred.
     ///
     /// # Errors
-    /// The last failure when no leader answered within `limit`.
+    /// The last error if no leader responds within `timeout`.
     pub async fn rule_groups(&self, limit: Duration) -> Result<Arc<RuleGroups>, Error> {
         let known = self.0.rules.groups.lock().clone();
         let request =
@@ -47,20 +47,25 @@ impl Cluster {
         Ok(groups)
     }
 
-    /// Tells within a moment when a group of rules has changed, or who evaluates them, by the revision that
-    /// [`Cluster::rule_groups`] has then. 0 until the first word.
+    /// Returns a receiver for the revision of [`ClusterHandle::rule_groups`]. It is notified shortly after a
+    /// rule group or the assignment of buckets changes. The value is 0 until the metadata service first
+    /// reports a revision.
     #[must_use]
     pub fn rules_changed(&self) -> watch::Receiver<u64> {
         self.0.rules.revision.subscribe()
     }
 
-    /// Puts a group of rules in place, or removes it where there is no text; answers its revision, 0 where it is gone. With
-    /// `expected`, only if the group has that revision now, 0 for one that is not there. A group that already is as wanted
-    /// stays, whatever was expected: the first answer may have been lost. The text is not looked at.
+    /// Creates or replaces a rule group, or deletes it if `text` is `None`. Returns the group's revision, or
+    /// 0 after a deletion. The text is not validated.
+    ///
+    /// If `expected_revision` is set, the group must currently have that revision, with 0 for a group that
+    /// does not exist. The check is skipped if the group is already in the requested state, so that a retry
+    /// after a lost response succeeds.
     ///
     /// # Errors
-    /// `Conflict` where the group has another revision, and while builds are mixed; `Limit` where it is too large, or there
-    /// are too many; `Invalid` for names that cannot be; or the last failure when no leader answered within `limit`.
+    /// `Conflict` if the revision differs or the cluster runs mixed versions, `Limit` if the group is too
+    /// large or there are too many groups, `Invalid` for an invalid name, or the last error if no leader
+    /// responds within `timeout`.
     pub async fn set_rule_group(
         &self,
         key: &RuleKey,
@@ -81,18 +86,20 @@ impl Cluster {
         Ok(self.ask(limit, ask).await?.revision)
     }
 
-    /// Takes part in the evaluation of rules, as the process that others can ask for its rules at this `host:port`. Live
-    /// processes share the buckets evenly, and no bucket is with two of them at any time. Must be called within a tokio
-    /// runtime.
+    /// Joins the processes that evaluate rules and starts acquiring leases. `address` is the `host:port` at
+    /// which other processes can query this process's rules. Buckets are spread evenly over the live
+    /// processes, and a bucket is never leased to two processes at the same time. Must be called within a
+    /// Tokio runtime.
     ///
     /// # Errors
-    /// `Unavailable` for a fixed cluster: it has nobody who lends.
+    /// `Unavailable` if the shard map is fixed, because there is no metadata service to grant leases.
     pub fn rule_leases(&self, address: &str) -> Result<RuleLeases, Error> {
         let members = self.members()?.separate(TRY_TIMEOUT);
         Ok(Lender::new(self.clone(), members, address).start())
     }
 
-    /// The cluster's id, once a map has come: groups of another cluster are not for this process.
+    /// Waits for the first shard map and returns its cluster ID. Requests carry the ID so that they cannot
+    /// read or change another cluster's rule groups.
     async fn cluster_id(&self, limit: Duration) -> Result<String, Error> {
         self.members()?;
         let map = self.wait_for(limit, |map| !map.cluster_id.is_empty()).await;

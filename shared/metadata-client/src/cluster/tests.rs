@@ -1,3 +1,4 @@
+//! Tests of [`ClusterHandle`] against fake metadata members and data nodes.
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -43,7 +44,7 @@ fn map(version: u64) -> ShardMap {
     }
 }
 
-/// A metadata member that follows a script.
+/// A scripted metadata member. If `leader` is set, it redirects calls to that address.
 struct Fake {
     leader: Option<&'static str>,
     maps: watch::Sender<ShardMap>,
@@ -161,7 +162,7 @@ impl Metadata for Fake {
     }
 }
 
-/// A data node that nobody asks anything.
+/// A data node that fails every call with its name as the error message.
 struct Silent(String);
 
 macro_rules! silent {
@@ -220,7 +221,7 @@ async fn the_watch_moves_to_another_member_and_never_goes_back_in_time() {
     let (first, second) = (Fake::new(None, map(5)), Fake::new(None, map(4)));
     let cluster = two_members(&first, &second);
     assert_eq!(cluster.wait_ready(LIMIT).await.unwrap().version, 5);
-    // The first stops; the second is behind until it says something newer.
+    // The first member stops. The second lags until it publishes version 6.
     first.maps.send_replace(map(u64::MAX));
     second.maps.send_replace(map(6));
     assert_eq!(cluster.newer_than(5, LIMIT).await.unwrap().version, 6);
@@ -247,7 +248,7 @@ async fn heartbeats_come_from_their_own_thread_and_end_with_a_goodbye() {
     let identity = cluster.register(Some(dir.path()), &address, LIMIT).await.unwrap();
     assert_eq!(Identity::load(dir.path()).unwrap(), Some(identity.clone()));
     let heartbeat = cluster.start_heartbeat(&identity, &address, Report::default).unwrap();
-    // This runtime has one thread, and it is blocked: heartbeats go on all the same.
+    // Heartbeats must continue while this runtime's only thread is blocked.
     let deadline = std::time::Instant::now() + LIMIT;
     while second.beats.load(Ordering::SeqCst) < 3 {
         assert!(std::time::Instant::now() < deadline);

@@ -1,3 +1,5 @@
+//! Tests of batch encoding and decoding.
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -47,7 +49,8 @@ fn a_batch_comes_back_as_it_was() {
 
 #[test]
 fn spans_alone_go_and_come_without_a_copy() {
-    // Lengths that take one byte, two and three, so that every length written before its content is right.
+    // The sizes cover length prefixes of one, two and three bytes, which are computed before the content is
+    // written.
     for size in [0, 1, 100, 127, 128, 16_300, 16_384, 70_000] {
         let of = |number: u8| SpanRecord { span: vec![number; size].into(), ..example().spans[0].clone() };
         for spans in [vec![], vec![of(1)], vec![of(1), of(2), example().spans[1].clone()]] {
@@ -128,7 +131,7 @@ proptest! {
             prop_assert_eq!(one.fingerprint, sent.labels.fingerprint());
             prop_assert_eq!(one.samples().len(), sent.samples.len());
         }
-        // By their bytes, since a NaN is not equal to itself.
+        // Compare the encoded bytes, because NaN is not equal to itself.
         prop_assert_eq!(Batch::decode(&bytes).unwrap().encode(), bytes);
     }
 
@@ -170,7 +173,7 @@ fn labels_as_they_were_sent_are_those_of_their_fingerprint() {
 #[test]
 fn labels_under_another_fingerprint_are_refused() {
     let mut bytes = example().encode();
-    // Behind the version, the item's kind and the flags.
+    // The fingerprint follows the version, the item tag and the flags.
     bytes[3] ^= 1;
     assert_eq!(BatchView::read(&bytes).unwrap().series.len(), 1);
     assert!(Batch::decode(&bytes).is_err());
@@ -189,7 +192,7 @@ proptest! {
         for (at, (one, sent)) in view.series.iter().zip(&all).enumerate() {
             prop_assert_eq!((one.fingerprint, one.is_delta()), (at as u128, sent.delta));
             prop_assert!(one.decode_labels().is_err());
-            // By their text, since a NaN is not equal to itself.
+            // Compare the debug output, because NaN is not equal to itself.
             let samples: Vec<Sample> = one.samples().iter().collect();
             prop_assert_eq!(format!("{samples:?}"), format!("{:?}", sent.samples));
             prop_assert_eq!(one.exemplars(), &sent.exemplars[..]);

@@ -1,4 +1,4 @@
-//! Reads a batch where it lies.
+//! Zero-copy reader for encoded batches.
 
 use bytes::Bytes;
 
@@ -11,38 +11,41 @@ use crate::sample_codec::{decode_exemplars, decode_samples};
 use crate::span_codec::decode_spans_with;
 use crate::{Exemplar, Labels, MetricKind, MetricMetadata, Sample, SpanRecord, read_sent_labels, span_note};
 
-/// A batch that is read where it lies. Everything but the labels is checked.
+/// A zero-copy view of an encoded batch. Samples and metadata are validated when it is read; labels, spans
+/// and log records are not.
 #[derive(Debug, Default)]
 pub struct BatchView<'a> {
     /// Series with their samples.
     pub series: Vec<SeriesView<'a>>,
     /// Metadata by metric family.
     pub metadata: Vec<(String, MetricMetadata)>,
-    /// Spans, encoded; not checked.
+    /// Encoded span sections, not yet validated.
     pub spans: Vec<&'a [u8]>,
-    /// What spans of other shards say of messages that were sent here, for [`Receipts`](crate::Receipts); not checked.
+    /// Encoded span link receipts from consumer spans of other traces, not yet validated. Decode them with
+    /// [`ReceiptReader`](crate::ReceiptReader).
     pub receipts: Vec<&'a [u8]>,
-    /// Log records, encoded; not checked.
+    /// Encoded log chunks, not yet validated.
     pub logs: Vec<&'a [u8]>,
-    /// What the batch is put together of, where that matters.
+    /// The keys that deduplicate the batch's increments, if it has any.
     pub parts: Option<Parts>,
 }
 
-/// A series of a [`BatchView`]: small, as a request has thousands, which are gone through more than once.
+/// A series in a [`BatchView`]. The struct is kept small because a request has thousands of series and is
+/// scanned several times.
 #[derive(Debug)]
 pub struct SeriesView<'a> {
-    /// What the sender says is the fingerprint of the labels.
+    /// The fingerprint of the labels, as claimed by the sender.
     pub fingerprint: u128,
-    /// The labels, not checked.
+    /// The labels, not yet validated.
     pub labels: LabelsView<'a>,
     plain: PlainSamples<'a>,
     rare: Option<Box<Rare>>,
 }
 
-/// What few series have.
+/// Fields that few series need, boxed to keep [`SeriesView`] small.
 #[derive(Debug, Default)]
 struct Rare {
-    /// Samples that are not plain.
+    /// The samples, if any of them is a histogram or has a start timestamp.
     samples: Option<Vec<Sample>>,
     exemplars: Vec<Exemplar>,
     is_delta: bool,
@@ -51,29 +54,29 @@ struct Rare {
 /// The labels of a [`SeriesView`].
 #[derive(Clone, Copy, Debug)]
 pub enum LabelsView<'a> {
-    /// As [`Labels::encode`] writes them.
+    /// In the format of [`Labels::encode`].
     Encoded(&'a [u8]),
-    /// As the sender wrote them.
+    /// In the remote write 1.0 encoding.
     Sent(&'a [u8]),
-    /// Not there, since they were sent before.
+    /// Omitted because they were sent before.
     Known,
 }
 
 /// The samples of a [`SeriesView`].
 #[derive(Clone, Copy, Debug)]
 pub enum SamplesView<'a> {
-    /// Floats without a start timestamp, as nearly all samples are.
+    /// Floats without a start timestamp, which is the common case.
     Plain(PlainSamples<'a>),
-    /// Any samples.
+    /// Decoded samples of any kind.
     Any(&'a [Sample]),
 }
 
-/// Float samples where they lie.
+/// A zero-copy view of float samples without start timestamps.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PlainSamples<'a>(&'a [[u8; PLAIN_BYTES]]);
 
 impl<'a> PlainSamples<'a> {
-    /// Times in milliseconds, with values.
+    /// Iterates over `(timestamp_ms, value)` pairs.
     #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (i64, f64)> + use<'a> {
         self.0.iter().map(|bytes| {
@@ -84,7 +87,7 @@ impl<'a> PlainSamples<'a> {
 }
 
 impl<'a> SamplesView<'a> {
-    /// How many there are.
+    /// Returns the number of samples.
     #[must_use]
     #[inline]
     pub fn len(&self) -> usize {
@@ -94,14 +97,14 @@ impl<'a> SamplesView<'a> {
         }
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no samples.
     #[must_use]
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The samples, one by one.
+    /// Iterates over the samples.
     pub fn iter(&self) -> impl Iterator<Item = Sample> + use<'a> {
         let (plain, any) = match *self {
             Self::Plain(plain) => (plain, &[][..]),
@@ -113,7 +116,7 @@ impl<'a> SamplesView<'a> {
 }
 
 impl SeriesView<'_> {
-    /// The samples, in the order of the request.
+    /// Returns the samples in request order.
     #[must_use]
     #[inline]
     pub fn samples(&self) -> SamplesView<'_> {
@@ -123,29 +126,29 @@ impl SeriesView<'_> {
         }
     }
 
-    /// The samples, where the series has nothing but plain ones and they are no increments.
+    /// Returns the samples if they are all plain, are not increments, and have no exemplars.
     #[must_use]
     #[inline]
     pub fn only_plain(&self) -> Option<PlainSamples<'_>> {
         self.rare.is_none().then_some(self.plain)
     }
 
-    /// The exemplars.
+    /// Returns the exemplars.
     #[must_use]
     pub fn exemplars(&self) -> &[Exemplar] {
         self.rare.as_ref().map_or(&[], |rare| &rare.exemplars)
     }
 
-    /// Whether the samples are increments.
+    /// Returns whether the samples are increments.
     #[must_use]
     pub fn is_delta(&self) -> bool {
         self.rare.as_ref().is_some_and(|rare| rare.is_delta)
     }
 
-    /// The labels, checked; their fingerprint is the one that the sender says.
+    /// Decodes the labels and verifies that they match the claimed fingerprint.
     ///
     /// # Errors
-    /// [`CodecError`] where they are missing or malformed or have another fingerprint.
+    /// [`CodecError`] if the labels are omitted or malformed, or have a different fingerprint.
     pub fn decode_labels(&self) -> Result<Labels, CodecError> {
         let (labels, fingerprint) = match self.labels {
             LabelsView::Encoded(bytes) => (Labels::decode_all(bytes)?, Labels::fingerprint_of_encoded(bytes)),
@@ -168,10 +171,10 @@ impl SeriesView<'_> {
 }
 
 impl<'a> BatchView<'a> {
-    /// Reads what a [`BatchWriter`](super::BatchWriter) wrote.
+    /// Parses the output of a [`BatchWriter`](super::BatchWriter).
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early, are malformed, or carry another version.
+    /// [`CodecError`] if the input is truncated, malformed or of an unsupported version.
     pub fn read(bytes: &'a [u8]) -> Result<Self, CodecError> {
         let input = &mut Reader::new(bytes);
         if !matches!(input.u8()?, VERSION | OLD_VERSION) {
@@ -197,15 +200,16 @@ impl<'a> BatchView<'a> {
 }
 
 impl BatchView<'_> {
-    /// The spans, decoded.
+    /// Decodes the spans, copying their messages.
     ///
     /// # Errors
-    /// [`CodecError`] where they are malformed.
+    /// [`CodecError`] if the spans are malformed.
     pub fn decode_spans(&self) -> Result<Vec<SpanRecord>, CodecError> {
         self.decode_spans_with(&Bytes::copy_from_slice)
     }
 
-    /// As [`BatchView::decode_spans`]; `keep` makes the messages of spans of the bytes that were read.
+    /// Like [`BatchView::decode_spans`], but `make_bytes` decides whether each message is copied from the
+    /// input or shares it.
     pub(super) fn decode_spans_with(
         &self,
         keep: &dyn Fn(&[u8]) -> Bytes,

@@ -1,4 +1,4 @@
-//! Writes a batch item by item.
+//! Incremental writer for encoded batches.
 
 use std::borrow::Borrow;
 
@@ -13,37 +13,37 @@ use crate::{
     Exemplar, Labels, MetricMetadata, ReceiptsWriter, Sample, SpanRecord, Value, encode_spans_with_note,
 };
 
-/// What a request holds of a series beside its labels.
+/// The samples and exemplars of one series in a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SeriesData<'a> {
-    /// Its samples, in the order of the request.
+    /// Samples in request order.
     pub samples: &'a [Sample],
-    /// Its exemplars.
+    /// Exemplars of the series.
     pub exemplars: &'a [Exemplar],
     /// Whether the samples are increments.
     pub delta: bool,
 }
 
-/// Writes a batch item by item.
+/// Encodes a batch one item at a time.
 #[derive(Debug, Default)]
 pub struct BatchWriter {
     bytes: Vec<u8>,
 }
 
 impl BatchWriter {
-    /// A writer with room for so many bytes.
+    /// Creates a writer with a buffer of the given capacity.
     #[must_use]
     pub fn with_capacity(bytes: usize) -> Self {
         Self { bytes: Vec::with_capacity(bytes) }
     }
 
-    /// Bytes written so far.
+    /// Returns the number of bytes written so far.
     #[must_use]
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Whether nothing was written.
+    /// Returns whether nothing has been written.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
@@ -56,8 +56,8 @@ impl BatchWriter {
         self.bytes.push(kind);
     }
 
-    /// Appends a series; answers the fingerprint of its labels, which must ascend strictly by name and have no empty
-    /// value.
+    /// Appends a series and returns the fingerprint of its labels. The labels must be sorted by name, with no
+    /// duplicate names and no empty values.
     pub fn series<'l>(
         &mut self,
         labels: impl ExactSizeIterator<Item = (&'l str, &'l str)>,
@@ -65,7 +65,8 @@ impl BatchWriter {
     ) -> u128 {
         let is_plain = data.samples.iter().all(is_plain);
         self.head(data, is_plain, 0);
-        // The fingerprint and the labels' length are known once the labels are written.
+        // Reserve space for the fingerprint and the length, which are known only after the labels are
+        // written.
         let head = self.bytes.len();
         self.bytes.extend_from_slice(&[0; HEAD_BYTES]);
         let start = self.bytes.len();
@@ -78,8 +79,8 @@ impl BatchWriter {
         fingerprint
     }
 
-    /// Appends a series whose labels were seen before: they go as the sender wrote them, in a way that
-    /// [`read_sent_labels`] reads, with the fingerprint that they are known to have.
+    /// Appends a series whose fingerprint is already known. `labels` is copied unchanged and must be in the
+    /// remote write encoding that [`parse_wire_labels`] accepts.
     pub fn sent_series(&mut self, fingerprint: u128, labels: &[u8], data: &SeriesData<'_>) {
         let is_plain = data.samples.iter().all(is_plain);
         self.head(data, is_plain, IS_SENT);
@@ -89,7 +90,7 @@ impl BatchWriter {
         self.data(data, is_plain);
     }
 
-    /// Appends a series whose labels the data node was sent before.
+    /// Appends a series without its labels, which the data node has received before.
     #[inline]
     pub fn known_series(&mut self, fingerprint: u128, data: &SeriesData<'_>) {
         if let SeriesData { samples: [Sample { t_ms, start_ms: 0, value: Value::Float(value) }], .. } = *data
@@ -105,7 +106,7 @@ impl BatchWriter {
         self.data(data, is_plain);
     }
 
-    /// What nearly every series of a request is, in one piece.
+    /// Fast path for the common case: a known series with one plain sample, appended with a single copy.
     #[inline]
     fn known_sample(&mut self, fingerprint: u128, t_ms: i64, value: f64) {
         if self.bytes.is_empty() {
@@ -147,7 +148,7 @@ impl BatchWriter {
         }
     }
 
-    /// Appends a family's metadata.
+    /// Appends the metadata of a metric family.
     pub fn metadata(&mut self, family: &str, metadata: &MetricMetadata) {
         self.item(METADATA);
         let out = &mut Writer::new(&mut self.bytes);
@@ -165,19 +166,20 @@ impl BatchWriter {
         encoder.write(out);
     }
 
-    /// Appends receipts. They are a note beside no spans, which older data nodes pass over.
+    /// Appends span link receipts. They are encoded as the note of an empty span section, which older data
+    /// nodes ignore.
     pub fn receipts(&mut self, receipts: &ReceiptsWriter) {
         self.item(SPANS);
         Writer::new(&mut self.bytes).bytes(&encode_spans_with_note(&[], receipts.bytes()));
     }
 
-    /// Appends log records, encoded.
+    /// Appends an encoded log chunk.
     pub fn logs(&mut self, chunk: &[u8]) {
         self.item(LOGS);
         Writer::new(&mut self.bytes).bytes(chunk);
     }
 
-    /// Says of which parts the batch is put together.
+    /// Appends the keys that deduplicate the batch's increments.
     pub fn parts(&mut self, parts: &Parts) {
         self.item(PARTS);
         let out = &mut Writer::new(&mut self.bytes);
@@ -186,7 +188,7 @@ impl BatchWriter {
         parts.hashes.iter().for_each(|hash| out.raw(&hash.to_le_bytes()));
     }
 
-    /// The finished batch.
+    /// Appends the end tag and returns the encoded batch.
     #[must_use]
     pub fn finish(mut self) -> Vec<u8> {
         self.item(END);

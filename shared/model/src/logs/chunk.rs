@@ -1,4 +1,5 @@
-//! Reading a chunk: what it says of its streams and times at once, texts only when they are asked for.
+//! Reader for log chunks. Stream summaries are decoded immediately; lines and metadata are decompressed on
+//! demand.
 
 use bytes::Bytes;
 
@@ -8,25 +9,26 @@ use super::{LogRow, LogRows};
 use crate::Labels;
 use crate::codec::{CodecError, Reader};
 
-/// A stream's part of a chunk.
+/// Summary of one stream's rows in a chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChunkStream {
-    /// Its labels.
+    /// The stream's labels.
     pub labels: Labels,
-    /// How many rows are of it.
+    /// Number of rows.
     pub rows: u64,
-    /// Bytes of their texts and metadata.
+    /// Total size of the lines and metadata.
     pub bytes: u64,
-    /// The earliest time.
+    /// Earliest timestamp, in nanoseconds.
     pub min_ns: i64,
-    /// The latest time.
+    /// Latest timestamp, in nanoseconds.
     pub max_ns: i64,
-    /// A hash of the stream's whole part as it was sent: labels, times, texts and metadata, in any order. A repeated
-    /// request has it again, also where rows were taken out since. See also [`LogsWriter::salt_hashes`].
+    /// Order-independent hash of the stream's labels, timestamps, lines and metadata as they were sent. It
+    /// detects retried requests, so it does not change when rows are filtered out. See also
+    /// [`LogsWriter::salt_hashes`].
     pub hash: u64,
 }
 
-/// Records of one tenant for one shard, compressed.
+/// Compressed log records of one tenant for one shard.
 #[derive(Clone, Debug)]
 pub struct LogsChunk {
     encoded: Bytes,
@@ -35,10 +37,11 @@ pub struct LogsChunk {
 }
 
 impl LogsChunk {
-    /// Reads what [`LogsWriter::finish`] wrote, but no texts.
+    /// Parses the output of [`LogsWriter::finish`] and verifies its checksums, without decompressing lines or
+    /// metadata.
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early, are damaged, or carry another version.
+    /// [`CodecError`] if the input is truncated, corrupt or of an unsupported version.
     pub fn read(encoded: Bytes) -> Result<Self, CodecError> {
         let input = &mut Reader::new(&encoded);
         let head = read_head(input)?;
@@ -54,29 +57,29 @@ impl LogsChunk {
         Ok(Self { encoded, streams, rows })
     }
 
-    /// Its streams; rows name them by their places here.
+    /// Returns the streams. Rows refer to a stream by its index in this slice.
     #[must_use]
     pub fn streams(&self) -> &[ChunkStream] {
         &self.streams
     }
 
-    /// How many rows it has.
+    /// Returns the number of rows.
     #[must_use]
     pub fn rows(&self) -> usize {
         self.rows
     }
 
-    /// The chunk as it was written.
+    /// Returns the encoded chunk.
     #[must_use]
     pub fn encoded(&self) -> &Bytes {
         &self.encoded
     }
 
-    /// Stream and time of each row in order of arrival. They are inflated anew by each call, so that a chunk that waits in
-    /// memory takes little.
+    /// Returns the stream index and timestamp of each row, in arrival order. Each call decompresses them
+    /// again, which keeps the memory use of a buffered chunk low.
     ///
     /// # Errors
-    /// [`CodecError`] when the chunk is damaged.
+    /// [`CodecError`] if the chunk is corrupt.
     pub fn heads(&self) -> Result<Vec<(u32, i64)>, CodecError> {
         let head = read_head(&mut Reader::new(&self.encoded))?;
         let head = &mut Reader::new(&head);
@@ -84,10 +87,10 @@ impl LogsChunk {
         read_rows(head, &self.streams)
     }
 
-    /// Inflates the texts.
+    /// Decompresses all rows, including their lines and metadata.
     ///
     /// # Errors
-    /// [`CodecError`] when the chunk is damaged.
+    /// [`CodecError`] if the chunk is corrupt.
     pub fn open(&self) -> Result<LogRows, CodecError> {
         let input = &mut Reader::new(&self.encoded);
         input.u8()?;
@@ -95,11 +98,12 @@ impl LogsChunk {
         LogRows::read(self.heads()?, input)
     }
 
-    /// The chunk anew with those rows only for which `keep` is true, by stream and time; `None` where none is left.
-    /// Streams that are left keep their hashes, so that a repeated request is still recognised.
+    /// Re-encodes the chunk with only the rows for which `keep(stream, time_ns)` is true, or returns `None`
+    /// if no row remains. The remaining streams keep their hashes, so that a retried request is still
+    /// detected.
     ///
     /// # Errors
-    /// [`CodecError`] when the chunk is damaged.
+    /// [`CodecError`] if the chunk is corrupt.
     pub fn retain(&self, keep: &dyn Fn(u32, i64) -> bool) -> Result<Option<Vec<u8>>, CodecError> {
         let kept = self.heads()?.iter().filter(|(stream, time_ns)| keep(*stream, *time_ns)).count();
         if kept == 0 {
@@ -156,7 +160,7 @@ fn skip_streams(input: &mut Reader<'_>) -> Result<(), CodecError> {
     Ok(())
 }
 
-/// Stream and time of each row, to the end of the head.
+/// Reads the stream index and timestamp of each row, which make up the rest of the header.
 fn read_rows(input: &mut Reader<'_>, streams: &[ChunkStream]) -> Result<Vec<(u32, i64)>, CodecError> {
     let runs = input.count(2)?;
     let mut runs_at = input.clone();
@@ -173,7 +177,8 @@ fn read_rows(input: &mut Reader<'_>, streams: &[ChunkStream]) -> Result<Vec<(u32
     }
     let unit =
         1000i64.checked_pow(u32::from(input.u8()?)).ok_or(CodecError::Invalid("unknown unit of time"))?;
-    // Each time takes a byte at least, so a wrong count allocates nothing.
+    // Each timestamp uses at least one byte, so this check keeps a corrupt count from causing a large
+    // allocation.
     if rows > input.rest().len() {
         return Err(CodecError::Truncated);
     }

@@ -1,7 +1,8 @@
-//! Compressed parts of chunks and blocks: each can be read without the others, and says by itself whether it is whole.
+//! Frames: the independently compressed and checksummed sections of log chunks and blocks.
 //!
-//! A frame is a varint of its length before compression, a varint of its length as it lies here, four bytes of XXH3 over
-//! what lies here (seeded with the first length), and the bytes: zstd, or plain where both lengths are equal.
+//! A frame consists of the uncompressed length (varint), the stored length (varint), four bytes of XXH3 over
+//! the stored bytes (seeded with the uncompressed length), and the stored bytes. These are compressed with
+//! zstd unless both lengths are equal.
 
 use std::cell::RefCell;
 use std::io;
@@ -11,13 +12,13 @@ use zstd::stream::raw::{Encoder, InBuffer, Operation, OutBuffer};
 
 use crate::codec::{CodecError, Reader, Writer};
 
-/// No frame inflates to more than this, whatever it claims.
+/// Maximum uncompressed size of a frame. A frame that declares more is rejected.
 pub const MAX_BYTES: usize = 256 << 20;
-/// Shorter contents only grow by compression.
+/// Shorter content would grow if it were compressed.
 const MIN_PACKED: usize = 32;
 
 thread_local! {
-    /// Setting a compressor or a decompressor up costs more than a small frame does.
+    /// Cached per thread, because creating a zstd context costs more than processing a small frame.
     static DEFLATER: RefCell<Option<(i32, zstd::bulk::Compressor<'static>)>> = const { RefCell::new(None) };
     static CUTTER: RefCell<Option<(i32, Encoder<'static>)>> = const { RefCell::new(None) };
     static INFLATER: RefCell<Option<zstd::bulk::Decompressor<'static>>> = const { RefCell::new(None) };
@@ -37,7 +38,8 @@ fn deflate(level: i32, content: &[u8]) -> io::Result<Vec<u8>> {
     })
 }
 
-/// As [`deflate`], with tables of their own for what lies between the cuts.
+/// Like [`compress`], but starts a new zstd block at each boundary, so that each section gets its own entropy
+/// tables.
 fn deflate_cut(level: i32, content: &[u8], cuts: &[usize]) -> io::Result<Vec<u8>> {
     CUTTER.with_borrow_mut(|cutter| {
         let encoder = match cutter {
@@ -46,7 +48,7 @@ fn deflate_cut(level: i32, content: &[u8], cuts: &[usize]) -> io::Result<Vec<u8>
         };
         encoder.reinit()?;
         encoder.set_pledged_src_size(Some(content.len() as u64))?;
-        // Each cut costs the head of another zstd block.
+        // Each boundary adds a zstd block header.
         let room = zstd::zstd_safe::compress_bound(content.len()) + cuts.len() * 16 + 64;
         let mut packed = Vec::with_capacity(room);
         let mut out = OutBuffer::around(&mut packed);
@@ -66,11 +68,11 @@ fn deflate_cut(level: i32, content: &[u8], cuts: &[usize]) -> io::Result<Vec<u8>
     })
 }
 
-/// Decompresses what zstd made of at most so many bytes. Each thread keeps a decompressor: setting one up costs more than
-/// inflating a small block.
+/// Decompresses zstd data whose uncompressed size is at most `len`. Each thread reuses one decompressor,
+/// because creating one costs more than decompressing a small block.
 ///
 /// # Errors
-/// When it is damaged, or longer.
+/// If the data is corrupt or decompresses to more than `len` bytes.
 pub fn inflate(packed: &[u8], len: usize) -> io::Result<Vec<u8>> {
     INFLATER.with_borrow_mut(|inflater| {
         let inflater = match inflater {
@@ -85,15 +87,15 @@ fn checksum(len: usize, bytes: &[u8]) -> u32 {
     xxh3_64_with_seed(bytes, len as u64) as u32
 }
 
-/// Appends a frame, compressed by zstd at a level where that makes it smaller.
+/// Appends a frame. The content is compressed with zstd at `level` if that makes it smaller.
 pub fn write(level: i32, content: &[u8], out: &mut Vec<u8>) {
     write_cut(level, content, &[], out);
 }
 
-/// As [`write`], for content whose nature changes at some places, which ascend: bytes that are alike are compressed by
-/// themselves.
+/// Like [`write`], for content that consists of sections with different kinds of data. `boundaries` lists the
+/// offsets between the sections in ascending order. Each section is compressed as a separate zstd block.
 pub fn write_cut(level: i32, content: &[u8], cuts: &[usize], out: &mut Vec<u8>) {
-    // Where the compressor has no memory left the content stays as it is.
+    // If the compressor runs out of memory, the content is stored uncompressed.
     let packed = match content.len() {
         ..MIN_PACKED => None,
         _ if cuts.is_empty() => deflate(level, content).ok(),
@@ -103,7 +105,7 @@ pub fn write_cut(level: i32, content: &[u8], cuts: &[usize], out: &mut Vec<u8>) 
     put(content.len(), bytes, out);
 }
 
-/// Appends a frame whose content stays as it is: to inflate little takes longer than to read it.
+/// Appends an uncompressed frame. Use it for small content, which takes longer to decompress than to read.
 pub fn write_plain(content: &[u8], out: &mut Vec<u8>) {
     put(content.len(), content, out);
 }
@@ -116,7 +118,7 @@ fn put(len: usize, bytes: &[u8], out: &mut Vec<u8>) {
     writer.raw(bytes);
 }
 
-/// A frame that was found and is whole, but is not inflated yet.
+/// A frame whose checksum has been verified but whose content has not been decompressed.
 #[derive(Clone, Copy, Debug)]
 pub struct Frame<'a> {
     len: usize,
@@ -124,18 +126,18 @@ pub struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// Goes past a frame.
+    /// Skips a frame without verifying its checksum.
     ///
     /// # Errors
-    /// [`CodecError`] when the input ends before it does.
+    /// [`CodecError`] if the frame is truncated or declares an invalid size.
     pub fn skip(input: &mut Reader<'a>) -> Result<(), CodecError> {
         Self::parts(input).map(drop)
     }
 
-    /// Takes a frame and checks its bytes.
+    /// Reads a frame and verifies its checksum.
     ///
     /// # Errors
-    /// [`CodecError`] when the input ends before it does, or it is damaged.
+    /// [`CodecError`] if the frame is truncated or corrupt.
     pub fn take(input: &mut Reader<'a>) -> Result<Self, CodecError> {
         let (frame, expected) = Self::parts(input)?;
         if checksum(frame.len, frame.bytes) != expected {
@@ -154,16 +156,16 @@ impl<'a> Frame<'a> {
         Ok((Self { len, bytes }, expected))
     }
 
-    /// How many bytes its content has.
+    /// Returns the uncompressed size in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         self.len
     }
 
-    /// Its content.
+    /// Returns the uncompressed content.
     ///
     /// # Errors
-    /// [`CodecError`] when it cannot be decompressed.
+    /// [`CodecError`] if decompression fails.
     pub fn inflate(&self) -> Result<Vec<u8>, CodecError> {
         if self.bytes.len() == self.len {
             return Ok(self.bytes.to_vec());
@@ -172,19 +174,19 @@ impl<'a> Frame<'a> {
         content.ok_or(CodecError::Invalid("a frame cannot be decompressed"))
     }
 
-    /// Its content as text.
+    /// Returns the uncompressed content as a string.
     ///
     /// # Errors
-    /// As [`Frame::inflate`], and when it is not UTF-8.
+    /// Same as [`EncodedFrame::decompress`], or if the content is not valid UTF-8.
     pub fn inflate_text(&self) -> Result<String, CodecError> {
         String::from_utf8(self.inflate()?).map_err(|_| CodecError::Invalid("text is not UTF-8"))
     }
 }
 
-/// Takes a frame and inflates it.
+/// Reads, verifies and decompresses a frame.
 ///
 /// # Errors
-/// As [`Frame::take`] and [`Frame::inflate`].
+/// Same as [`EncodedFrame::read_verified`] and [`EncodedFrame::decompress`].
 pub fn read(input: &mut Reader<'_>) -> Result<Vec<u8>, CodecError> {
     Frame::take(input)?.inflate()
 }

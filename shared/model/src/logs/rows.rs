@@ -1,26 +1,26 @@
-//! The rows of a chunk with their texts.
+//! The decompressed rows of a log chunk.
 
 use super::LogRow;
 use super::frame::{self, Frame};
 use crate::codec::{CodecError, Reader};
 
-/// The inflated rows of a chunk, in order of arrival.
+/// The decompressed rows of a chunk, in arrival order.
 #[derive(Debug)]
 pub struct LogRows {
     heads: Vec<(u32, i64)>,
     lines: String,
-    /// Where each line ends.
+    /// End offset of each line in `lines`.
     line_ends: Vec<usize>,
-    /// Names of metadata: each row has one of these lists.
+    /// The distinct lists of metadata names. Each row uses one of them.
     shapes: Vec<Vec<String>>,
-    /// Each row's shape, and the first of its places in `value_places`.
+    /// For each row, the index of its shape and the index of its first entry in `value_ranges`.
     row_values: Vec<(usize, usize)>,
     value_places: Vec<(usize, usize)>,
     values: String,
 }
 
 impl LogRows {
-    /// Reads the frames behind that of the head.
+    /// Reads the three frames that follow the header frame.
     pub(super) fn read(heads: Vec<(u32, i64)>, input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let places = frame::read(input)?;
         let values = Frame::take(input)?.inflate_text()?;
@@ -49,7 +49,7 @@ impl LogRows {
 
     fn read_values(&mut self, row_shapes: &mut Reader<'_>, lens: &mut Reader<'_>) -> Result<(), CodecError> {
         self.row_values.reserve_exact(self.heads.len());
-        // Where the last value of each shape's names lies.
+        // For each shape and name, the byte range of the most recent value.
         let mut last: Vec<Vec<Option<(usize, usize)>>> =
             self.shapes.iter().map(|shape| vec![None; shape.len()]).collect();
         let mut end = 0usize;
@@ -73,34 +73,35 @@ impl LogRows {
         if end == self.values.len() { Ok(()) } else { Err(CodecError::Invalid("text of no row")) }
     }
 
-    /// How many rows there are.
+    /// Returns the number of rows.
     #[must_use]
     pub fn len(&self) -> usize {
         self.heads.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no rows.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.heads.is_empty()
     }
 
-    /// How many bytes all lines have.
+    /// Returns the total size of all lines in bytes.
     #[must_use]
     pub fn line_bytes(&self) -> usize {
         self.lines.len()
     }
 
-    /// Stream and time of each row.
+    /// Returns the stream index and timestamp of each row.
     #[must_use]
     pub fn heads(&self) -> &[(u32, i64)] {
         &self.heads
     }
 
-    /// A row and its stream. Its metadata is put into `pairs`, whose former content goes, as far as `has` is true for its names.
+    /// Returns the stream index and the row at `index`. `pairs` is cleared and used as the buffer for the
+    /// row's metadata, which is limited to the names for which `include` is true.
     ///
     /// # Panics
-    /// When there are not so many rows.
+    /// If `index` is out of range.
     #[must_use]
     pub fn row<'p, 'a: 'p>(
         &'a self,
@@ -119,7 +120,7 @@ impl LogRows {
         (stream, LogRow { time_ns, line: &self.lines[start..self.line_ends[at]], metadata: pairs })
     }
 
-    /// Hands on all rows with their streams, without an allocation for each.
+    /// Calls `visit` with each row and its stream index, without allocating per row.
     pub fn for_each(&self, mut take: impl FnMut(u32, &LogRow<'_>)) {
         let mut pairs = Vec::new();
         for at in 0..self.len() {
@@ -140,7 +141,7 @@ fn read_shapes(input: &mut Reader<'_>) -> Result<Vec<Vec<String>>, CodecError> {
     Ok(shapes)
 }
 
-/// Where `count` texts end that follow each other in `text`, whose lengths are read.
+/// Reads the lengths of `count` consecutive strings in `text` and returns their end offsets.
 fn read_ends(lens: &mut Reader<'_>, count: usize, text: &str) -> Result<Vec<usize>, CodecError> {
     if count > lens.rest().len() {
         return Err(CodecError::Truncated);

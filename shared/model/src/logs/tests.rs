@@ -1,4 +1,4 @@
-//! Chunks come back as they were written, and damaged ones never panic.
+//! Round-trip and corruption tests for log chunks.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -8,7 +8,7 @@ use crate::Labels;
 use crate::codec::Reader;
 
 type Pairs = Vec<(String, String)>;
-/// Stream, time, text, metadata.
+/// Stream index, timestamp, line and metadata.
 type Record = (usize, i64, String, Pairs);
 
 const STREAMS: [&[(&str, &str)]; 3] = [&[("app", "web"), ("pod", "a")], &[("app", "web")], &[]];
@@ -25,7 +25,7 @@ fn write(records: &[Record]) -> Vec<u8> {
     writer.finish()
 }
 
-/// All rows with the labels of their streams.
+/// Decodes all rows, each with the labels of its stream.
 fn read(bytes: &[u8]) -> Result<Vec<(Labels, Record)>, crate::codec::CodecError> {
     let chunk = LogsChunk::read(Bytes::copy_from_slice(bytes))?;
     let mut rows = Vec::new();
@@ -133,7 +133,7 @@ proptest! {
         }
     }
 
-    /// As above, behind valid checksums.
+    /// Corrupts the content of the frames but keeps their checksums valid.
     #[test]
     fn wrong_contents_never_panic(records in records(), flips in prop::collection::vec((any::<usize>(), any::<u8>()), 1..4)) {
         let bytes = write(&records);

@@ -1,14 +1,18 @@
-//! Writing a chunk. The ingester does this for every line, so texts are copied once and otherwise left to zstd.
+//! Writer for log chunks. The ingester runs it for every log line, so it copies each string once and leaves
+//! deduplication mostly to zstd.
 //!
-//! A chunk is the byte `1` and four frames:
+//! A chunk is the version byte `1` followed by four frames:
 //!
-//! 1. *head*: the streams (count; labels, varints of rows and bytes, zigzag of the first time, varint from there to the
-//!    last, 8 bytes hash), then the rows' streams as runs (count; stream, rows), then the unit of times (a byte, the power
-//!    of 1,000) and the times as differences to the row before;
-//! 2. *places*: shapes, which are lists of metadata names (count; count, texts), then as bytes the lengths of lines, the
-//!    rows' shapes, and the lengths of metadata values plus one: 0 repeats the last value of that shape and name;
-//! 3. values of metadata;
-//! 4. lines.
+//! 1. The header. It has the streams (a count, then for each: labels, varints of rows and bytes, the earliest
+//!    timestamp as a zigzag varint, the varint distance to the latest one, and an 8-byte hash), the
+//!    run-length encoded stream of each row (a count, then pairs of stream index and row count), the
+//!    timestamp unit (one byte, a power of 1,000), and the delta-encoded timestamps.
+//! 2. The layout. It has the shapes, which are the distinct lists of metadata names (a count, then for each:
+//!    a count and the names), followed by three length-prefixed arrays: the line lengths, the shape of each
+//!    row, and the metadata value lengths plus one. A 0 in the last array repeats the previous value of that
+//!    shape and name.
+//! 3. The concatenated metadata values.
+//! 4. The concatenated lines.
 
 use std::collections::{HashMap, HashSet};
 
@@ -19,22 +23,23 @@ use crate::Labels;
 use crate::codec::Writer;
 
 pub(super) const VERSION: u8 = 1;
-/// The zstd level of chunks: it must cost the ingester little.
+/// A low level, to keep the ingester's CPU use down.
 const LEVEL: i32 = 1;
 
-/// Puts a batch of records together, those of one tenant for one shard.
+/// Encodes the log records of one tenant for one shard as a chunk.
 ///
-/// A chunk is meant to hold some MiB at most; one with more than [`frame::MAX_BYTES`] of text cannot be read.
+/// A chunk should hold at most a few MiB. A chunk with more than [`frame::MAX_BYTES`] of text cannot be read
+/// back.
 #[derive(Default)]
 pub struct LogsWriter {
     streams: Vec<Stream>,
-    /// Bytes of their labels.
+    /// Total size of the streams' encoded labels.
     label_bytes: usize,
-    /// Streams by their encoded labels.
+    /// Index in `streams` by encoded labels.
     numbers: HashMap<Vec<u8>, u32, foldhash::fast::RandomState>,
     /// Hashes of the records added with [`Self::push_distinct`].
     seen: HashSet<u128, foldhash::fast::RandomState>,
-    /// Streams of neighbouring rows, and how many they are.
+    /// Runs of consecutive rows of one stream, as `(stream index, row count)`.
     runs: Vec<(u32, u64)>,
     times: Vec<i64>,
     shapes: Shapes,
@@ -46,7 +51,7 @@ pub struct LogsWriter {
     scratch: Vec<u8>,
 }
 
-/// A stream's part of the chunk.
+/// Running summary of one stream's rows.
 struct Stream {
     labels: Vec<u8>,
     labels_hash: u64,
@@ -58,20 +63,21 @@ struct Stream {
 }
 
 impl LogsWriter {
-    /// An empty chunk.
+    /// Creates an empty writer.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes a record of the stream with these labels, which are sorted by name and have no empty value.
+    /// Appends a record to the stream with these labels, which must be sorted by name and have no empty
+    /// values.
     pub fn push(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) {
         let (number, hash) = self.hash_record(stream, row);
         self.append(number, hash, row);
     }
 
-    /// Like [`Self::push`], but skips the record if this method already added one with the same stream, time, text and
-    /// metadata.
+    /// Like [`Self::push`], but skips the record if this method already added one with the same stream,
+    /// timestamp, line and metadata.
     pub fn push_distinct(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) {
         let (number, hash) = self.hash_record(stream, row);
         if self.seen.insert(hash) {
@@ -79,7 +85,7 @@ impl LogsWriter {
         }
     }
 
-    /// Returns the number of the record's stream and the record's hash.
+    /// Returns the index of the record's stream and the record's hash.
     fn hash_record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> (u32, u128) {
         let number = self.stream(stream);
         (number, row_hash(self.streams[number as usize].labels_hash, row, &mut self.scratch))
@@ -90,7 +96,7 @@ impl LogsWriter {
         of.rows += 1;
         of.bytes += row.bytes();
         (of.min_ns, of.max_ns) = (of.min_ns.min(row.time_ns), of.max_ns.max(row.time_ns));
-        // A sum does not depend on the order of rows.
+        // Summing the row hashes makes the stream hash independent of row order.
         of.hash = of.hash.wrapping_add(hash as u64);
         match self.runs.last_mut() {
             Some((last, rows)) if *last == number => *rows += 1,
@@ -105,7 +111,7 @@ impl LogsWriter {
     fn stream(&mut self, pairs: &[(&str, &str)]) -> u32 {
         self.scratch.clear();
         Labels::encode_pairs(pairs.iter().copied(), &mut Writer::new(&mut self.scratch));
-        // Neighbours are mostly of one stream.
+        // Consecutive rows usually belong to the same stream.
         if let Some((last, _)) = self.runs.last()
             && self.streams[*last as usize].labels == self.scratch
         {
@@ -145,21 +151,21 @@ impl LogsWriter {
         }
     }
 
-    /// Makes a stream's hash that of a former chunk.
+    /// Overrides a stream's hash, to preserve it when a chunk is re-encoded.
     pub(super) fn set_hash(&mut self, stream: &[(&str, &str)], hash: u64) {
         let number = self.stream(stream);
         self.streams[number as usize].hash = hash;
     }
 
-    /// Mixes `salt` into the hash of every stream, so that a shard treats equal records as a retry only if they also
-    /// have the same salt. Call it after the last record.
+    /// Mixes `salt` into the hash of every stream, so that a shard treats equal records as a retry only if
+    /// they also have the same salt. Call it after the last record.
     pub fn salt_hashes(&mut self, salt: u64) {
         for stream in &mut self.streams {
             stream.hash = xxh3_64_with_seed(&stream.hash.to_le_bytes(), salt);
         }
     }
 
-    /// Bytes taken so far, before compression.
+    /// Returns the approximate size of the buffered data before compression.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let columns = [&self.line_lens, &self.row_shapes, &self.value_lens, &self.values, &self.lines];
@@ -169,19 +175,19 @@ impl LogsWriter {
             + self.shapes.bytes
     }
 
-    /// How many rows it has.
+    /// Returns the number of rows.
     #[must_use]
     pub fn rows(&self) -> usize {
         self.times.len()
     }
 
-    /// Whether nothing has been taken.
+    /// Returns whether no rows have been added.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.times.is_empty()
     }
 
-    /// The chunk.
+    /// Compresses the rows and returns the encoded chunk.
     #[must_use]
     pub fn finish(self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.lines.len() / 4 + 256);
@@ -228,7 +234,7 @@ impl LogsWriter {
     }
 }
 
-/// The highest power of 1,000, up to seconds, that all times are multiples of.
+/// Returns the largest `n` up to 3 (seconds) such that all timestamps are multiples of `1000^n`.
 fn unit(times: &[i64]) -> u8 {
     let mut power = 3;
     for time in times {
@@ -242,9 +248,9 @@ fn unit(times: &[i64]) -> u8 {
     power as u8
 }
 
-/// A hash of a record with its stream, which is the same in every chunk.
+/// Hashes a record and its stream's labels. The result does not depend on the chunk that contains the record.
 fn row_hash(labels_hash: u64, row: &LogRow<'_>, scratch: &mut Vec<u8>) -> u128 {
-    // An odd factor spreads neighbouring times over all bits.
+    // Multiplying by a large odd constant spreads nearby timestamps over all bits.
     let seed = labels_hash.wrapping_add((row.time_ns as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let line = xxh3_128_with_seed(row.line.as_bytes(), seed);
     if row.metadata.is_empty() {
@@ -257,13 +263,13 @@ fn row_hash(labels_hash: u64, row: &LogRow<'_>, scratch: &mut Vec<u8>) -> u128 {
     xxh3_128(scratch)
 }
 
-/// The lists of metadata names that rows have.
+/// Assigns an index to each distinct list of metadata names.
 #[derive(Default)]
 struct Shapes {
     shapes: Vec<Shape>,
-    /// By the names, each behind its length.
+    /// Index in `shapes` by the concatenated, length-prefixed names.
     numbers: HashMap<Vec<u8>, usize, foldhash::fast::RandomState>,
-    /// That of the row before.
+    /// Shape of the previous row.
     last: usize,
     /// Memory that the names of all shapes use.
     bytes: usize,
@@ -271,7 +277,7 @@ struct Shapes {
 
 struct Shape {
     names: Vec<String>,
-    /// Where the last value of each name lies.
+    /// For each name, the byte range of its most recent value.
     last: Vec<Option<(usize, usize)>>,
 }
 

@@ -1,8 +1,8 @@
 //! The memory budget that all regular expressions of a request share.
 //!
 //! Expressions are compiled deep inside parsers and deserializers, so the budget is a thread-local that
-//! [`with_regex_budget`] sets for the duration of a synchronous call. Outside such a call, as for configuration files, only
-//! the size limit of each expression applies.
+//! [`with_regex_budget`] sets for the duration of a synchronous call. Outside such a call, as for
+//! configuration files, only the size limit of each expression applies.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -21,7 +21,8 @@ const SYNTAX_BYTES_PER_BYTE: usize = 128;
 const UNICODE_CLASS_BYTES: usize = 32 << 10;
 /// Number of expressions per request whose search caches may grow to the default size, 2 MiB per direction.
 const MAX_FULL_SIZE_CACHES: usize = 16;
-/// Search cache of every further expression, in addition to [`SYNTAX_BYTES_PER_BYTE`] per byte of its pattern.
+/// Search cache of every further expression, in addition to [`SYNTAX_BYTES_PER_BYTE`] per byte of its
+/// pattern.
 const SMALL_CACHE_BYTES: usize = 32 << 10;
 
 thread_local! {
@@ -47,8 +48,8 @@ impl Drop for BudgetGuard {
     }
 }
 
-/// Runs `work` with one memory budget for all regular expressions that it compiles. Nested calls share the budget of the
-/// outermost call.
+/// Runs `work` with one memory budget for all regular expressions that it compiles. Nested calls share the
+/// budget of the outermost call.
 ///
 /// # Errors
 /// [`MatcherError`] if the budget is exceeded. The result of `work` is dropped then.
@@ -82,8 +83,8 @@ fn check_available(bytes: usize) -> Result<(), MatcherError> {
     Err(MatcherError { message })
 }
 
-/// Fails unless the remaining budget covers compiling a translated pattern: its syntax trees, and a forward and a reverse
-/// automaton of the maximum size.
+/// Fails unless the remaining budget covers compiling a translated pattern: its syntax trees, and a forward
+/// and a reverse automaton of the maximum size.
 pub(super) fn check_compilation(translated: &str) -> Result<(), MatcherError> {
     let is_unicode_class = |bytes: &&[u8]| match **bytes {
         [b'\\', b'p' | b'P', b'{'] => true,
@@ -105,7 +106,8 @@ pub(super) fn search_cache_limit(translated: &str) -> Option<usize> {
 
 /// Charges a compiled expression, the state that its first search allocates, and its limited search caches.
 pub(super) fn charge(regex: &Regex, cache_bytes: Option<usize>) -> Result<(), MatcherError> {
-    // A search takes up to 32 bytes per capture group and state. A state takes about 48 bytes in the two automata.
+    // A search takes up to 32 bytes per capture group and state. A state takes about 48 bytes in the two
+    // automata.
     let search_bytes = regex.memory_usage().saturating_mul(regex.captures_len()) / 3 * 2;
     with_current(|budget| {
         budget.used_bytes += regex.memory_usage() + search_bytes + 2 * cache_bytes.unwrap_or(0);
@@ -114,7 +116,8 @@ pub(super) fn charge(regex: &Regex, cache_bytes: Option<usize>) -> Result<(), Ma
     check_available(0)
 }
 
-/// Returns the expression that the current request already has for `pattern`, or else the result of `compile`.
+/// Returns the expression that the current request already has for `pattern`, or else the result of
+/// `compile`.
 pub(super) fn share(
     pattern: &str,
     compile: impl FnOnce() -> Result<Regex, MatcherError>,

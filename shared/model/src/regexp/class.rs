@@ -1,9 +1,9 @@
-//! Bracketed classes such as `[^a-z[:digit:]\d]`.
+//! Translates bracketed character classes such as `[^a-z[:digit:]\d]`.
 
 use super::escape::{escape, perl_class, property};
 use super::translate::{Translated, push_literal, refuse};
 
-/// Translates the class at the beginning of a text; gives back what follows it.
+/// Translates the class at the start of `text` into `out` and returns the remaining text.
 pub(super) fn class<'a>(text: &'a str, out: &mut String) -> Translated<&'a str> {
     let mut rest = &text[1..];
     out.push('[');
@@ -32,7 +32,7 @@ fn backslash_class(text: &str) -> Option<(String, &str)> {
     text.starts_with('\\').then(|| perl_class(text)).flatten()
 }
 
-/// `[:name:]`; without the end it is no such class.
+/// Parses a POSIX class, `[:name:]`. Returns `None` unless both delimiters are present.
 fn named(text: &str) -> Translated<Option<(&str, &str)>> {
     const NAMES: [&str; 14] = [
         "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space",
@@ -48,11 +48,11 @@ fn named(text: &str) -> Translated<Option<(&str, &str)>> {
     Ok(Some((whole, after)))
 }
 
-/// A character or a range of them.
+/// Translates a single character or a character range, and returns the remaining text.
 fn range<'a>(whole: &'a str, text: &'a str, out: &mut String) -> Translated<&'a str> {
     let (low, mut rest) = character(whole, text)?;
     push_literal(out, low);
-    // In front of the end a hyphen stands for itself.
+    // A hyphen directly before the closing bracket is a literal.
     if let Some(behind) =
         rest.strip_prefix('-').filter(|behind| !behind.is_empty() && !behind.starts_with(']'))
     {

@@ -1,15 +1,15 @@
-//! What stands behind a backslash: characters, Perl's classes and Unicode's properties.
+//! Parses backslash escapes: literal characters, Perl classes and Unicode properties.
 
 use super::translate::{Translated, refuse};
 
-/// The character of an escape such as `\n`, `\x{1f600}` or `\.`, and what follows it.
+/// Parses an escape such as `\n`, `\x{1f600}` or `\.`. Returns the character and the remaining text.
 pub(super) fn escape(text: &str) -> Translated<(char, &str)> {
     let behind = &text[1..];
     let Some(first) = behind.chars().next() else {
         return refuse("trailing backslash at end of expression", "");
     };
     let rest = &behind[first.len_utf8()..];
-    // As much of the escape as was looked at.
+    // The error quotes the part of the escape that has been consumed.
     let invalid = |rest: &str| refuse("invalid escape sequence", &text[..text.len() - rest.len()]);
     let plain = |c| Ok((c, rest));
     match first {
@@ -19,7 +19,7 @@ pub(super) fn escape(text: &str) -> Translated<(char, &str)> {
         'r' => plain('\r'),
         't' => plain('\t'),
         'v' => plain('\x0b'),
-        // A single digit would refer back to a group.
+        // A single digit would be a backreference, which is not supported.
         '1'..='7' if !rest.starts_with(|c| ('0'..='7').contains(&c)) => invalid(rest),
         '0'..='7' => {
             let more = rest.bytes().take(2).take_while(|b| (b'0'..=b'7').contains(b)).count();
@@ -54,7 +54,7 @@ fn hexadecimal<'a>(text: &'a str, rest: &'a str) -> Translated<(char, &'a str)> 
     }
 }
 
-/// `\d`, `\s`, `\w` and their opposites, of ASCII alone.
+/// Translates `\d`, `\s`, `\w` and their negations to ASCII-only classes.
 pub(super) fn perl_class(text: &str) -> Option<(String, &str)> {
     let set = match text.as_bytes().get(1)?.to_ascii_lowercase() {
         b'd' => "0-9",
@@ -66,7 +66,7 @@ pub(super) fn perl_class(text: &str) -> Option<(String, &str)> {
     Some((format!("[{not}{set}]"), &text[2..]))
 }
 
-/// `\pL`, `\p{Greek}`, `\P…` and `\p{^…}`.
+/// Translates a Unicode property: `\pL`, `\p{Greek}`, `\P…` or `\p{^…}`.
 pub(super) fn property(text: &str) -> Translated<Option<(String, &str)>> {
     let Some(behind) = text.strip_prefix("\\p").or_else(|| text.strip_prefix("\\P")) else { return Ok(None) };
     let Some(first) = behind.chars().next() else {

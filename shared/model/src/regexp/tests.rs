@@ -1,4 +1,4 @@
-//! Tests of patterns that Go and `regex-syntax` read in different ways.
+//! Tests of patterns that Go and `regex-syntax` interpret differently.
 
 use proptest::prelude::*;
 

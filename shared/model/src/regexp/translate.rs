@@ -1,4 +1,4 @@
-//! From Go's syntax to that of `regex-syntax`: groups, repetitions and literals.
+//! Translates groups, repetitions and literals from Go's syntax to the syntax of `regex-syntax`.
 
 use super::MatcherError;
 use super::class::class;
@@ -9,12 +9,12 @@ const MAX_REPEAT: u32 = 1000;
 
 pub(super) type Translated<T> = Result<T, MatcherError>;
 
-/// An error as Go words it: what is wrong, and the part of the pattern that is.
+/// Returns an error in Go's format: the reason, followed by the offending part of the pattern.
 pub(super) fn refuse<T>(why: &str, part: &str) -> Translated<T> {
     Err(MatcherError { message: format!("{why}: `{part}`") })
 }
 
-/// A pattern in the syntax of `regex-syntax` that means what the given one means in Go.
+/// Translates a Go pattern to an equivalent `regex-syntax` pattern.
 pub(super) fn translate(pattern: &str) -> Translated<String> {
     let mut translator =
         Translator { whole: pattern, rest: pattern, out: String::with_capacity(pattern.len() + 8), open: 0 };
@@ -22,7 +22,7 @@ pub(super) fn translate(pattern: &str) -> Translated<String> {
     Ok(translator.out)
 }
 
-/// A character that stands for itself.
+/// Appends a literal character, escaping it if necessary.
 pub(super) fn push_literal(out: &mut String, c: char) {
     if regex_syntax::is_meta_character(c) {
         out.push('\\');
@@ -34,18 +34,17 @@ struct Translator<'a> {
     whole: &'a str,
     rest: &'a str,
     out: String,
-    /// Groups that are open.
     open: usize,
 }
 
-/// What stands before a repetition.
+/// The kind of the previous token, which determines whether a repetition operator may follow.
 #[derive(Clone, Copy, PartialEq)]
 enum Before<'a> {
-    /// The beginning of the pattern, of a group or of an alternative.
+    /// The start of the pattern, a group or an alternative.
     Nothing,
-    /// Something that may be repeated.
+    /// An expression that can be repeated.
     Atom,
-    /// A repetition, with the pattern from it on.
+    /// A repetition operator. Holds the rest of the pattern from that operator on, for error messages.
     Repetition(&'a str),
 }
 
@@ -151,7 +150,7 @@ impl<'a> Translator<'a> {
                 let (text, after) = here[2..].split_once("\\E").unwrap_or((&here[2..], ""));
                 text.chars().for_each(|c| push_literal(&mut self.out, c));
                 self.rest = after;
-                // An empty quotation leaves what stands before it to be repeated.
+                // After an empty `\Q\E`, a repetition applies to the preceding token.
                 return Ok(if text.is_empty() { before } else { Before::Atom });
             }
             _ => {
@@ -168,7 +167,7 @@ impl<'a> Translator<'a> {
         Ok(Before::Atom)
     }
 
-    /// `(`, `(?P<name>`, `(?flags:` or `(?flags)`.
+    /// Translates `(`, `(?P<name>`, `(?flags:` or `(?flags)`.
     fn group(&mut self, before: Before<'a>) -> Translated<Before<'a>> {
         let here = self.rest;
         let Some(inner) = here.strip_prefix("(?") else {
@@ -192,7 +191,7 @@ impl<'a> Translator<'a> {
     }
 
     fn flags(&mut self, here: &'a str, inner: &'a str, before: Before<'a>) -> Translated<Before<'a>> {
-        // The last word on each flag counts.
+        // The last occurrence of each flag wins.
         let mut flags: Vec<(char, bool)> = Vec::new();
         let (mut on, mut seen) = (true, false);
         for (at, c) in inner.char_indices() {
@@ -224,7 +223,8 @@ impl<'a> Translator<'a> {
     }
 }
 
-/// `{n}`, `{n,}` or `{n,m}`, with what follows it; anything else is literal.
+/// Parses `{n}`, `{n,}` or `{n,m}` and returns the bounds and the remaining text. `None` means that the brace
+/// is a literal.
 fn counts(text: &str) -> Option<(u32, Option<u32>, &str)> {
     let (low, rest) = count(text.strip_prefix('{')?)?;
     if let Some(after) = rest.strip_prefix('}') {
@@ -238,7 +238,8 @@ fn counts(text: &str) -> Option<(u32, Option<u32>, &str)> {
     Some((low, Some(high), rest.strip_prefix('}')?))
 }
 
-/// Digits without a leading zero; more than fit are simply too many.
+/// Parses a decimal number without leading zeros. Overflow saturates, so that the caller rejects the count as
+/// too large.
 fn count(text: &str) -> Option<(u32, &str)> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     if digits == 0 || (digits > 1 && text.starts_with('0')) {

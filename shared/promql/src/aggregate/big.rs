@@ -1,20 +1,21 @@
-//! A fixed-point number wide enough for any sum of floats: the slow path where a plain float would overflow.
+//! A fixed-point accumulator that can hold any sum of floats. This is the slow path for sums that could
+//! overflow an `f64`.
 
 use super::exact::HUGE_SHIFT;
 
-/// Bit 0 is `2^-1074`, the smallest float.
+/// The exponent of bit 0. `2^-1074` is the smallest positive `f64`.
 const LOWEST: i32 = -1074;
-/// Room up to `2^1200`, far above any sum of floats.
+/// The number of 64-bit limbs. Covers magnitudes above `2^1200`, far more than any sum of floats can reach.
 const LIMBS: usize = (1074 + 1200 + HUGE_SHIFT as usize).div_ceil(64) + 1;
 
-/// The positive and the negative summands, each summed up as a magnitude.
+/// An exact fixed-point sum. Positive and negative terms are accumulated separately, as unsigned magnitudes.
 pub(super) struct BigSum {
     positive: [u64; LIMBS],
     negative: [u64; LIMBS],
 }
 
 impl BigSum {
-    /// The sum of floats and of scaled huge floats.
+    /// Sums `parts` and `huge`. The values in `huge` have been scaled by `2^-HUGE_SHIFT`.
     pub(super) fn of(parts: &[f64], huge: &[f64]) -> Self {
         let mut sum = Self { positive: [0; LIMBS], negative: [0; LIMBS] };
         parts.iter().for_each(|part| sum.add(*part, 0));
@@ -22,7 +23,7 @@ impl BigSum {
         sum
     }
 
-    /// Adds `value * 2^shift` of a finite value.
+    /// Adds `value * 2^shift`. `value` must be finite.
     fn add(&mut self, value: f64, shift: i32) {
         let bits = value.to_bits();
         let biased = ((bits >> 52) & 0x7ff) as i32;
@@ -41,7 +42,7 @@ impl BigSum {
         }
     }
 
-    /// The float nearest to the number times `2^shift`, ties to even.
+    /// Returns the sum times `2^shift`, rounded to the nearest float with ties to even.
     pub(super) fn to_float(&self, shift: i32) -> f64 {
         let is_negative = self.negative.iter().rev().gt(self.positive.iter().rev());
         let (larger, smaller) =
@@ -83,7 +84,8 @@ fn magnitude(limbs: &[u64; LIMBS], shift: i32) -> f64 {
         let sticky = (0..low - 1).any(|at| bit(limbs, at));
         mantissa += u64::from(sticky || mantissa & 1 == 1);
     }
-    // Two factors, as the power alone may be out of range; the product is exact but for overflow to infinity.
+    // Scale in two steps, because `2^exponent` may be out of range. The product is exact unless it overflows
+    // to infinity.
     let exponent = low as i32 + LOWEST + shift;
     let half = exponent / 2;
     mantissa as f64 * 2f64.powi(half) * 2f64.powi(exponent - half)

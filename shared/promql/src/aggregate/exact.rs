@@ -1,20 +1,22 @@
-//! Sums that do not depend on the order or the grouping of their summands.
+//! Exact floating-point summation.
 //!
-//! A sum is kept exactly, as an expansion of floats that do not overlap (Shewchuk 1997), and rounded once at the end.
-//! So any split of the series over shards and nodes, merged in any order, gives the same bits.
+//! A sum is stored as an expansion, a list of nonoverlapping floats (Shewchuk 1997), and is rounded only once
+//! at the end. The result is therefore bit-identical for any distribution of series over shards and nodes,
+//! and for any merge order.
 
 use smallvec::SmallVec;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
 use super::big::BigSum;
 
-/// From this magnitude on summands are kept apart, scaled down, so that no partial sum overflows.
+/// Terms of at least this magnitude (`2^900`) are scaled down and summed separately, so that no partial sum
+/// overflows.
 const HUGE: f64 = f64::from_bits((1023 + 900) << 52);
-/// The power of two by which huge summands are scaled down.
+/// Huge terms are scaled by `2^-HUGE_SHIFT`.
 pub(super) const HUGE_SHIFT: i32 = 200;
 const SCALE_DOWN: f64 = f64::from_bits((1023 - 200) << 52);
 
-/// Sums of parts stay far below this, whatever is added.
+/// An upper bound (`2^1010`) that no part of a valid sum reaches. Used to validate decoded sums.
 const LARGEST_PART: f64 = f64::from_bits((1023 + 1010) << 52);
 
 const NAN: u8 = 1;
@@ -22,21 +24,21 @@ const POSITIVE_INFINITY: u8 = 2;
 const NEGATIVE_INFINITY: u8 = 4;
 /// A negative zero was added.
 const NEGATIVE_ZERO: u8 = 8;
-/// Anything else was added.
+/// A finite value other than negative zero was added.
 const OTHER: u8 = 16;
 
 /// An exact sum of floats.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ExactSum {
-    /// Ascending by magnitude, without overlap.
+    /// The nonoverlapping parts of the sum, in order of increasing magnitude.
     parts: SmallVec<[f64; 2]>,
-    /// The same for huge summands, each times `2^-HUGE_SHIFT`.
+    /// A second expansion for huge terms, which are scaled by `2^-HUGE_SHIFT`.
     #[expect(clippy::box_collection, reason = "there is a sum per step, and nearly none has huge summands")]
     huge: Option<Box<Vec<f64>>>,
     flags: u8,
 }
 
-/// `a + b` as the rounded sum and its error.
+/// Returns the rounded sum `a + b` and its rounding error.
 #[inline]
 pub(super) fn two_sum(a: f64, b: f64) -> (f64, f64) {
     let sum = a + b;
@@ -45,14 +47,14 @@ pub(super) fn two_sum(a: f64, b: f64) -> (f64, f64) {
     (sum, (a - a_part) + (b - b_part))
 }
 
-/// `a * b` as the rounded product and its error.
+/// Returns the rounded product `a * b` and its rounding error.
 #[inline]
 pub(super) fn two_product(a: f64, b: f64) -> (f64, f64) {
     let product = a * b;
     (product, a.mul_add(b, -product))
 }
 
-/// Where the expansion of a sum is kept.
+/// Storage for the parts of an expansion.
 trait Expansion {
     fn parts(&mut self) -> &mut [f64];
     fn replace_tail(&mut self, kept: usize, last: f64);
@@ -103,7 +105,7 @@ fn grow(expansion: &mut impl Expansion, mut value: f64) {
     expansion.replace_tail(kept, value);
 }
 
-/// The float nearest to the value of an expansion, ties to even.
+/// Rounds an expansion to the nearest float, with ties to even.
 fn round(parts: &[f64]) -> f64 {
     let Some((last, rest)) = parts.split_last() else { return 0.0 };
     let mut sum = *last;
@@ -112,7 +114,7 @@ fn round(parts: &[f64]) -> f64 {
         let (rounded, error) = two_sum(sum, *part);
         sum = rounded;
         if error != 0.0 {
-            // The error is exactly half a unit in the last place: what comes after it decides.
+            // If the error is exactly half an ulp, the sign of the next smaller part breaks the tie.
             if rest.next().is_some_and(|next| (*next < 0.0) == (error < 0.0)) {
                 let twice = error * 2.0;
                 let moved = sum + twice;
@@ -127,22 +129,23 @@ fn round(parts: &[f64]) -> f64 {
 }
 
 impl ExactSum {
-    /// The kinds of a sum to which ordinary values alone were added.
+    /// The flags of a sum that contains only ordinary values. See [`ExactSum::is_ordinary`].
     pub(super) const ORDINARY: u8 = OTHER;
 
-    /// Whether a value can be added without a look at its kind: it is finite, far from overflow and no negative zero.
+    /// Returns whether `value` needs no special handling: it is finite, far from overflow, and not negative
+    /// zero.
     #[inline]
     pub(super) fn is_ordinary(value: f64) -> bool {
         (value.abs() < HUGE) & (value.to_bits() != 1 << 63)
     }
 
-    /// Whether a float can be a part of a sum.
+    /// Returns whether `value` is within the valid range for a part of a sum.
     #[inline]
     pub(super) fn is_part(value: f64) -> bool {
         value.abs() < LARGEST_PART
     }
 
-    /// The sum of some parts, to which values of some kinds were added.
+    /// Creates the sum of `parts`, with its flags set to `initial_flags`.
     pub(super) fn of_parts<const N: usize>(kinds: u8, parts: [f64; N]) -> Self {
         let mut sum = Self { flags: kinds, ..Self::default() };
         parts.into_iter().filter(|part| *part != 0.0).for_each(|part| grow(&mut sum.parts, part));
@@ -170,7 +173,7 @@ impl ExactSum {
         }
     }
 
-    /// Adds a float that is known to be far from overflow.
+    /// Adds a float that the caller knows to be far from overflow.
     #[inline]
     pub(super) fn add_part(&mut self, value: f64) {
         self.flags |= OTHER * u8::from(value != 0.0);
@@ -192,13 +195,13 @@ impl ExactSum {
         }
     }
 
-    /// Whether nothing was added.
+    /// Returns whether no value has been added.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.flags == 0
     }
 
-    /// Whether NaN or an infinity was added.
+    /// Returns whether NaN or an infinity has been added.
     pub(super) fn is_special(&self) -> bool {
         self.flags & (NAN | POSITIVE_INFINITY | NEGATIVE_INFINITY) != 0
     }
@@ -212,7 +215,7 @@ impl ExactSum {
         }
     }
 
-    /// The sum, rounded once.
+    /// Returns the sum, rounded to the nearest float.
     #[must_use]
     pub fn value(&self) -> f64 {
         if let Some(special) = self.special() {
@@ -222,11 +225,11 @@ impl ExactSum {
             None => round(&self.parts),
             Some(huge) => BigSum::of(&self.parts, huge).to_float(0),
         };
-        // Negative zeros alone stay what they are.
+        // As in IEEE 754, the sum is negative zero only if every term was negative zero.
         if value == 0.0 { if self.flags == NEGATIVE_ZERO { -0.0 } else { 0.0 } } else { value }
     }
 
-    /// The sum over a count, also where the sum alone is past the largest float.
+    /// Returns the sum divided by `count`. The result is correct even if the sum itself overflows an `f64`.
     #[must_use]
     pub fn mean(&self, count: u64) -> f64 {
         let value = self.value();
@@ -238,7 +241,7 @@ impl ExactSum {
         scaled / count as f64 * 2f64.powi(64)
     }
 
-    /// Appends the sum to a buffer.
+    /// Appends the encoded sum to `out`.
     pub fn encode(&self, out: &mut Writer<'_>) {
         out.u8(self.flags | (u8::from(self.huge.is_some()) << 7));
         out.u64(self.parts.len() as u64);
@@ -249,10 +252,10 @@ impl ExactSum {
         }
     }
 
-    /// Reads what [`ExactSum::encode`] wrote.
+    /// Decodes a sum that was written by [`ExactSum::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early, or hold what no sum has.
+    /// [`CodecError`] if the input is truncated or invalid.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let head = input.u8()?;
         let mut sum = Self { flags: head & 0x7f, ..Self::default() };
@@ -306,7 +309,7 @@ mod tests {
         assert_eq!(sum(&[1.0 + ulp, ulp / 2.0, -1e-300]).value(), 1.0 + ulp);
     }
 
-    /// Floats of all magnitudes, signs and kinds.
+    /// Generates finite floats of any magnitude and sign, including edge cases.
     fn any_float() -> impl Strategy<Value = f64> {
         prop_oneof![
             6 => any::<f64>().prop_filter("finite", |value| value.is_finite()),

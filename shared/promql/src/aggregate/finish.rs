@@ -1,4 +1,4 @@
-//! From states to series.
+//! Converts merged aggregation states to result series.
 
 use std::sync::Arc;
 
@@ -9,11 +9,13 @@ use crate::annotations::{HistogramOp, Notes};
 use crate::ast::{AggregateOp, Pos};
 use crate::value::{ABSENT, Column, Grid, quantile};
 
-/// Turns the groups of a whole aggregation, merged over all nodes, into its series; they come sorted by labels, or for
-/// an instant `topk` or `bottomk` by value within each group. Notes have the positions of the spec.
+/// Converts the groups of an aggregation to result series, after the states from all nodes have been merged.
+///
+/// Series are sorted by labels, except that an instant `topk` or `bottomk` sorts each group by value.
+/// Annotations use the positions in `spec`.
 ///
 /// # Errors
-/// [`StateError`] where a state belongs to another aggregation or grid.
+/// [`StateError`] if a state belongs to a different aggregation or grid.
 pub fn finish(
     spec: &PartialSpec,
     groups: Vec<GroupState>,

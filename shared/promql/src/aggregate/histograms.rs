@@ -1,7 +1,8 @@
-//! Sums of native histograms that do not depend on the order of their summands.
+//! Order-independent sums of native histograms.
 //!
-//! Histograms of one layout add up bucket by bucket, exactly. Different layouts are summed apart and combined at the end
-//! in the layouts' own order, since widening a zero bucket and coarsening a schema do not commute.
+//! Histograms with the same bucket layout are summed exactly, bucket by bucket. Each layout has its own sum.
+//! The sums are combined at the end in sorted layout order, because widening the zero bucket and reducing the
+//! resolution do not commute.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use tricord_model::{CounterResetHint, FloatHistogram};
 use super::exact::ExactSum;
 use crate::histogram::{self, dense, sparse};
 
-/// What makes two histograms add up bucket by bucket.
+/// The bucket layout of a histogram. Histograms with equal layouts can be added bucket by bucket.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Layout {
     schema: i32,
@@ -28,20 +29,20 @@ struct LayoutSum {
     negative: BTreeMap<i32, ExactSum>,
 }
 
-/// A sum of histograms.
+/// An order-independent sum of native histograms.
 #[derive(Clone, Debug, Default)]
 pub struct HistogramSum {
     layouts: BTreeMap<Layout, LayoutSum>,
-    /// A bit per counter reset hint that was seen.
+    /// A bit set of the counter reset hints of all added histograms.
     hints: u8,
 }
 
-/// What the reader of a sum should know.
+/// Conditions found while summing histograms, which the caller reports as annotations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SumNotes {
-    /// Counters after a reset met counters without one.
+    /// The inputs had both `Reset` and `NotReset` hints.
     pub(crate) reset_collision: bool,
-    /// Custom bounds differed and were cut to those in common.
+    /// The inputs had different custom bounds, which were reduced to their intersection.
     pub(crate) bounds_reconciled: bool,
 }
 
@@ -95,7 +96,8 @@ impl HistogramSum {
             .unwrap_or_default()
     }
 
-    /// The sum over a count (1 for the sum itself); `None` where exponential and custom buckets met.
+    /// Returns the sum divided by `count`; pass 1 for the plain sum. The histogram is `None` if the inputs
+    /// mix exponential and custom buckets.
     pub(crate) fn finish(&self, count: u64) -> (Option<FloatHistogram>, SumNotes) {
         let both = hint_bit(CounterResetHint::Reset) | hint_bit(CounterResetHint::NotReset);
         let mut notes = SumNotes { reset_collision: self.hints & both == both, bounds_reconciled: false };

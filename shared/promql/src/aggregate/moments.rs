@@ -1,21 +1,21 @@
-//! Variance that does not depend on the order of its values: count, exact sum, exact sum of squares.
+//! Order-independent variance, computed from the count, the exact sum and the exact sum of squares.
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 
 use super::exact::{ExactSum, two_product};
 
-/// From this magnitude on squares come near overflow; such values are kept as they are.
+/// Values of at least this magnitude (`2^450`) are stored individually, because their squares could overflow.
 const EXTREME: f64 = f64::from_bits((1023 + 450) << 52);
-/// Brings extreme values back to where their squares fit.
+/// Scales extreme values down so that their squares fit in an `f64`.
 const SCALE: f64 = f64::from_bits((1023 - 600) << 52);
 
-/// What variance and standard deviation need to know of a group at one step.
+/// The mergeable state for the variance and standard deviation of one group at one step.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Moments {
     count: u64,
     sum: ExactSum,
     squares: ExactSum,
-    /// Values whose squares would overflow; rare.
+    /// Values whose squares could overflow. These are rare.
     #[expect(clippy::box_collection, reason = "there is a state per step, and nearly none has extremes")]
     extremes: Option<Box<Vec<f64>>>,
 }
@@ -40,7 +40,7 @@ impl Moments {
         }
     }
 
-    /// Adds the values of another group.
+    /// Merges another state into this one.
     pub fn merge(&mut self, other: &Self) {
         self.count += other.count;
         self.sum.merge(&other.sum);
@@ -50,7 +50,7 @@ impl Moments {
         }
     }
 
-    /// The population variance as `value * factor^2`.
+    /// Returns `(value, factor)` such that the population variance is `value * factor^2`.
     fn scaled_variance(&self) -> (f64, f64) {
         if self.sum.is_special() {
             return (f64::NAN, 1.0);
@@ -58,7 +58,7 @@ impl Moments {
         if let Some(extremes) = &self.extremes {
             return (self.extreme_variance(extremes), 1.0 / SCALE);
         }
-        // count * squares - sum^2, exactly; only then rounded.
+        // Compute `count * squares - sum^2` exactly, and round only the result.
         let count = self.count as f64;
         let mut numerator = ExactSum::default();
         for square in self.squares.parts() {
@@ -92,21 +92,21 @@ impl Moments {
         squares.value().max(0.0) / count
     }
 
-    /// The population variance.
+    /// Returns the population variance.
     #[must_use]
     pub fn variance(&self) -> f64 {
         let (variance, factor) = self.scaled_variance();
         variance * factor * factor
     }
 
-    /// The population standard deviation.
+    /// Returns the population standard deviation.
     #[must_use]
     pub fn deviation(&self) -> f64 {
         let (variance, factor) = self.scaled_variance();
         variance.sqrt() * factor
     }
 
-    /// Appends the moments to a buffer.
+    /// Appends the encoded state to `out`.
     pub fn encode(&self, out: &mut Writer<'_>) {
         out.u64(self.count);
         self.sum.encode(out);
@@ -116,10 +116,10 @@ impl Moments {
         extremes.iter().for_each(|value| out.f64(*value));
     }
 
-    /// Reads what [`Moments::encode`] wrote.
+    /// Decodes a state that was written by [`Moments::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early, or hold what no moments have.
+    /// [`CodecError`] if the input is truncated or invalid.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let mut moments = Self {
             count: input.u64()?,

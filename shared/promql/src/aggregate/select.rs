@@ -1,4 +1,4 @@
-//! Aggregations that choose series: `topk`, `bottomk`, `limitk`, `limit_ratio`.
+//! Aggregations that select input series: `topk`, `bottomk`, `limitk` and `limit_ratio`.
 
 use tricord_model::Labels;
 use tricord_series::Ranking;
@@ -11,7 +11,7 @@ fn ranking(op: AggregateOp) -> Ranking {
     Ranking { descending: op == AggregateOp::Topk, signed_zeros: false }
 }
 
-/// Where in 0..1 a label set lies, for `limit_ratio`.
+/// Hashes a label set to a position between 0 and 1, for `limit_ratio`.
 fn ratio_position(labels: &Labels) -> f64 {
     ((labels.fingerprint() >> 64) as u64) as f64 / u64::MAX as f64
 }
@@ -21,12 +21,13 @@ fn within_ratio(ratio: f64, position: f64) -> bool {
     (ratio >= 0.0 && position < ratio) || (ratio < 0.0 && position >= 1.0 + ratio)
 }
 
-/// How many series a parameter asks for.
+/// Converts the parameter `k` to a number of series.
 fn wanted(param: f64) -> usize {
     if param >= 1.0 { param.min(u32::MAX.into()) as usize } else { 0 }
 }
 
-/// Keeps the values of the chosen series of one group at each step, and the series that have any left, sorted by labels.
+/// Selects the series of one group at each step and clears all other values. Returns the series that still
+/// have a value, sorted by labels.
 pub(crate) fn keep_ranked(op: AggregateOp, mut columns: Vec<Column>, params: &[f64]) -> Vec<Column> {
     columns.sort_by(|a, b| a.labels.cmp(&b.labels));
     if op == AggregateOp::LimitRatio {
@@ -53,7 +54,7 @@ pub(crate) fn keep_ranked(op: AggregateOp, mut columns: Vec<Column>, params: &[f
         let selected = if op == AggregateOp::Limitk {
             &candidates[..wanted.min(candidates.len())]
         } else {
-            // Columns are sorted by labels, so the lesser labels win a tie.
+            // Columns are sorted by labels, so a tie goes to the smaller label set.
             ranking(op).split_top_k(&mut candidates, wanted, |(_, value)| *value, |a, b| a.0.cmp(&b.0)).0
         };
         selected.iter().for_each(|(at, _)| chosen[*at][step] = true);
@@ -74,7 +75,7 @@ fn keep_steps(column: &mut Column, keep: impl Fn(usize) -> bool) {
     column.histograms.retain(|(step, _)| keep(*step as usize));
 }
 
-/// The order of an instant `topk` or `bottomk` within a group.
+/// Sorts one group of an instant `topk` or `bottomk` by value, then by labels.
 pub(super) fn sort_instant(op: AggregateOp, columns: &mut [Column]) {
     let value = |column: &Column| column.floats.first().copied().unwrap_or(f64::NAN);
     columns.sort_by(|a, b| ranking(op).compare(value(a), value(b)).then_with(|| a.labels.cmp(&b.labels)));

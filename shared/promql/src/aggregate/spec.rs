@@ -1,4 +1,5 @@
-//! An aggregation without its operand, as data nodes and the proxy need it to fold and finish groups.
+//! Describes an aggregation without its operand. Data nodes use this to fold series, and the proxy to compute
+//! the final result.
 
 use crate::ast::{Aggregate, AggregateOp, ExprKind, Grouping, Pos};
 

@@ -1,4 +1,4 @@
-//! The state of one group: per step what has been folded so far.
+//! The per-step aggregation state of one group, with its merge logic and encoding.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,24 +11,25 @@ use super::{HistogramSum, Moments};
 use crate::ast::{AggregateOp, Grouping};
 use crate::value::{ABSENT, Column, is_absent};
 
-/// A group of series, folded.
+/// The partial aggregation state of one group of series.
 #[derive(Clone, Debug)]
 pub struct GroupState {
-    /// The labels of the group's result; for `topk` and its kin those that make the group.
+    /// The grouping labels. They are also the result labels, except for aggregations that select series, such
+    /// as `topk`.
     pub labels: Labels,
-    /// With delayed name removal: whether `__name__` goes when the query ends.
+    /// Whether `__name__` is removed at the end of the query. Used with delayed name removal.
     pub drop_name: bool,
-    /// The least name of a series whose histogram was folded, for notes.
+    /// The smallest metric name among the series that contributed a histogram, for annotations.
     pub(crate) histogram_name: Option<String>,
     pub(crate) steps: StepStates,
 }
 
-/// Two states of different aggregations or grids.
+/// The error for states that belong to different aggregations or grids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("partial results of different aggregations cannot be merged")]
 pub struct StateError;
 
-/// States in columns of steps.
+/// The aggregation state at every step. The variant depends on the operator.
 #[derive(Clone, Debug)]
 pub(crate) enum StepStates {
     /// `sum` and `avg`.
@@ -41,7 +42,8 @@ pub(crate) enum StepStates {
     Moments(Vec<Moments>),
     /// `quantile`: all values.
     Values(Vec<Vec<f64>>),
-    /// `topk`, `bottomk`, `limitk`, `limit_ratio`: the series, with the steps alone at which they are chosen.
+    /// `topk`, `bottomk`, `limitk` and `limit_ratio`: the series, with values only at the steps where they
+    /// are selected.
     Series(Vec<Column>),
 }
 
@@ -49,7 +51,7 @@ pub(crate) enum StepStates {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sums {
     pub(crate) floats: ColumnSums,
-    /// The steps that hold histograms, ascending.
+    /// Histogram sums for the steps that have histograms, sorted by step.
     pub(crate) histograms: Vec<(u32, HistogramSum)>,
 }
 
@@ -79,7 +81,7 @@ impl Sums {
     }
 }
 
-/// The labels of a series' group.
+/// Returns the labels of the group that a series belongs to.
 pub(crate) fn group_labels(labels: &Labels, grouping: &Grouping) -> Labels {
     let named = |name: &str| grouping.labels.iter().any(|label| label == name);
     match grouping.without {
@@ -88,7 +90,7 @@ pub(crate) fn group_labels(labels: &Labels, grouping: &Grouping) -> Labels {
     }
 }
 
-/// The labels of a series' group for `count_values`, which makes the value a label.
+/// Returns the group labels for `count_values`, which stores the sample `value` in `label`.
 pub(crate) fn group_labels_of_value(
     labels: &Labels,
     grouping: &Grouping,
@@ -120,7 +122,7 @@ impl StepStates {
         }
     }
 
-    /// Whether the state is one of that aggregation over that many steps.
+    /// Returns whether this is a valid state for `op` on a grid with `steps` steps.
     pub(crate) fn fits(&self, op: AggregateOp, steps: usize) -> bool {
         let same_kind = std::mem::discriminant(self) == std::mem::discriminant(&Self::new(op, 0));
         same_kind
@@ -140,7 +142,7 @@ impl StepStates {
             }
     }
 
-    /// Folds a float of a series that is not itself part of the result.
+    /// Folds one float into the state. Does nothing for aggregations that select series.
     #[inline]
     pub(crate) fn fold_float(&mut self, op: AggregateOp, step: usize, value: f64) {
         match self {
@@ -153,7 +155,7 @@ impl StepStates {
         }
     }
 
-    /// Folds the floats of a series that is not itself part of the result.
+    /// Folds the floats of one series into the state. Does nothing for aggregations that select series.
     pub(crate) fn fold_floats(&mut self, op: AggregateOp, floats: &[f64]) {
         let present = || floats.iter().enumerate().filter(|(_, value)| !is_absent(**value));
         match self {
@@ -167,7 +169,7 @@ impl StepStates {
         }
     }
 
-    /// Folds a histogram; false where the aggregation passes histograms over.
+    /// Folds a histogram into the state. Returns `false` if the aggregation ignores histograms.
     pub(crate) fn fold_histogram(
         &mut self,
         op: AggregateOp,
@@ -212,7 +214,7 @@ impl StepStates {
             (Self::Values(own), Self::Values(theirs)) if own.len() == theirs.len() => {
                 own.iter_mut().zip(theirs).for_each(|(a, b)| a.extend(b));
             }
-            // Chosen again at the end, among the series of all nodes.
+            // The final selection runs later, over the candidates from all nodes.
             (Self::Series(own), Self::Series(theirs)) => own.extend(theirs),
             _ => return Err(StateError),
         }
@@ -220,7 +222,8 @@ impl StepStates {
     }
 }
 
-/// The one of two values that `min` or `max` keeps: a number rather than NaN, and of two zeros the lesser or greater.
+/// Returns the value that `min` or `max` keeps, or 1 for `group`. Any number wins over NaN, and -0 is less
+/// than +0.
 fn extreme(op: AggregateOp, old: f64, new: f64) -> f64 {
     if op == AggregateOp::Group {
         return 1.0;
@@ -247,10 +250,10 @@ impl GroupState {
         }
     }
 
-    /// Joins the state of the same group from another part of the series.
+    /// Merges a state of the same group that was computed from other series.
     ///
     /// # Errors
-    /// [`StateError`] where the states belong to different aggregations or grids.
+    /// [`StateError`] if the states belong to different aggregations or grids.
     pub fn merge(&mut self, op: AggregateOp, other: Self) -> Result<(), StateError> {
         self.drop_name |= other.drop_name;
         if let Some(name) = &other.histogram_name {
@@ -259,10 +262,10 @@ impl GroupState {
         self.steps.merge(op, other.steps)
     }
 
-    /// Joins the groups of several parts of the series; the result is sorted by labels.
+    /// Merges the groups of several partial results and returns them sorted by labels.
     ///
     /// # Errors
-    /// [`StateError`] where states belong to different aggregations or grids.
+    /// [`StateError`] if the states belong to different aggregations or grids.
     pub fn merge_all(
         op: AggregateOp,
         parts: impl IntoIterator<Item = Vec<Self>>,
@@ -272,7 +275,7 @@ impl GroupState {
         Ok(merged.finish())
     }
 
-    /// Appends the state to a buffer.
+    /// Appends the encoded state to `out`.
     pub fn encode(&self, out: &mut Writer<'_>) {
         self.labels.encode(out);
         out.u8(u8::from(self.drop_name) | (u8::from(self.histogram_name.is_some()) << 1));
@@ -320,10 +323,10 @@ impl GroupState {
         }
     }
 
-    /// Reads what [`GroupState::encode`] wrote.
+    /// Decodes a state that was written by [`GroupState::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early or hold what no state has.
+    /// [`CodecError`] if the input is truncated or invalid.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let labels = Labels::decode(input)?;
         let flags = input.u8()?;
@@ -332,7 +335,7 @@ impl GroupState {
     }
 }
 
-/// Groups of parts of the series that come one after the other.
+/// Merges the groups of partial results incrementally, as they arrive.
 #[derive(Debug)]
 pub struct MergedGroups {
     op: AggregateOp,
@@ -340,16 +343,16 @@ pub struct MergedGroups {
 }
 
 impl MergedGroups {
-    /// Begins with the groups of one part, each of which has labels of its own.
+    /// Starts with the groups of one partial result. Their label sets must be distinct.
     #[must_use]
     pub fn of_distinct(op: AggregateOp, groups: Vec<GroupState>) -> Self {
         Self { op, groups: groups.into_iter().map(|group| (group.labels.clone(), group)).collect() }
     }
 
-    /// Adds those of another part.
+    /// Merges the groups of another partial result.
     ///
     /// # Errors
-    /// [`StateError`] where states belong to different aggregations or grids.
+    /// [`StateError`] if the states belong to different aggregations or grids.
     pub fn add(&mut self, part: Vec<GroupState>) -> Result<(), StateError> {
         for state in part {
             match self.groups.get_mut(&state.labels) {
@@ -360,7 +363,7 @@ impl MergedGroups {
         Ok(())
     }
 
-    /// The groups, sorted by labels.
+    /// Returns the merged groups, sorted by labels.
     #[must_use]
     pub fn finish(self) -> Vec<GroupState> {
         let mut groups: Vec<GroupState> = self.groups.into_values().collect();

@@ -1,8 +1,8 @@
-//! Exact sums of many series at the steps of a grid, in columns.
+//! Exact per-step sums of many series, in a columnar layout.
 //!
-//! What is added goes through three running sums per step, each of which takes the rounding error of the one before it;
-//! the error of the last, which is mostly nothing, goes to an [`ExactSum`] of its step. So nothing is ever lost, and the
-//! loop over the steps has no branches.
+//! Each step has three cascaded accumulators, each of which receives the rounding error of the previous one.
+//! The error of the third is usually zero; otherwise it goes to an [`ExactSum`] for that step. No precision
+//! is lost, and the loop over the steps is branch-free.
 
 use std::collections::BTreeMap;
 
@@ -11,22 +11,23 @@ use tricord_model::codec::{CodecError, Reader, Writer};
 use super::exact::{ExactSum, two_sum};
 use crate::value::is_absent;
 
-/// A sum and a count at each step.
+/// An exact sum and a count for each step.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ColumnSums {
-    /// The running sums; the exact sum of a step is that of all three and of what is in `rest`.
+    /// The three accumulators. The exact sum at a step is `high + middle + low` plus its entry in
+    /// `residuals`.
     high: Vec<f64>,
     middle: Vec<f64>,
     low: Vec<f64>,
-    /// The kinds of what was added, as [`ExactSum`] has them.
+    /// The [`ExactSum`] flags for the values in the accumulators.
     kinds: Vec<u8>,
-    /// How many values were added, be they floats or histograms.
+    /// The number of floats and histograms added at each step.
     pub(crate) counts: Vec<u64>,
-    /// What does not fit, by step.
+    /// Special values and rounding errors that the accumulators cannot hold, by step.
     rest: BTreeMap<u32, ExactSum>,
 }
 
-/// Steps that are added to at once: their errors fit the stack.
+/// The number of steps processed per chunk, so that their rounding errors fit in a stack buffer.
 const CHUNK: usize = 64;
 
 impl ColumnSums {
@@ -45,7 +46,7 @@ impl ColumnSums {
         self.counts.len()
     }
 
-    /// Adds a series: a float per step, or [`crate::value::ABSENT`].
+    /// Adds a series that has one float or [`crate::value::ABSENT`] per step.
     pub(crate) fn add_column(&mut self, floats: &[f64]) {
         let is_ordinary = |value: f64| ExactSum::is_ordinary(value) | is_absent(value);
         if !floats.iter().fold(true, |all, value| all & is_ordinary(*value)) || floats.len() != self.len() {
@@ -83,14 +84,15 @@ impl ColumnSums {
         self.rest.entry(step as u32).or_default()
     }
 
-    /// Adds floats of which each is ordinary, a sum or an error of such, or absent.
+    /// Adds one float per step to the accumulators. Each must be absent, an ordinary value, or a sum or
+    /// rounding error of ordinary values.
     fn add_ordinary(&mut self, floats: &[f64]) {
         let mut errors = [0.0; CHUNK];
         let sums =
             self.high.chunks_mut(CHUNK).zip(self.middle.chunks_mut(CHUNK)).zip(self.low.chunks_mut(CHUNK));
         let mut lost = Vec::new();
         for (chunk, (((high, middle), low), floats)) in sums.zip(floats.chunks(CHUNK)).enumerate() {
-            // Slices of one length, so that the loop needs no checks.
+            // Slices of equal length let the compiler remove the bounds checks.
             let len = floats.len();
             let (high, middle, low) = (&mut high[..len], &mut middle[..len], &mut low[..len]);
             let errors = &mut errors[..len];
@@ -102,7 +104,7 @@ impl ColumnSums {
                 middle[at] = sum;
                 errors[at] = error;
             }
-            // Of values of about one size, two sums mostly hold all.
+            // Two accumulators are usually enough for values of similar magnitude.
             if errors.iter().fold(false, |any, error| any | (*error != 0.0)) {
                 for at in 0..len {
                     (low[at], errors[at]) = two_sum(low[at], errors[at]);
@@ -114,7 +116,7 @@ impl ColumnSums {
         lost.into_iter().for_each(|(step, error)| self.rest_at(step).add_part(error));
     }
 
-    /// Adds sums over the same steps.
+    /// Merges sums that were computed on the same grid.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.add_ordinary(&other.high);
         self.add_ordinary(&other.middle);
@@ -124,7 +126,7 @@ impl ColumnSums {
         other.rest.iter().for_each(|(step, sum)| self.rest_at(*step as usize).merge(sum));
     }
 
-    /// The sum of the floats at a step.
+    /// Returns the exact sum of the floats at `step`.
     pub(crate) fn sum(&self, step: usize) -> ExactSum {
         let parts = [self.low[step], self.middle[step], self.high[step]];
         let mut sum = ExactSum::of_parts(self.kinds[step], parts);
@@ -134,25 +136,26 @@ impl ColumnSums {
         sum
     }
 
-    /// The value of [`ColumnSums::sum`]. Mostly two floats are all of it, and adding them rounds once.
+    /// Returns [`ColumnSums::sum`], rounded. The sum usually consists of only two floats, so a single
+    /// addition rounds it correctly.
     pub(crate) fn value(&self, step: usize) -> f64 {
         let are_two = self.low[step] == 0.0 && self.rest.is_empty() && self.kinds[step] == ExactSum::ORDINARY;
-        // A sum of zero is a positive one.
+        // Adding 0.0 turns a negative zero into a positive zero.
         if are_two { self.high[step] + self.middle[step] + 0.0 } else { self.sum(step).value() }
     }
 
-    /// Whether no float was added at a step.
+    /// Returns whether no float has been added at `step`.
     pub(crate) fn is_empty_at(&self, step: usize) -> bool {
         self.kinds[step] == 0 && !self.rest.contains_key(&(step as u32))
     }
 
-    /// Appends the sums to a buffer.
+    /// Appends the encoded sums to `out`.
     pub(crate) fn encode(&self, out: &mut Writer<'_>) {
         out.u64(self.len() as u64);
         self.counts.iter().for_each(|count| out.u64(*count));
         out.raw(&self.kinds);
         out.f64s(&self.high);
-        // Integers need but one sum.
+        // Omit accumulators that are all zero. Sums of integers use only `high`.
         for sums in [&self.middle, &self.low] {
             let is_used = sums.iter().any(|sum| *sum != 0.0);
             out.u8(u8::from(is_used));
@@ -167,10 +170,10 @@ impl ColumnSums {
         }
     }
 
-    /// Reads what [`ColumnSums::encode`] wrote.
+    /// Decodes sums that were written by [`ColumnSums::encode`].
     ///
     /// # Errors
-    /// [`CodecError`] when the bytes end early, or hold what no sums have.
+    /// [`CodecError`] if the input is truncated or invalid.
     pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let steps = input.count(10)?;
         let counts = (0..steps).map(|_| input.u64()).collect::<Result<_, _>>()?;

@@ -1,4 +1,5 @@
-//! Aggregations: folding series into groups, here or on the node that holds them.
+//! Evaluates aggregations by folding series into groups. This runs either in the proxy or on the data node
+//! that stores the series.
 
 use std::collections::HashMap;
 
@@ -39,7 +40,7 @@ impl Evaluator<'_> {
         grid: Grid,
     ) -> Result<QueryValue> {
         let steps = grid.steps();
-        // Taken before what stands below is evaluated.
+        // Take the flag before evaluating the operand, so that a nested `count_values` does not see it.
         let is_result = std::mem::take(&mut self.counts_are_result) && steps > 1;
         let columns = self.members(spec, expr, grid)?;
         let counted = self.count_values(spec, label, columns)?;
@@ -51,11 +52,13 @@ impl Evaluator<'_> {
         Ok(QueryValue::Vector(counted.into_iter().map(|group| group.into_column(steps)).collect()))
     }
 
-    /// The series that an aggregation is over; none where its parameter lets nothing come out.
+    /// Evaluates the operand of an aggregation. Returns no series if the parameter implies an empty result,
+    /// as in `topk(0, …)`.
     fn members(&mut self, spec: &PartialSpec, expr: &Expr, grid: Grid) -> Result<Vec<Column>> {
         let steps = grid.steps();
         self.notes.enter(spec.pos);
-        // What is aggregated may fail though nothing of it is kept; a label is looked at before.
+        // Evaluate the operand even if the result will be empty, because it may fail. The label of
+        // `count_values` is validated before the operand, and numeric parameters after it.
         let label = matches!(spec.param, AggregateParam::Label(_));
         let wanted = !label || self.check_param(spec, steps)?;
         self.any_order = folds_in_any_order(spec.op) && reads_once(expr);
@@ -66,7 +69,7 @@ impl Evaluator<'_> {
         Ok(if is_wanted { columns } else { vec![] })
     }
 
-    /// The groups of an aggregation over the series at hand, sorted by labels.
+    /// Evaluates the operand and folds its series into one state per group, sorted by labels.
     pub(super) fn fold_groups(
         &mut self,
         spec: &PartialSpec,
@@ -121,7 +124,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Checks the parameter as Prometheus does; false where nothing can come out.
+    /// Validates the parameter as Prometheus does. Returns `false` if the result is empty for any input.
     fn check_param(&mut self, spec: &PartialSpec, steps: usize) -> Result<bool> {
         let values = match &spec.param {
             AggregateParam::None => return Ok(true),
@@ -184,13 +187,13 @@ impl Evaluator<'_> {
     }
 }
 
-/// Whether the order in which series are folded does not matter, not even for which of them stay.
+/// Returns whether the operator can fold series in any order without affecting the result.
 fn folds_in_any_order(op: AggregateOp) -> bool {
     use AggregateOp as Op;
     matches!(op, Op::Sum | Op::Avg | Op::Count | Op::Min | Op::Max | Op::Group | Op::Stddev | Op::Stdvar)
 }
 
-/// Whether an expression is a selector, or a function over a range of one.
+/// Returns whether `expr` is an instant selector, or a function over a single range selector.
 fn reads_once(expr: &Expr) -> bool {
     match &expr.without_parens().kind {
         ExprKind::VectorSelector(_) => true,

@@ -1,4 +1,5 @@
-//! Binary operators between scalars, and between a vector and a scalar; those between vectors are in `matching`.
+//! Scalar-scalar and vector-scalar binary operators, and unary minus. Vector-vector operators are in
+//! `matching`.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use crate::histogram::{self, Combined, Incompatible};
 use crate::kernels::math::float_operator;
 use crate::value::{ABSENT, Column, Grid, QueryValue, is_absent};
 
-/// A value of a vector at one step.
+/// The value of one series at one step.
 #[derive(Clone, Debug)]
 pub(super) enum Cell {
     Float(f64),
@@ -20,7 +21,8 @@ pub(super) enum Cell {
 }
 
 impl Cell {
-    /// The value of a column at a step; `histogram` walks the column's histograms as steps ascend.
+    /// Returns the value of `column` at `step`. `cursor` is an index into the column's histograms that only
+    /// moves forward, so steps must be visited in ascending order.
     pub(super) fn at(column: &Column, step: usize, histogram: &mut usize) -> Option<Self> {
         let value = column.floats[step];
         if !is_absent(value) {
@@ -33,7 +35,7 @@ impl Cell {
         (*at as usize == step).then(|| Self::Histogram(Arc::clone(found)))
     }
 
-    /// Puts the value into a column.
+    /// Stores the value in `column` at `step`.
     pub(super) fn put(self, column: &mut Column, step: usize) {
         match self {
             Self::Float(value) => column.floats[step] = value,
@@ -49,14 +51,15 @@ impl Cell {
     }
 }
 
-/// Whether an operator makes another metric of its operands.
+/// Returns whether the operator changes the meaning of a metric, so that its name, type and unit must be
+/// dropped.
 pub(super) fn changes_schema(op: BinaryOp) -> bool {
     use BinaryOp as B;
     matches!(op, B::Add | B::Sub | B::Div | B::Mul | B::Pow | B::Mod | B::Atan2)
 }
 
-/// The value of an operator for two values, and whether a comparison holds; `None` where it is not defined for them,
-/// with a note.
+/// Applies `op` to two values. Returns the result and whether to keep it, which is `false` for a comparison
+/// that does not hold. Returns `None` and adds an annotation if the operator does not support the operands.
 pub(super) fn operate(
     op: BinaryOp,
     lhs: &Cell,
@@ -164,7 +167,8 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Applies an operator to each series and a scalar; `swapped` where the scalar is on the left.
+    /// Applies an operator to each series and a scalar. `swapped` is `true` if the scalar is the left
+    /// operand.
     fn vector_scalar(
         &mut self,
         binary: &Binary,
@@ -224,7 +228,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Unary minus.
+    /// Applies unary minus.
     pub(super) fn negate(&mut self, value: QueryValue) -> Result<QueryValue> {
         Ok(match value {
             QueryValue::Scalar(values) => {

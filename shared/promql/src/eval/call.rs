@@ -1,4 +1,4 @@
-//! Function calls: dispatch, and the functions that need no file of their own.
+//! Dispatches function calls, and implements the functions that are too small for a module of their own.
 
 use super::duration::{go_max, go_min, step_seconds};
 use super::naming::drop_name;
@@ -90,7 +90,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Applies a function to every float; histograms go.
+    /// Evaluates `arg` and applies `function` to every float. Histograms are dropped.
     fn map_floats(
         &mut self,
         arg: &Expr,
@@ -110,7 +110,8 @@ impl Evaluator<'_> {
         self.unique(columns)
     }
 
-    /// Names that are dropped at once may leave label sets twice.
+    /// Merges series whose label sets became identical when their metric names were removed. Does nothing if
+    /// name removal is delayed.
     fn unique(&self, columns: Vec<Column>) -> Result<QueryValue> {
         let columns = if self.options.delayed_name_removal { columns } else { merge_same_labels(columns)? };
         Ok(QueryValue::Vector(columns))
@@ -119,7 +120,7 @@ impl Evaluator<'_> {
     fn elementwise(&mut self, call: &Call, grid: Grid, function: fn(f64) -> f64) -> Result<QueryValue> {
         match call.args.first() {
             Some(arg) => self.map_floats(arg, grid, |_, value| function(value)),
-            // Date functions without an argument take the evaluation time.
+            // Date functions without an argument use the evaluation time.
             None => {
                 let floats =
                     (0..grid.steps()).map(|step| function((grid.time(step) / 1000) as f64)).collect();
@@ -159,7 +160,7 @@ impl Evaluator<'_> {
             None => vec![1.0; grid.steps()],
         };
         self.map_floats(&call.args[0], grid, |step, value| {
-            // The inverse is exact for 0.1 and its like where the number itself is not.
+            // Use the inverse, which is exact for values such as 0.1 that have no exact float representation.
             let inverse = 1.0 / nearest[step];
             (value * inverse + 0.5).floor() / inverse
         })
@@ -198,7 +199,7 @@ impl Evaluator<'_> {
         let starts = call.func == Function::StartTimestamp;
         let arg = call.args[0].without_parens();
         let mut columns = match &arg.kind {
-            // The samples' own times are known for selectors alone.
+            // Only a selector has access to the timestamps of the stored samples.
             ExprKind::VectorSelector(selector) => {
                 let facet = if starts { Facet::StartTimestamp } else { Facet::Timestamp };
                 self.instant(selector, grid, facet)?
@@ -239,7 +240,7 @@ impl Evaluator<'_> {
             for (step, histogram) in std::mem::take(&mut column.histograms) {
                 column.floats[step as usize] = fact(&histogram);
             }
-            // Type and unit stay here in Prometheus where the name goes at once.
+            // Like Prometheus, keep the type and unit labels here if the name is removed immediately.
             match self.options.delayed_name_removal {
                 true => drop_name(column, true),
                 false => {

@@ -17,23 +17,24 @@ use crate::value::{ABSENT, Column, Grid, QueryValue, is_absent};
 
 const BUCKET_LABEL: &str = "le";
 
-/// The buckets of one classic histogram: upper bounds, and the columns that count them.
+/// The bucket series of one classic histogram. `buckets` holds each upper bound with the index of its column.
 #[derive(Debug, Default)]
 struct Classic {
     labels: Labels,
     buckets: Vec<(f64, usize)>,
 }
 
-/// The histograms of a vector.
+/// The input vector of a histogram function, grouped into classic and native histograms.
 struct Histograms {
     columns: Vec<Column>,
     classic: Vec<Classic>,
-    /// The columns that hold native histograms, with the classic one of the same labels.
+    /// The index of each column with native histograms, and of the classic histogram with the same labels, if
+    /// any.
     native: Vec<(usize, Option<usize>)>,
 }
 
 impl Histograms {
-    /// Puts the buckets of a classic histogram at a step into `buckets`.
+    /// Replaces the contents of `buckets` with the buckets of `classic` at `step`.
     fn buckets_at(&self, classic: &Classic, step: usize, buckets: &mut Vec<ClassicBucket>) {
         let bucket = |(upper, at): &(f64, usize)| {
             let count = self.columns[*at].floats[step];
@@ -108,7 +109,7 @@ impl Evaluator<'_> {
             }
             classic[place].buckets.push((upper, at));
         }
-        // They are sorted again at each step, which is quick where they are in order already.
+        // The buckets are sorted again at each step, which is fast if they are already in order.
         for classic in classic.iter_mut().filter(|of| !of.buckets.iter().any(|(upper, _)| upper.is_nan())) {
             classic.buckets.sort_by(|a, b| a.0.partial_cmp(&b.0).unwrap_or(Ordering::Equal));
         }
@@ -126,7 +127,8 @@ impl Evaluator<'_> {
         Histograms { columns, classic, native }
     }
 
-    /// Where a native and a classic histogram have one label set, neither counts.
+    /// Drops both histograms, with a warning, at each step where a native and a classic histogram have the
+    /// same labels.
     fn remove_conflicts(
         &mut self,
         columns: &mut [Column],
@@ -158,7 +160,7 @@ impl Evaluator<'_> {
         for (at, _) in &input.native {
             let source = &input.columns[*at];
             let mut column = self.result_column(&source.labels, steps);
-            // Without the name where it has been dropped by then, as in Prometheus.
+            // As in Prometheus, annotations omit the metric name unless name removal is delayed.
             let name = if self.options.delayed_name_removal { source.labels.name() } else { "" };
             for (step, histogram) in &source.histograms {
                 let step = *step as usize;
@@ -240,7 +242,8 @@ impl Evaluator<'_> {
         column
     }
 
-    /// Puts a result into its column, or with a quantile's label into that of the quantile, which may change by step.
+    /// Stores a result in `column`. For `histogram_quantiles`, stores it instead in the column of `out` that
+    /// has the quantile's label, because the quantile may differ between steps.
     fn put(&self, job: &Job, column: &mut Column, step: usize, value: f64, out: &mut Vec<Column>) {
         let (Some(label), Kind::Quantile(q)) = (&job.label, &job.kind) else {
             column.floats[step] = value;
@@ -258,11 +261,11 @@ impl Evaluator<'_> {
     }
 }
 
-/// What is asked of each histogram.
+/// A quantile or fraction to compute for each histogram.
 struct Job {
     pos: Pos,
     kind: Kind,
-    /// Under which label a result names its quantile.
+    /// The label that holds the quantile in the results of `histogram_quantiles`.
     label: Option<String>,
 }
 
@@ -271,7 +274,7 @@ enum Kind {
     Fraction(Vec<f64>, Vec<f64>),
 }
 
-/// A quantile as OpenMetrics writes floats: with a decimal point or an exponent.
+/// Formats a quantile as an OpenMetrics float, which always has a decimal point or an exponent.
 fn quantile_label(q: f64) -> String {
     let text = float_g(q);
     if text.contains(['.', 'e', 'N', 'I']) { text } else { format!("{text}.0") }

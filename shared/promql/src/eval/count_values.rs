@@ -1,8 +1,9 @@
-//! `count_values`: how many series have each value.
+//! `count_values`: counts the series that have each value.
 //!
-//! A value mostly stands at few steps and makes a group of its own, so groups hold the steps alone at which they have
-//! something. At the root of a query they stay so where columns would be mostly empty. What stands above takes columns, and
-//! whether these are too many is known before any is made.
+//! Each distinct value creates a group, and most values occur at only a few steps, so groups are stored
+//! sparsely. If `count_values` is the root of the query and its columns would be mostly empty, the result
+//! stays sparse. Otherwise the groups are converted to columns, and the memory limit is checked before any
+//! column is allocated.
 
 use std::collections::HashMap;
 
@@ -13,30 +14,31 @@ use crate::aggregate::{GroupState, StepStates, group_labels_of_value};
 use crate::text::float_f;
 use crate::value::{ABSENT, Column, Grid, is_absent};
 
-/// A group takes about as much memory as so many samples, and what its value's text takes.
+/// The approximate memory cost of a group in samples, excluding its value label.
 const SAMPLES_PER_GROUP: u64 = 16;
-/// Text of so many bytes takes about as much memory as a sample.
+/// The number of label bytes that use about as much memory as one sample.
 const TEXT_PER_SAMPLE: u64 = 16;
-/// Groups that take as much memory as so many samples are always allowed.
+/// The memory budget for groups, in samples, that applies even if the sample limit is lower.
 const LEAST_ROOM: u64 = 2 << 20;
 
-/// The series that have one value.
+/// One output group of `count_values`.
 pub(super) struct Counted {
     labels: Labels,
-    /// The steps, once for each series that has the value there.
+    /// The steps at which the value occurs, repeated once for each series that has it.
     steps: Vec<u32>,
 }
 
-/// Groups in the order in which they were met.
+/// The groups in insertion order, with an index by labels.
 struct Groups {
     list: Vec<Counted>,
     places: HashMap<Labels, usize, foldhash::fast::RandomState>,
-    /// How much memory more of them may take, in samples.
+    /// The remaining memory budget for new groups, in samples.
     room: u64,
 }
 
 impl Groups {
-    /// The place of the group that a value belongs to, which is given as its labels have it.
+    /// Returns the index of the group with `labels`, creating it if the budget allows. `text` is the
+    /// formatted sample value.
     fn place(&mut self, labels: Labels, text: &str) -> Result<usize> {
         if let Some(place) = self.places.get(&labels) {
             return Ok(*place);
@@ -51,7 +53,7 @@ impl Groups {
 }
 
 impl Evaluator<'_> {
-    /// The groups of `count_values` over some series, sorted by labels.
+    /// Computes the `count_values` groups of `columns`, sorted by labels.
     pub(super) fn count_values(
         &self,
         spec: &PartialSpec,
@@ -63,7 +65,7 @@ impl Evaluator<'_> {
         for column in columns {
             self.check_cancelled()?;
             let labels = |text: &str| group_labels_of_value(&column.labels, &spec.grouping, label, text);
-            // A series often keeps its value.
+            // Cache the previous group, because a series often has the same value at consecutive steps.
             let mut last: Option<(u64, usize)> = None;
             for (step, value) in column.floats.iter().enumerate().filter(|(_, value)| !is_absent(**value)) {
                 let place = match last {
@@ -89,33 +91,33 @@ impl Evaluator<'_> {
     }
 }
 
-/// Whether columns of groups would take much more memory than their samples.
+/// Returns whether dense columns would use much more memory than the samples of the groups.
 pub(super) fn mostly_empty(groups: &[Counted], steps: usize) -> bool {
     let samples: usize = groups.iter().map(|group| group.steps.len()).sum();
     groups.len().saturating_mul(steps) / 8 > samples
 }
 
 impl Counted {
-    /// The steps with how many series have the value there.
+    /// Returns each step at which the value occurs, with the number of series that have it.
     fn counts(&self) -> impl Iterator<Item = (usize, u64)> {
         self.steps.chunk_by(|a, b| a == b).map(|same| (same[0] as usize, same.len() as u64))
     }
 
-    /// The group as a series of samples.
+    /// Converts the group to a series of samples.
     pub(super) fn into_points(self, grid: Grid) -> (Labels, Points) {
         let points =
             self.counts().map(|(step, count)| Sample::float(grid.time(step), count as f64)).collect();
         (self.labels, points)
     }
 
-    /// The group as a column.
+    /// Converts the group to a dense column.
     pub(super) fn into_column(self, steps: usize) -> Column {
         let mut floats = vec![ABSENT; steps];
         self.counts().for_each(|(step, count)| floats[step] = count as f64);
         Column { labels: self.labels, drop_name: false, floats, histograms: vec![] }
     }
 
-    /// The group as a state that others can be merged with.
+    /// Converts the group to a mergeable state.
     pub(super) fn into_state(self, spec: &PartialSpec, steps: usize) -> GroupState {
         let mut counts = vec![0; steps];
         self.counts().for_each(|(step, count)| counts[step] = count);

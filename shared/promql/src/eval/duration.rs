@@ -1,4 +1,4 @@
-//! Durations and times of a query in milliseconds, and the grids of subqueries.
+//! Resolves duration expressions and `@` modifiers to milliseconds, and computes the grids of subqueries.
 
 use tricord_series::FloatOperator;
 
@@ -7,10 +7,11 @@ use crate::ast::{AtModifier, BinaryOp, Duration, DurationExpr, Subquery, UnaryOp
 use crate::kernels::math::float_operator;
 use crate::value::Grid;
 
-/// A duration in milliseconds, with `step()` and `range()` of the whole query.
+/// Resolves a duration to milliseconds. `step()` and `range()` refer to the top-level query.
 ///
 /// # Errors
-/// [`EvalError::BadData`] where it is no number, out of range, or not above zero while `negative` is not allowed.
+/// [`EvalError::BadData`] if a duration expression is not finite or is out of range, or if it is zero or
+/// negative and `allow_negative` is `false`.
 pub fn resolve_duration_ms(
     duration: &Duration,
     negative: bool,
@@ -65,7 +66,8 @@ fn duration_seconds(expr: &DurationExpr, options: &EvalOptions) -> Result<f64, E
     })
 }
 
-/// The smaller of two, as Go's `math.Min`: negative infinity before NaN, NaN before numbers, -0 before 0.
+/// Returns the minimum like Go's `math.Min`: negative infinity wins over NaN, NaN over any other number, and
+/// -0 over +0.
 pub(crate) fn go_min(a: f64, b: f64) -> f64 {
     match (a, b) {
         _ if a == f64::NEG_INFINITY || b == f64::NEG_INFINITY => f64::NEG_INFINITY,
@@ -81,17 +83,18 @@ pub(crate) fn go_min(a: f64, b: f64) -> f64 {
     }
 }
 
-/// The larger of two, as Go's `math.Max`: infinity before NaN, NaN before numbers, 0 before -0.
+/// Returns the maximum like Go's `math.Max`: positive infinity wins over NaN, NaN over any other number, and
+/// +0 over -0.
 pub(crate) fn go_max(a: f64, b: f64) -> f64 {
     -go_min(-a, -b)
 }
 
-/// `step()`: zero for instant queries.
+/// Returns the value of `step()`, which is zero for instant queries.
 pub(super) fn step_seconds(query: Grid) -> f64 {
     if query.start_ms == query.end_ms { 0.0 } else { query.step_ms as f64 / 1000.0 }
 }
 
-/// The time that an `@` names, in milliseconds.
+/// Resolves an `@` modifier to a timestamp in milliseconds.
 pub(super) fn at_ms(at: Option<AtModifier>, options: &EvalOptions) -> Option<i64> {
     at.map(|at| match at {
         AtModifier::Time(t_ms) => t_ms,
@@ -100,11 +103,12 @@ pub(super) fn at_ms(at: Option<AtModifier>, options: &EvalOptions) -> Option<i64
     })
 }
 
-/// The grid on which a subquery's body is evaluated when the subquery itself is evaluated on `outer`: steps lie on
-/// multiples of the subquery's step, after the start of the first range and up to the end of the last one.
+/// Returns the grid for the inner expression of a subquery that is evaluated on `outer`. Its steps are
+/// multiples of the subquery's step, from the start of the first range (exclusive) to the end of the last
+/// range (inclusive).
 ///
 /// # Errors
-/// [`EvalError::BadData`] where one of its durations is wrong.
+/// [`EvalError::BadData`] if the range, step or offset is invalid.
 pub fn subquery_grid(subquery: &Subquery, outer: Grid, options: &EvalOptions) -> Result<Grid, EvalError> {
     let range_ms = resolve_duration_ms(&subquery.range, false, options)?;
     let offset_ms = resolve_duration_ms(&subquery.offset, true, options)?;

@@ -24,7 +24,8 @@ pub(super) struct Evaluator<'a> {
     pub(super) histogram_usage: HistogramUsage,
     /// Whether storage may return series in any order, because an aggregation folds them immediately.
     pub(super) any_order: bool,
-    /// Whether the next `count_values` is the root of the query, so that its groups can be returned unchanged.
+    /// Whether the next `count_values` is the root of the query, so that its groups can be returned
+    /// unchanged.
     pub(super) counts_are_result: bool,
 }
 
@@ -59,7 +60,8 @@ impl<'a> Evaluator<'a> {
         (self.notes, EvalStats { steps: self.tally.into_samples(), ..self.stats })
     }
 
-    /// Evaluates a node. Afterwards only its result counts toward the sample limit, not its intermediate values.
+    /// Evaluates a node. Afterwards only its result counts toward the sample limit, not its intermediate
+    /// values.
     pub(super) fn eval(&mut self, expr: &Expr, grid: Grid) -> Result<QueryValue> {
         self.check_cancelled()?;
         self.check_cells(1, grid.steps())?;

@@ -1,4 +1,4 @@
-//! `info`: enriches series with the labels of info metrics that share their `job` and `instance`.
+//! `info`: enriches series with the labels of info metrics that have the same `job` and `instance`.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -13,7 +13,7 @@ use crate::value::{Column, Grid, QueryValue, is_absent};
 
 const IDENTIFYING: [&str; 2] = ["instance", "job"];
 
-/// The matchers that choose info metrics by name, and those on their labels.
+/// The matchers of `info`'s second argument, split into metric name matchers and data label matchers.
 struct InfoMatchers {
     names: Vec<Matcher>,
     labels: Vec<Matcher>,
@@ -55,7 +55,7 @@ impl InfoMatchers {
     }
 }
 
-/// The info series of one name that share their identifying labels.
+/// The indexes of the info series that have the same metric name and identifying labels.
 type InfoGroup = Vec<usize>;
 
 fn identity(labels: &Labels) -> Labels {
@@ -79,7 +79,7 @@ impl Evaluator<'_> {
             let is_info = matchers.is_info(&column.labels);
             let by_name = groups.get(&identity(&column.labels)).filter(|_| !is_info).unwrap_or(&none);
             let mut histogram = 0;
-            // Labels change rarely from step to step: the place of the result is looked up when the sources change.
+            // The matching info series rarely change between steps, so cache the output index until they do.
             let mut last: Option<(Vec<usize>, Option<usize>)> = None;
             for step in 0..grid.steps() {
                 let Some(cell) = Cell::at(column, step, &mut histogram) else { continue };
@@ -100,7 +100,8 @@ impl Evaluator<'_> {
         Ok(QueryValue::Vector(output.finish()))
     }
 
-    /// The info series that can match any of the base series, as columns of their samples' times.
+    /// Selects the info series that can match a base series. The returned columns hold sample timestamps, not
+    /// values.
     fn info_series(
         &mut self,
         call: &Call,
@@ -154,7 +155,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// The series of a group with the newest sample at a step.
+/// Returns the index of the series in `group` with the newest sample at `step`. Fails on a tie.
 fn newest(info: &[Column], group: &[usize], step: usize) -> Result<Option<usize>> {
     let mut found: Option<usize> = None;
     for at in group.iter().filter(|at| !is_absent(info[**at].floats[step])) {
@@ -178,7 +179,8 @@ fn newest(info: &[Column], group: &[usize], step: usize) -> Result<Option<usize>
     Ok(found)
 }
 
-/// The labels of a base series with those of its info series; `None` where the label matchers leave it out.
+/// Returns the labels of a base series plus the data labels of its info series, or `None` if the label
+/// matchers exclude the series.
 fn enriched(
     base: &Labels,
     sources: &[usize],
@@ -210,7 +212,8 @@ fn enriched(
     Ok(Some(builder.finish()))
 }
 
-/// The first selector in an expression: its `@` and offset move the series of `info` too.
+/// Returns the first selector in an expression. `info` applies its `@` and `offset` modifiers to the info
+/// series too.
 #[must_use]
 pub fn first_selector(expr: &Expr) -> Option<&VectorSelector> {
     match &expr.kind {

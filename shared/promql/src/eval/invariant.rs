@@ -1,11 +1,12 @@
-//! Expressions that have one value at all steps, because `@` fixes their time: they are evaluated once.
+//! Step-invariant expressions. An expression whose time is fixed by `@` has the same value at every step, so
+//! it is evaluated only once.
 
 use crate::ast::{Expr, ExprKind};
 use crate::functions::Function;
 use crate::value::{Column, QueryValue, is_absent};
 
-/// Whether evaluating the expression once and repeating the result gives what evaluating every step would, and saves
-/// work.
+/// Returns whether evaluating `expr` once and repeating the result is both correct and cheaper than
+/// evaluating every step.
 pub(super) fn is_worth_once(expr: &Expr) -> bool {
     match &expr.kind {
         ExprKind::Number(_)
@@ -17,13 +18,14 @@ pub(super) fn is_worth_once(expr: &Expr) -> bool {
     }
 }
 
-/// Whether an expression has one value at all steps, so that a part that is evaluated elsewhere is fixed.
+/// Returns whether `expr` has the same value at every step. The planner uses this to set
+/// [`Remote::fixed`](crate::ast::Remote::fixed).
 #[must_use]
 pub fn is_fixed(expr: &Expr) -> bool {
     is_invariant(expr)
 }
 
-/// Whether the function's result depends on the evaluation time even where its arguments do not.
+/// Returns whether the function's result depends on the evaluation time even if its arguments do not.
 #[must_use]
 pub fn depends_on_time(function: Function) -> bool {
     matches!(
@@ -56,7 +58,8 @@ fn is_invariant(expr: &Expr) -> bool {
             is_invariant(&aggregate.expr) && aggregate.param.as_ref().is_none_or(is_invariant)
         }
         ExprKind::Call(call) => {
-            // The timestamps of samples that `@` picks do not change; those of other vectors are the step's.
+            // `timestamp` of a selector returns sample timestamps, which `@` fixes. For any other argument,
+            // it returns the step time.
             let of_samples = call.func == Function::Timestamp
                 && call.args.first().is_some_and(|arg| matches!(arg.kind, ExprKind::VectorSelector(_)));
             (of_samples || !depends_on_time(call.func)) && call.args.iter().all(is_invariant)
@@ -94,7 +97,7 @@ fn any(expr: &Expr, found: &mut impl FnMut(&Expr) -> bool) -> bool {
     }
 }
 
-/// A value of one step at all steps.
+/// Repeats a single-step value for `steps` steps.
 pub(super) fn repeat(value: QueryValue, steps: usize) -> QueryValue {
     match value {
         QueryValue::Scalar(values) => {
@@ -117,7 +120,7 @@ fn repeat_column(mut column: Column, steps: usize) -> Column {
     column
 }
 
-/// The first step of a column.
+/// Returns a copy of `column` that has only its first step.
 pub(super) fn first_step(column: &Column) -> Column {
     Column {
         labels: column.labels.clone(),

@@ -1,4 +1,5 @@
-//! Enforces cancellation and the limits on samples and cells in memory.
+//! Enforces cancellation and the limits on samples and cells in memory. A cell is one step of one column,
+//! whether or not it has a value.
 
 use std::sync::atomic::Ordering;
 

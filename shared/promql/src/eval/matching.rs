@@ -1,4 +1,4 @@
-//! Binary operators between vectors: matching by labels, `group_left`, `group_right`, `fill`, and the set operators.
+//! Vector-vector binary operators: label matching, `group_left`, `group_right`, `fill` and the set operators.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use crate::ast::{Binary, BinaryOp, Cardinality, Matching, Pos};
 use crate::kernels::math::float_operator;
 use crate::value::{ABSENT, Column, is_absent};
 
-/// The labels by which a series is matched.
+/// Returns the labels that a series is matched on.
 fn signature(labels: &Labels, matching: &Matching) -> Labels {
     let named = |name: &str| matching.labels.iter().any(|label| label == name);
     match matching.on {
@@ -22,14 +22,14 @@ fn signature(labels: &Labels, matching: &Matching) -> Labels {
     }
 }
 
-/// The series of both sides that match one another.
+/// The series from both operands that have the same signature.
 #[derive(Debug, Default)]
 struct Group {
     lhs: Places,
     rhs: Places,
 }
 
-/// Most groups have one series on each side.
+/// Series indexes. One is stored inline, because most groups have one series on each side.
 type Places = SmallVec<[usize; 1]>;
 
 type FastMap<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
@@ -66,7 +66,7 @@ fn presence(columns: &[Column], steps: usize) -> Vec<bool> {
     present
 }
 
-/// Results by labels; each label set has at most one value per step.
+/// Collects result columns by label set, and rejects a second value for the same label set and step.
 pub(super) struct Output {
     steps: usize,
     places: FastMap<Labels, usize>,
@@ -108,15 +108,15 @@ impl Output {
     }
 }
 
-/// A side of an operation at one step: a series' value or the value that fills its place.
+/// One operand at one step: either the value of a series or a fill value.
 struct Operand<'a> {
-    /// The number of the series on its side, or [`FILLED`].
+    /// The index of the series within its side, or [`FILL_INDEX`].
     number: usize,
     labels: &'a Labels,
     cell: Cell,
 }
 
-/// The number of what fills the place of a missing series; its labels follow from the other side's series.
+/// The index that marks a fill value. Its labels are derived from the series on the other side.
 const FILLED: usize = usize::MAX;
 
 impl Evaluator<'_> {
@@ -135,7 +135,7 @@ impl Evaluator<'_> {
             return set_operation(binary.op, lhs, &rhs, &groups, steps);
         }
         let swapped = matching.card == Cardinality::OneToMany;
-        // From here on the right side is the one of which each series of the left matches at most one.
+        // Each series on the "many" side matches at most one series on the "one" side.
         let (many, one) = if swapped { (&rhs, &lhs) } else { (&lhs, &rhs) };
         let (in_many, in_one) = (presence(many, steps), presence(one, steps));
         let fills = matching.fill_left.is_some() || matching.fill_right.is_some();
@@ -144,7 +144,8 @@ impl Evaluator<'_> {
             .collect();
         let mut join =
             Join { binary, matching, swapped, pos, output: Output::new(steps), results: FastMap::default() };
-        // Prometheus goes step by step and looks at the "one" side first: of several errors, that one is shown.
+        // Report the error that Prometheus would: the one at the earliest step, and within a step an error on
+        // the "one" side first.
         let mut refused: Option<(usize, bool, EvalError)> = None;
         for group in &groups {
             self.check_cancelled()?;
@@ -187,7 +188,8 @@ impl Evaluator<'_> {
         if let (Some(first), Some(second)) = (single, present.next()) {
             return Err(duplicate_match(&one[first], &one[*second], matching));
         }
-        // As in Prometheus, `group_right` does not swap what fills: `fill_left` always fills the "many" side.
+        // As in Prometheus, `group_right` does not swap the fill values: `fill_left` always fills the "many"
+        // side.
         let (fill_many, fill_one) = (matching.fill_left, matching.fill_right);
         let matched = &mut Places::new();
         for at in of_many.iter().filter(|at| has_value(&many[**at], step)) {
@@ -245,7 +247,7 @@ impl Evaluator<'_> {
     }
 }
 
-/// One operation between two vectors.
+/// The state of one vector-vector operation.
 struct Join<'a> {
     binary: &'a Binary,
     matching: &'a Matching,
@@ -253,13 +255,14 @@ struct Join<'a> {
     swapped: bool,
     pos: Pos,
     output: Output,
-    /// The place of the result for each pair of series, by their numbers.
+    /// Caches the output column index for each pair of series indexes.
     results: FastMap<(usize, usize), usize>,
 }
 
 impl Join<'_> {
-    /// Joins the series of a group in one pass over the steps each; false, with nothing done, where a step must be
-    /// looked at by itself: for histograms, and where several series could yield one.
+    /// Fast path that joins a group one column at a time. Returns `false` without writing any values if the
+    /// group must be joined step by step, which is the case if it has histograms or if several series could
+    /// produce the same output.
     fn whole_columns(
         &mut self,
         (many, of_many): (&[Column], &[usize]),
@@ -337,7 +340,7 @@ impl Join<'_> {
     }
 }
 
-/// Whether two series have floats at one step.
+/// Returns whether both series have a float at the same step.
 fn overlap(left: &Column, right: &Column) -> bool {
     left.floats.iter().zip(&right.floats).any(|(a, b)| !is_absent(*a) && !is_absent(*b))
 }
@@ -351,7 +354,7 @@ fn operand(columns: &[Column], number: usize, step: usize) -> Operand<'_> {
     Operand { number, labels: &column.labels, cell }
 }
 
-/// The labels that a filled-in operand has: those that are matched.
+/// Returns the labels of a fill value, which are the matching labels of the other operand.
 fn match_labels(labels: &Labels, matching: &Matching) -> Labels {
     signature(labels, matching)
 }
@@ -430,7 +433,8 @@ fn masked(mut column: Column, keep: impl Fn(usize) -> bool) -> Column {
     column
 }
 
-/// One series per label set; whether its name goes is decided by the side that has the first value.
+/// Merges the results of `or` into one series per label set. The side with the earliest value determines
+/// whether the metric name is dropped.
 fn join_sides(mut columns: Vec<Column>) -> Result<Vec<Column>> {
     let first_step = |column: &Column| {
         let float = column.floats.iter().position(|value| !is_absent(*value)).unwrap_or(usize::MAX);

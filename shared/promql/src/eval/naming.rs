@@ -1,22 +1,24 @@
-//! Which labels describe a metric's schema and go when its values change meaning.
+//! Metric schema labels (`__name__`, `__type__` and `__unit__`), which are dropped when an operation changes
+//! the meaning of the values.
 
 use tricord_model::{Labels, METRIC_NAME};
 
 use crate::value::Column;
 
-/// Whether a label belongs to the metric's schema: its name, type or unit.
+/// Returns whether `name` is the label for the metric name, type or unit.
 #[must_use]
 pub fn is_metric_schema_label(name: &str) -> bool {
     name == METRIC_NAME || name == "__type__" || name == "__unit__"
 }
 
-/// The labels without name, type and unit.
+/// Returns `labels` without the metric name, type and unit.
 #[must_use]
 pub fn drop_metric_schema(labels: &Labels) -> Labels {
     labels.filtered(|name| !is_metric_schema_label(name))
 }
 
-/// Drops a column's name now, or marks it to go at the query's end.
+/// Drops the column's metric schema labels. If `delayed` is set, only marks them for removal at the end of
+/// the query.
 pub(crate) fn drop_name(column: &mut Column, delayed: bool) {
     column.drop_name = true;
     if !delayed {

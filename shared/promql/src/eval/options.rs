@@ -14,9 +14,9 @@ pub struct EvalOptions {
     pub delayed_name_removal: bool,
     /// Whether counter resets are detected from the start timestamps of samples.
     pub start_timestamps: bool,
-    /// Whether histogram buckets can be skipped, because the evaluated part is below `histogram_count`,
-    /// `histogram_sum` or `histogram_avg`. [`super::reads_stats_only`] computes this for a node of the whole
-    /// query.
+    /// Whether histogram buckets can be skipped, because the evaluated part is an argument of
+    /// `histogram_count`, `histogram_sum` or `histogram_avg`. [`super::reads_stats_only`] computes this for a
+    /// node of the full query.
     pub histogram_stats: bool,
     /// The maximum number of samples in memory. A histogram is weighted by its size.
     pub max_samples: u64,
@@ -35,7 +35,8 @@ pub struct EvalOptions {
 }
 
 impl EvalOptions {
-    /// Creates options with Prometheus' defaults: a 5-minute lookback, 50 million samples and a 1-minute subquery step.
+    /// Creates options with Prometheus' defaults: a 5-minute lookback, 50 million samples and a 1-minute
+    /// subquery step.
     #[must_use]
     pub fn new(query: Grid) -> Self {
         Self {

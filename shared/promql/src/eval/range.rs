@@ -1,4 +1,5 @@
-//! Range functions: a window slides over each series' samples, and a kernel turns it into one value per step.
+//! Evaluates range functions. A window slides over the samples of each series, and a kernel computes one
+//! value per step from it.
 
 use std::sync::Arc;
 
@@ -18,12 +19,12 @@ use crate::kernels::{self, KernelContext, Out, Window, extended};
 use crate::seasonal::is_seasonal;
 use crate::value::{ABSENT, Column, Grid, QueryValue};
 
-/// Samples of one kind in columns, ascending by time.
+/// Samples of one type in columnar form, sorted by timestamp.
 #[derive(Clone, Debug)]
 pub(super) struct Track<T> {
     pub(super) t_ms: Vec<i64>,
     pub(super) values: Vec<T>,
-    /// Start timestamps: empty, or one per sample.
+    /// Either empty or one start timestamp per sample.
     pub(super) start_ms: Vec<i64>,
 }
 
@@ -33,7 +34,8 @@ impl<T> Default for Track<T> {
     }
 }
 
-/// A series as range functions read it: floats and histograms apart, without stale markers.
+/// The input series of a range function. Floats and histograms are stored separately, and stale markers are
+/// removed.
 #[derive(Clone, Debug)]
 pub(super) struct RangeSeries {
     pub(super) labels: Labels,
@@ -65,13 +67,13 @@ impl RangeSeries {
         series
     }
 
-    /// How many samples the series counts for.
+    /// Returns the number of samples that the series counts toward the limit.
     pub(super) fn held(&self) -> u64 {
         let histograms = self.histograms.values.iter().map(|histogram| sample_weight(histogram));
         self.floats.t_ms.len() as u64 + histograms.sum::<u64>()
     }
 
-    /// The samples in order of time.
+    /// Returns all samples in timestamp order.
     pub(super) fn into_points(self) -> Points {
         let mut samples: Vec<Sample> =
             Vec::with_capacity(self.floats.t_ms.len() + self.histograms.t_ms.len());
@@ -94,7 +96,7 @@ fn push<T>(track: &mut Track<T>, t_ms: i64, value: T, start_ms: i64, with_start:
     }
 }
 
-/// What a range argument covers.
+/// The resolved range, time modifiers and mode of a range argument.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RangeSpec {
     reference: Reference,
@@ -104,13 +106,14 @@ pub(super) struct RangeSpec {
 }
 
 impl RangeSpec {
-    /// The same range, so much earlier.
+    /// Returns the same range, moved `shift_ms` into the past.
     pub(super) fn earlier(self, ms: i64) -> Self {
         let offset_ms = self.reference.offset_ms.saturating_add(ms);
         Self { reference: Reference { offset_ms, ..self.reference }, ..self }
     }
 
-    /// The samples that the window of a step holds: after the first time, up to the second.
+    /// Returns the time range of the window at `step`, with an exclusive start and an inclusive end. The
+    /// `anchored` and `smoothed` modes extend it by the lookback delta.
     #[inline]
     pub(super) fn bounds(&self, grid: Grid, step: usize) -> (i64, i64) {
         let end = self.reference.time(grid, step);
@@ -125,14 +128,14 @@ impl RangeSpec {
     }
 }
 
-/// Room that is kept from one series to the next.
+/// Buffers that are reused across series.
 #[derive(Default)]
 struct Scratch {
     floats: Vec<f64>,
     rates: Option<RateColumns>,
 }
 
-/// Where a window lies in a track.
+/// The index range of the current window in a [`SampleColumns`]. It only moves forward.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Slide {
     from: usize,
@@ -195,7 +198,7 @@ impl Evaluator<'_> {
         Ok(series.into_iter().map(|(labels, points)| RangeSeries::new(labels, points)).collect())
     }
 
-    /// A range selector at the top of an instant query.
+    /// Evaluates a range selector at the root of an instant query.
     pub(super) fn matrix(&mut self, matrix: &MatrixSelector, grid: Grid) -> Result<QueryValue> {
         let spec = self.range_spec(matrix)?;
         let mut out = Vec::new();
@@ -222,7 +225,7 @@ impl Evaluator<'_> {
         Ok(QueryValue::Matrix(out))
     }
 
-    /// A function over ranges.
+    /// Evaluates a function whose argument at `range_index` is a range vector.
     pub(super) fn range_call(&mut self, call: &Call, at: usize, pos: Pos, grid: Grid) -> Result<QueryValue> {
         if is_seasonal(call.func) {
             return self.seasonal_call(call, grid);
@@ -245,7 +248,7 @@ impl Evaluator<'_> {
         self.check_cells(series.len(), grid.steps())?;
         let mut columns = Vec::with_capacity(series.len());
         let mut scratch = Scratch::default();
-        // What was read is held until its series is done.
+        // Input samples count toward the limit until their series has been evaluated.
         self.charge(series.iter().map(RangeSeries::held).sum())?;
         for series in series {
             self.check_cancelled()?;
@@ -262,7 +265,7 @@ impl Evaluator<'_> {
         Ok(QueryValue::Vector(columns))
     }
 
-    /// What a range function reads, and what each step looks at.
+    /// Resolves a range selector or subquery argument and returns its range and series.
     pub(super) fn range_input(
         &mut self,
         call: &Call,
@@ -297,7 +300,8 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Counts the samples of each step's window, and those that the step before has not read.
+    /// Records each step's sample statistics: the samples in its window, and how many of them are newer than
+    /// the previous window.
     pub(super) fn tally_windows(&mut self, series: &RangeSeries, spec: RangeSpec, grid: Grid, reads: bool) {
         let (mut floats, mut histograms) = (Slide::default(), Slide::default());
         for step in 0..grid.steps() {
@@ -358,7 +362,7 @@ impl Evaluator<'_> {
         let mut column = Column { labels, drop_name, floats: vec![ABSENT; steps], histograms: vec![] };
         let (mut floats, mut histograms) = (Slide::default(), Slide::default());
         let whole = whole(series);
-        // A single window has nothing to keep for another.
+        // Sliding state has no benefit if there is only one window.
         let (mut sliding, mut looked) = (None, steps == 1);
         for step in 0..steps {
             let (after, until) = spec.bounds(grid, step);
@@ -440,7 +444,7 @@ pub(super) fn check_mode(function: Function, mode: RangeMode) -> Result<()> {
     Err(EvalError::Execution(format!("{word} modifier can only be used with: {list} - not with {function}")))
 }
 
-/// One at the steps where no series has a sample in the window.
+/// Returns a series with the value 1 at each step where no input series has a sample in the window.
 fn absent(arg: &Expr, series: &[RangeSeries], spec: RangeSpec, grid: Grid) -> Vec<Column> {
     let mut floats = vec![1.0; grid.steps()];
     for series in series {

@@ -1,4 +1,4 @@
-//! Functions over labels: `label_replace`, `label_join`, sorting by labels, and the labels of what is absent.
+//! Label functions: `label_replace`, `label_join` and `sort_by_label`, and the result labels of `absent`.
 
 use std::cmp::Ordering;
 
@@ -18,7 +18,8 @@ fn compile(pattern: &str) -> Result<Regex> {
     compile_anchored(pattern).map_err(invalid)
 }
 
-/// Puts captured groups into a template: `$1`, `$name`, `${name}`, and `$$` for a dollar sign.
+/// Expands the capture group references `$1`, `$name` and `${name}` in `template`. `$$` is a literal dollar
+/// sign.
 #[must_use]
 pub fn expand(template: &str, regex: &Regex, captures: &Captures, text: &str) -> String {
     let mut out = String::with_capacity(template.len());
@@ -47,7 +48,7 @@ pub fn expand(template: &str, regex: &Regex, captures: &Captures, text: &str) ->
     out
 }
 
-/// The group that the text behind a dollar sign names, and what follows it.
+/// Parses the group name that follows a `$`. Returns the name and the remaining text.
 fn reference(text: &str) -> Option<(&str, &str)> {
     let is_word = |c: char| c.is_alphanumeric() || c == '_';
     if let Some(inner) = text.strip_prefix('{') {
@@ -128,7 +129,8 @@ fn set_label(column: &mut Column, name: &str, value: &str) {
     }
 }
 
-/// The labels that `absent` can tell from a selector: those that one equality matcher fixes.
+/// Returns the result labels of `absent` and `absent_over_time`: the labels that the selector sets with a
+/// single equality matcher.
 pub(super) fn labels_of_absence(expr: &Expr) -> Labels {
     let matchers = match &expr.without_parens().kind {
         ExprKind::VectorSelector(selector) => &selector.matchers,

@@ -1,4 +1,4 @@
-//! What becomes of columns at the end of a query, and label sets that must be unique.
+//! Finalizes query results: delayed name removal, duplicate label set checks and sorting.
 
 use std::collections::HashMap;
 
@@ -10,19 +10,20 @@ use crate::ast::{AggregateOp, Expr, ExprKind};
 use crate::functions::Function;
 use crate::value::{Column, Grid, QueryValue, is_absent};
 
-/// The text of the error for two series of one label set.
+/// Prometheus' error message for two series with the same label set.
 pub const DUPLICATE_LABELSET: &str = "vector cannot contain metrics with the same labelset";
 
 fn duplicate() -> EvalError {
     EvalError::Execution(DUPLICATE_LABELSET.to_owned())
 }
 
-/// Fails where two series have one label set, even if at no common step: after range functions.
+/// Fails if two series have the same label set, even if their steps do not overlap. Used after range
+/// functions.
 ///
 /// # Errors
 /// [`EvalError::Execution`] with [`DUPLICATE_LABELSET`].
 pub fn require_unique_labels(columns: &[Column]) -> std::result::Result<(), EvalError> {
-    // What comes from a store or from another node is sorted.
+    // Fast path: series from storage or from another node are already sorted.
     if columns.is_sorted_by(|a, b| a.labels < b.labels) {
         return Ok(());
     }
@@ -31,10 +32,10 @@ pub fn require_unique_labels(columns: &[Column]) -> std::result::Result<(), Eval
     if columns.iter().all(|column| seen.insert(&column.labels)) { Ok(()) } else { Err(duplicate()) }
 }
 
-/// Joins series of one label set whose steps do not overlap.
+/// Merges series that have the same label set.
 ///
 /// # Errors
-/// [`EvalError::Execution`] with [`DUPLICATE_LABELSET`] where two of them have a value at one step.
+/// [`EvalError::Execution`] with [`DUPLICATE_LABELSET`] if two of them have a value at the same step.
 pub fn merge_same_labels(columns: Vec<Column>) -> std::result::Result<Vec<Column>, EvalError> {
     if require_unique_labels(&columns).is_ok() {
         return Ok(columns);
@@ -73,11 +74,11 @@ fn merge_into(target: &mut Column, other: Column) -> Result<()> {
     }
 }
 
-/// The last step of a query with delayed name removal, also over columns that several nodes sent: drops the names
-/// that are marked, and joins what then has one label set.
+/// Completes delayed name removal at the end of a query: drops the marked metric names and merges series
+/// whose label sets become identical. The columns may come from several nodes.
 ///
 /// # Errors
-/// [`EvalError::Execution`] with [`DUPLICATE_LABELSET`] where two series then have a value at one step.
+/// [`EvalError::Execution`] with [`DUPLICATE_LABELSET`] if two such series have a value at the same step.
 pub fn finish_names(mut columns: Vec<Column>) -> std::result::Result<Vec<Column>, EvalError> {
     for column in columns.iter_mut().filter(|column| column.drop_name) {
         column.labels = drop_metric_schema(&column.labels);
@@ -86,7 +87,8 @@ pub fn finish_names(mut columns: Vec<Column>) -> std::result::Result<Vec<Column>
     merge_same_labels(columns)
 }
 
-/// The end of a part of a query.
+/// Finalizes the result of a subexpression: drops empty series and sorts by labels. Duplicates are rejected
+/// unless name removal is delayed.
 pub(super) fn finish_part(columns: Vec<Column>, delayed: bool) -> Result<Vec<Column>> {
     let mut columns: Vec<Column> = columns.into_iter().filter(|column| !column.is_empty()).collect();
     columns.sort_by(|a, b| a.labels.cmp(&b.labels));
@@ -96,11 +98,11 @@ pub(super) fn finish_part(columns: Vec<Column>, delayed: bool) -> Result<Vec<Col
     Ok(columns)
 }
 
-/// The end of a query whose columns were all computed elsewhere, so that nothing is left to evaluate: what
-/// [`super::evaluate`] makes of a `Remote` leaf alone, without a copy of the columns.
+/// Finalizes a query that was evaluated entirely on data nodes. Equivalent to calling [`super::evaluate`] on
+/// a single `Remote` leaf, but does not copy the columns.
 ///
 /// # Errors
-/// [`EvalError`] where two series have one label set, or there are more values than may be held.
+/// [`EvalError`] if two series have the same label set or the result exceeds the sample limit.
 pub fn finish_columns(
     columns: Vec<Column>,
     expr: &Expr,
@@ -134,7 +136,7 @@ pub(super) fn finish(value: QueryValue, expr: &Expr, grid: Grid, delayed: bool) 
     }
 }
 
-/// Whether the expression gives its series an order that an instant query keeps.
+/// Returns whether the expression defines a series order that an instant query must preserve.
 #[must_use]
 pub fn has_order(expr: &Expr) -> bool {
     match &expr.kind {
@@ -149,7 +151,7 @@ pub fn has_order(expr: &Expr) -> bool {
             | Function::HistogramFraction => false,
             _ => call.args.iter().any(has_order),
         },
-        // Its planner has put the columns into their order.
+        // The planner has already put these columns in the correct order.
         ExprKind::Remote(_) => true,
         _ => false,
     }

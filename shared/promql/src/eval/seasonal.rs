@@ -1,7 +1,9 @@
-//! `seasonal_median` and `seasonal_mad`: the samples of the same hours in former periods, taken together.
+//! `seasonal_median` and `seasonal_mad`: statistics over the samples from the same time range in previous
+//! periods.
 //!
-//! Each period's range is read for itself, so that a week of days costs seven hours and not a week. Where the steps of a
-//! query span more than a period, ranges overlap, and what overlaps is read once.
+//! Each period's range is read separately, so a one-hour range over seven daily periods reads seven hours of
+//! data instead of a week. If the query spans more than one period, the ranges overlap and are merged into a
+//! single read.
 
 use super::duration::resolve_duration_ms;
 use super::naming::drop_metric_schema;
@@ -29,15 +31,15 @@ impl Seasons {
     }
 }
 
-/// The ranges of all periods.
+/// The ranges and input series of all periods.
 #[derive(Default)]
 struct Periods {
-    /// What a step looks at in each period, and which of the reads holds it.
+    /// The range of each period, with the index of the entry in `reads` that contains its samples.
     ranges: Vec<(RangeSpec, usize)>,
     reads: Vec<Vec<RangeSeries>>,
 }
 
-/// One period of one series.
+/// The sliding window over one series in one period.
 struct Track<'a> {
     spec: RangeSpec,
     series: &'a RangeSeries,
@@ -58,7 +60,7 @@ impl Evaluator<'_> {
                 series.for_each(|series| self.tally_windows(series, *spec, grid, reads));
             }
         }
-        // A series is found by its labels in each of the reads.
+        // Group the series from all reads by labels.
         let mut found: Vec<(usize, &RangeSeries)> = Vec::new();
         for (read, series) in periods.reads.iter().enumerate() {
             found.extend(series.iter().map(|series| (read, series)));
@@ -82,7 +84,7 @@ impl Evaluator<'_> {
         Ok(QueryValue::Vector(columns))
     }
 
-    /// Reads what the call looks at.
+    /// Reads the input series for every period of the call.
     fn periods(&mut self, call: &Call, first: &Expr, grid: Grid) -> Result<Periods> {
         let mut periods = Periods::default();
         let seasons = Seasons::of(call).map_err(|(_, text)| EvalError::BadData(text))?;
@@ -135,14 +137,15 @@ impl Evaluator<'_> {
         Ok(periods)
     }
 
-    /// Counts a read as soon as it is there: it is held until all series are done.
+    /// Adds a read and charges it to the sample limit immediately, because it stays in memory until all
+    /// series are evaluated.
     fn keep(&mut self, periods: &mut Periods, series: Vec<RangeSeries>) -> Result<()> {
         self.charge(series.iter().map(RangeSeries::held).sum())?;
         periods.reads.push(series);
         Ok(())
     }
 
-    /// The column of a series, whose samples lie in some of the reads.
+    /// Computes the result for one series. `reads` holds its samples from each read that contains it.
     fn season(
         &mut self,
         call: &Call,
@@ -167,7 +170,8 @@ impl Evaluator<'_> {
                 track.floats.advance(&track.series.floats.t_ms, after, until);
                 track.histograms.advance(&track.series.histograms.t_ms, after, until);
                 let window = track.floats.of(&track.series.floats.values);
-                // What a division by nothing has left behind says nothing about what is usual.
+                // Skip NaN and infinities, typically from a division by zero, because they would distort the
+                // baseline.
                 values.extend(window.iter().filter(|value| value.is_finite()));
                 histograms |= !track.histograms.of(&track.series.histograms.values).is_empty();
             }

@@ -1,4 +1,5 @@
-//! Instant selectors: the latest sample at each step, its timestamp, or a value interpolated between samples.
+//! Evaluates instant selectors. At each step, a selector returns the latest sample, its timestamp, or an
+//! interpolated value.
 
 use tricord_model::{Labels, Matcher, Points, is_stale};
 
@@ -10,7 +11,8 @@ use crate::kernels::extended;
 use crate::storage::Selection;
 use crate::value::{ABSENT, Column, Grid, QueryValue};
 
-/// The time that a step reads at: the step's own or that of `@`, moved by the offset.
+/// The resolved `@` and `offset` modifiers. A selector reads at the `@` time, or else at the step time, minus
+/// the offset.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reference {
     pub(super) at_ms: Option<i64>,
@@ -23,13 +25,13 @@ impl Reference {
         self.at_ms.unwrap_or_else(|| grid.time(step)).saturating_sub(self.offset_ms)
     }
 
-    /// The earliest and the latest time over all steps.
+    /// Returns the read times of the first and last step.
     pub(super) fn span(&self, grid: Grid) -> (i64, i64) {
         (self.time(grid, 0), self.time(grid, grid.steps().saturating_sub(1)))
     }
 }
 
-/// Which facet of a sample an instant selection yields.
+/// The field of a sample that an instant selector returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Facet {
     Value,
@@ -37,7 +39,7 @@ pub(super) enum Facet {
     StartTimestamp,
 }
 
-/// Whether the sample at a place is a stale marker, be it a float or a histogram.
+/// Returns whether the float or histogram sample at `index` is a stale marker.
 pub(super) fn is_stale_at(points: &Points, at: usize) -> bool {
     match points.histogram_at(at) {
         Some(histogram) => is_stale(histogram.sum),
@@ -45,8 +47,8 @@ pub(super) fn is_stale_at(points: &Points, at: usize) -> bool {
     }
 }
 
-/// The times between which an instant selector reads samples, in milliseconds, both included; `None` where its offset
-/// cannot be resolved.
+/// Returns the inclusive time range, in milliseconds, that an instant selector reads, or `None` if its offset
+/// is invalid.
 #[must_use]
 pub fn instant_range(selector: &VectorSelector, grid: Grid, options: &EvalOptions) -> Option<(i64, i64)> {
     let offset_ms = resolve_duration_ms(&selector.offset, true, options).ok()?;
@@ -60,7 +62,7 @@ impl Evaluator<'_> {
         Ok(Reference { at_ms: at_ms(selector.at, self.options), offset_ms })
     }
 
-    /// Reads the samples after `after_ms` up to `until_ms`.
+    /// Reads the samples in the range `(after_ms, until_ms]` from storage.
     pub(super) fn select(
         &mut self,
         matchers: &[Matcher],
@@ -103,7 +105,7 @@ impl Evaluator<'_> {
         let series = self.select(&selector.matchers, first.saturating_sub(self.options.lookback_ms), last)?;
         self.check_cells(series.len(), grid.steps())?;
         let mut columns = Vec::with_capacity(series.len());
-        // What was read is held until its series is done.
+        // Input samples count toward the limit until their series has been evaluated.
         self.charge(series.iter().map(|(_, points)| points.len() as u64).sum())?;
         for (labels, points) in series {
             self.check_cancelled()?;
@@ -118,7 +120,7 @@ impl Evaluator<'_> {
         Ok(columns)
     }
 
-    /// The sample in force at each step.
+    /// Returns a column with the latest sample within the lookback delta at each step.
     pub(super) fn latest(
         &self,
         labels: Labels,
@@ -236,12 +238,14 @@ impl Evaluator<'_> {
     }
 }
 
-/// Puts the float in force at each of some times, which never go back, in its place.
+/// Writes the latest float within the lookback delta at each of `times` to `out`. `times` must be
+/// nondecreasing.
 fn latest_floats(points: &Points, times: impl Iterator<Item = i64>, lookback_ms: i64, out: &mut [f64]) {
     let (t_ms, floats) = (&points.t_ms[..], &points.floats[..]);
     let (mut next, mut stride) = (0usize, 0usize);
     for (now, out) in times.zip(out) {
-        // Samples at a steady distance: as many are passed as at the step before.
+        // Samples are usually evenly spaced, so first try to advance by as many samples as in the previous
+        // step.
         let before = next;
         if t_ms.get((next + stride).wrapping_sub(1)).is_some_and(|t_ms| *t_ms <= now) {
             next += stride;
@@ -260,9 +264,8 @@ fn latest_floats(points: &Points, times: impl Iterator<Item = i64>, lookback_ms:
     }
 }
 
-/// The samples without stale markers.
 pub(super) fn clean(points: Points) -> Points {
-    // Looks at all of them: a loop without an early end is much faster.
+    // Scan without an early exit, which is much faster than a short-circuiting loop.
     let stale = points.floats.iter().fold(false, |any, value| any | is_stale(*value))
         || points.histograms.iter().any(|(_, histogram)| is_stale(histogram.sum));
     if !stale {

@@ -1,4 +1,5 @@
-//! Subqueries: an expression evaluated over a grid of its own, whose columns then serve as samples.
+//! Evaluates subqueries. The inner expression runs on its own grid, and the resulting columns are used as
+//! samples.
 
 use std::sync::Arc;
 
@@ -12,8 +13,8 @@ use crate::ast::Subquery;
 use crate::value::{Column, Grid, QueryValue, is_absent};
 
 impl Evaluator<'_> {
-    /// The columns of a subquery's body, over the grid that [`subquery_grid`] gives, and how many samples its steps
-    /// take where they are counted.
+    /// Evaluates the inner expression on the grid from [`subquery_grid`]. Returns that grid, the columns, and
+    /// the total number of queryable samples, which is 0 if per-step statistics are disabled.
     fn subquery_columns(&mut self, subquery: &Subquery, around: Around) -> Result<(Grid, Vec<Column>, u64)> {
         let inner = subquery_grid(subquery, around.grid, self.options)?;
         self.check_cells(1, inner.steps())?;
@@ -34,7 +35,7 @@ impl Evaluator<'_> {
         Ok((inner, columns, samples))
     }
 
-    /// The samples of a subquery, as input of a range function.
+    /// Evaluates a subquery as the input of a range function.
     pub(super) fn subquery_series(
         &mut self,
         subquery: &Subquery,
@@ -44,7 +45,7 @@ impl Evaluator<'_> {
         columns.into_iter().map(|column| self.check_cancelled().map(|()| to_series(column, inner))).collect()
     }
 
-    /// A subquery at the top of an instant query.
+    /// Evaluates a subquery at the root of an instant query.
     pub(super) fn subquery_matrix(&mut self, subquery: &Subquery, grid: Grid) -> Result<QueryValue> {
         let around = Around { grid, offset_ms: 0, range_ms: 0, fixed: false };
         let (inner, mut columns, samples) = self.subquery_columns(subquery, around)?;
@@ -77,7 +78,8 @@ fn to_series(column: Column, grid: Grid) -> RangeSeries {
     RangeSeries { labels: column.labels, drop_name: column.drop_name, floats, histograms }
 }
 
-/// Between the steps of a subquery lie samples that it does not see, so that a hint says nothing about its steps.
+/// Clears a `Reset` or `NotReset` hint. A hint refers to the previous stored sample, which the subquery's
+/// steps may have skipped.
 fn without_reset_hint(histogram: Arc<FloatHistogram>) -> Arc<FloatHistogram> {
     match histogram.counter_reset_hint {
         CounterResetHint::Reset | CounterResetHint::NotReset => {

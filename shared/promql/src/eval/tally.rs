@@ -1,7 +1,7 @@
-//! Counts the samples that a query takes, step by step, as Prometheus' `stats` tells them.
+//! Per-step sample counts, as reported by Prometheus' `stats` parameter.
 //!
-//! A sample is taken at a step when it is in force there or lies in the step's window, and read at the first of the
-//! steps that take it. A histogram counts by its size.
+//! A sample is *queryable* at every step that selects it or has it in its window. It is counted as *read*
+//! only at the step that loads it. Histograms are weighted by their size.
 
 use serde::{Deserialize, Serialize};
 use tricord_model::Points;
@@ -10,23 +10,23 @@ use super::Evaluator;
 use crate::histogram::sample_weight;
 use crate::value::{Column, Grid, QueryValue, is_absent};
 
-/// Samples by the steps of a grid.
+/// Sample counts for each step of a grid.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepSamples {
-    /// What each step takes: as much as an instant query at its time would.
+    /// The samples that each step uses, which equals the count for an instant query at that time.
     pub queryable: Vec<u64>,
-    /// What each step reads again.
+    /// The samples that each step newly reads from storage.
     pub read: Vec<u64>,
 }
 
 impl StepSamples {
-    /// No samples at so many steps.
+    /// Creates zero counts for `steps` steps.
     #[must_use]
     pub fn new(steps: usize) -> Self {
         Self { queryable: vec![0; steps], read: vec![0; steps] }
     }
 
-    /// Adds what another part of the query takes at the same steps; what lies on another grid is left out.
+    /// Adds the counts of another part of the query. Counts with a different number of steps are ignored.
     pub fn add(&mut self, other: &Self) {
         if other.queryable.len() != self.queryable.len() || other.read.len() != self.read.len() {
             return;
@@ -43,21 +43,22 @@ impl StepSamples {
     }
 }
 
-/// How a subquery's steps belong to those of the query around it.
+/// Maps the steps of a subquery to the steps of the enclosing query.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Around {
-    /// The steps of the query around.
+    /// The grid of the enclosing query.
     pub(super) grid: Grid,
-    /// How much earlier the subquery's steps lie.
+    /// The subquery's offset.
     pub(super) offset_ms: i64,
-    /// How far back a step looks at the subquery; 0 where all of it is the result.
+    /// The subquery's range, or 0 if the subquery is the root of the query.
     pub(super) range_ms: i64,
-    /// Whether all steps look at the same time.
+    /// Whether `@` makes all outer steps read the same time range.
     pub(super) fixed: bool,
 }
 
 impl Around {
-    /// The step that looks at a time first; none where the time lies in a gap between windows.
+    /// Returns the first outer step whose window contains `t_ms`, or `None` if `t_ms` is in a gap between
+    /// windows.
     fn step_of(&self, t_ms: i64) -> Option<usize> {
         let last = self.grid.steps().saturating_sub(1);
         if last == 0 || self.fixed {
@@ -72,7 +73,7 @@ impl Around {
     }
 }
 
-/// The counts of the grid at hand; nothing is counted where nobody asks.
+/// Counts samples per step of the current grid. Does nothing unless per-step statistics are enabled.
 #[derive(Debug, Default)]
 pub(super) struct Tally(Option<StepSamples>);
 
@@ -95,7 +96,8 @@ impl Tally {
         }
     }
 
-    /// The samples in force at each step, read at the first one alone where `@` fixes their time.
+    /// Records the result of an instant selector. If `@` fixes the time, samples count as read only at the
+    /// first step.
     pub(super) fn columns(&mut self, columns: &[Column], fixed: bool) {
         let Some(known) = &mut self.0 else { return };
         for column in columns {
@@ -108,14 +110,15 @@ impl Tally {
         }
     }
 
-    /// Adds what a part that was computed elsewhere takes.
+    /// Adds the counts of a remotely evaluated subexpression.
     pub(super) fn part(&mut self, part: Option<&StepSamples>) {
         if let (Some(known), Some(part)) = (&mut self.0, part) {
             known.add(part);
         }
     }
 
-    /// Adds what a subquery has read; what it takes is counted by whoever looks at its steps.
+    /// Records the samples that a subquery read. Its queryable samples are recorded by the node that consumes
+    /// the subquery.
     fn subquery(&mut self, inner: &StepSamples, grid: Grid, around: Around) {
         let Some(known) = &mut self.0 else { return };
         for (step, read) in inner.read.iter().enumerate().filter(|(_, read)| **read > 0) {
@@ -127,7 +130,8 @@ impl Tally {
 }
 
 impl Evaluator<'_> {
-    /// Evaluates something over one step that stands for all of them, and counts it so.
+    /// Runs a single-step evaluation of a step-invariant expression. Its samples count as queryable at all
+    /// `steps`, and as read at the first.
     pub(super) fn tally_once<T>(&mut self, steps: usize, run: impl FnOnce(&mut Self) -> T) -> T {
         let outer = std::mem::take(&mut self.tally);
         self.tally = Tally::new(outer.is_on(), 1);
@@ -140,7 +144,8 @@ impl Evaluator<'_> {
         result
     }
 
-    /// Evaluates a subquery's body over its own grid, and counts what it reads for the query around.
+    /// Runs the inner expression of a subquery on `grid` and attributes its reads to the outer steps. Also
+    /// returns its total number of queryable samples.
     pub(super) fn tally_subquery<T>(
         &mut self,
         grid: Grid,
@@ -161,7 +166,7 @@ fn weight(points: &Points) -> u64 {
     floats + points.histograms.iter().map(|(_, histogram)| sample_weight(histogram)).sum::<u64>()
 }
 
-/// How many samples a value of ranges has for the statistics.
+/// Returns the weighted sample count of a range vector, or 0 for other values.
 pub(super) fn weight_of(value: &QueryValue) -> u64 {
     match value {
         QueryValue::Matrix(series) => series.iter().map(|(_, points)| weight(points)).sum(),

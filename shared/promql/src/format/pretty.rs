@@ -1,4 +1,4 @@
-//! The printer for people: long queries over several lines, as `/api/v1/format_query` gives them.
+//! Pretty-prints long queries on multiple lines, as `/api/v1/format_query` does.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -6,16 +6,17 @@ use crate::ast::{Expr, ExprKind};
 
 use super::Operand;
 
-/// Longer expressions are split, in bytes.
+/// Expressions longer than this are split into multiple lines.
 const MAX_LINE_BYTES: usize = 100;
 
-/// A query over as many lines as keep its parts within 100 columns, indented by two spaces.
+/// Formats a query, splitting each subexpression that is longer than 100 bytes and indenting by two spaces
+/// per level.
 #[must_use]
 pub fn pretty(expr: &Expr) -> String {
     at_level(expr, 0)
 }
 
-/// Shows a part of a node by its function.
+/// Adapts a formatting closure to [`Display`].
 struct Part<F: Fn(&mut Formatter<'_>) -> fmt::Result>(F);
 
 impl<F: Fn(&mut Formatter<'_>) -> fmt::Result> Display for Part<F> {
@@ -33,7 +34,7 @@ fn at_level(expr: &Expr, level: usize) -> String {
         return format!("{indent}{}{}", op.as_str(), operand.trim());
     }
     if line.len() <= MAX_LINE_BYTES {
-        // Prometheus leaves short subqueries without indentation.
+        // Prometheus does not indent short subqueries.
         let subquery = matches!(expr.kind, ExprKind::Subquery(_));
         return if subquery { line } else { format!("{indent}{line}") };
     }

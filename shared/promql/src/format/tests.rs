@@ -1,4 +1,4 @@
-//! Tests of the printers: long queries over lines, and trees made by chance that must survive printing.
+//! Printer tests: line splitting, and print-parse round trips of randomly generated trees.
 
 use proptest::prelude::*;
 
@@ -95,7 +95,7 @@ fn duration_expr() -> impl Strategy<Value = DurationExpr> {
     let ops = vec![BinaryOp::Add, BinaryOp::Sub, BinaryOp::Mul, BinaryOp::Div, BinaryOp::Mod, BinaryOp::Pow];
     leaf.prop_recursive(3, 12, 2, move |inner| {
         let parens = inner.clone().prop_map(|e| DurationExpr::Paren(Box::new(e)));
-        // Each side in parentheses, as a text of that shape would have them.
+        // Parenthesize both operands, so that the tree is one that the parser can produce.
         let pair = (parens.clone(), parens.clone());
         prop_oneof![
             parens.clone(),
@@ -144,7 +144,7 @@ prop_compose! {
         at in at_modifier(),
         mode in proptest::sample::select(vec![RangeMode::Default, RangeMode::Anchored, RangeMode::Smoothed]),
     ) -> VectorSelector {
-        // Words that are no metric names, and a second name, do not parse.
+        // Avoid selectors that do not parse: a reserved word as the metric name, or a second name matcher.
         let reserved = ["on", "ignoring", "bool", "inf", "nan", "fill", "atan2"];
         let name = if reserved.contains(&name.as_str()) { String::new() } else { name };
         if !name.is_empty() {
@@ -180,7 +180,7 @@ prop_compose! {
     }
 }
 
-/// Instant vectors of any shape that a text can have.
+/// Generates arbitrary instant vector expressions that the parser can produce.
 fn vector() -> impl Strategy<Value = Expr> {
     let leaf = selector().prop_map(|s| node(ExprKind::VectorSelector(s)));
     leaf.prop_recursive(4, 24, 2, |inner| {

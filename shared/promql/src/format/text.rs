@@ -1,8 +1,8 @@
-//! Texts of single values in query syntax: strings, floats, durations, label names.
+//! Formats strings, floats, durations and label names in PromQL syntax.
 
 use std::fmt::Write as _;
 
-/// A string in double quotes, with the escapes of Go.
+/// Returns `value` in double quotes, with Go escape sequences.
 #[must_use]
 pub fn quote(value: &str) -> String {
     let mut out = String::with_capacity(value.len() + 2);
@@ -18,7 +18,7 @@ pub fn quote(value: &str) -> String {
     out
 }
 
-/// A character in single quotes, as error texts show it.
+/// Returns `c` in single quotes, for error messages.
 pub(crate) fn quote_char(c: char) -> String {
     let mut out = String::from("'");
     if c == '\'' {
@@ -55,14 +55,15 @@ fn push_escaped(out: &mut String, c: char) {
     }
 }
 
-/// Whether a character is shown as it is. A letter stands in front, as a combining mark is only escaped at the start.
+/// Returns whether `c` is printed without escaping. A letter is prepended because `escape_debug` escapes a
+/// combining mark at the start of a string.
 fn is_printable(c: char) -> bool {
     let mut pair = String::from("a");
     pair.push(c);
     pair.escape_debug().count() == 2
 }
 
-/// A float without an exponent: the shortest digits that give the same float back.
+/// Formats a float without an exponent, using the fewest digits that round-trip.
 pub(crate) fn float(value: f64) -> String {
     match special(value) {
         Some(text) => text.to_owned(),
@@ -70,7 +71,7 @@ pub(crate) fn float(value: f64) -> String {
     }
 }
 
-/// A float with an exponent where it is very small or very large, as Go prints it by default.
+/// Formats a float in Go's default format, which uses an exponent for very small and very large values.
 pub(crate) fn short_float(value: f64) -> String {
     if let Some(text) = special(value) {
         return text.to_owned();
@@ -100,7 +101,8 @@ fn special(value: f64) -> Option<&'static str> {
     }
 }
 
-/// A duration in milliseconds, such as `1h30m`; years and weeks only where nothing is left over.
+/// Formats a duration in milliseconds, for example as `1h30m`. Years and weeks are used only if they divide
+/// the duration exactly.
 #[must_use]
 pub fn duration(ms: i64) -> String {
     let mut left = ms.unsigned_abs();
@@ -134,26 +136,28 @@ pub fn duration(ms: i64) -> String {
     out
 }
 
-/// Whether a label name needs no quotes.
+/// Returns whether a label name can be written without quotes.
 pub(crate) fn is_plain_label(name: &str) -> bool {
     let mut chars = name.chars();
     chars.next().is_some_and(|c| c == '_' || c.is_ascii_alphabetic())
         && chars.all(|c| c == '_' || c.is_ascii_alphanumeric())
 }
 
-/// Whether a metric name needs no quotes; a keyword may still be misread, see the printer of selectors.
+/// Returns whether a metric name can be written without quotes. Does not check for keywords, which the parser
+/// may not accept as names.
 pub(crate) fn is_plain_metric(name: &str) -> bool {
     let mut chars = name.chars();
     chars.next().is_some_and(|c| c == '_' || c == ':' || c.is_ascii_alphabetic())
         && chars.all(|c| c == '_' || c == ':' || c.is_ascii_alphanumeric())
 }
 
-/// A label name, quoted where it must be.
+/// Formats a label name, with quotes if necessary.
 pub(crate) fn label(name: &str) -> String {
     if is_plain_label(name) { name.to_owned() } else { quote(name) }
 }
 
-/// A label name in a list of labels, where some words are numbers, and one may not stand.
+/// Formats a label name for a list such as `by (…)`. Also quotes `inf` and `nan`, which would parse as
+/// numbers, and `without`, which is not allowed there.
 pub(crate) fn listed_label(name: &str) -> String {
     let is_special = ["inf", "nan", "without"].iter().any(|word| name.eq_ignore_ascii_case(word));
     if is_special { quote(name) } else { label(name) }

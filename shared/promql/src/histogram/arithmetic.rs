@@ -1,4 +1,4 @@
-//! Sums, differences and multiples of histograms.
+//! Addition, subtraction and scaling of native histograms.
 
 use tricord_model::{CounterResetHint, FloatHistogram};
 
@@ -6,20 +6,20 @@ use super::buckets::{coarser_index, exponential_bound, negative_bucket, positive
 use super::{Sparse, compact, dense, sparse};
 use crate::summation::KahanSum;
 
-/// One histogram has exponential buckets, the other custom ones.
+/// The error for combining a histogram that has exponential buckets with one that has custom buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Incompatible;
 
-/// What had to be done to combine two histograms.
+/// Conditions found while adding or subtracting histograms, which the caller reports as annotations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Combined {
-    /// One was a counter after a reset, the other one without.
+    /// One histogram had a `Reset` hint and the other a `NotReset` hint.
     pub(crate) reset_collision: bool,
-    /// Custom bounds differed and were cut to those in common.
+    /// The histograms had different custom bounds, which were reduced to their intersection.
     pub(crate) bounds_reconciled: bool,
 }
 
-/// Multiplies everything.
+/// Multiplies the sum and all counts by `factor`.
 pub(crate) fn scale(histogram: &mut FloatHistogram, factor: f64) {
     histogram.zero_count *= factor;
     histogram.count *= factor;
@@ -31,7 +31,7 @@ pub(crate) fn scale(histogram: &mut FloatHistogram, factor: f64) {
     }
 }
 
-/// Divides everything; division by zero leaves no buckets.
+/// Divides the sum and all counts by `divisor`. Division by zero removes all buckets.
 pub(crate) fn divide(histogram: &mut FloatHistogram, divisor: f64) {
     histogram.zero_count /= divisor;
     histogram.count /= divisor;
@@ -50,7 +50,7 @@ pub(crate) fn divide(histogram: &mut FloatHistogram, divisor: f64) {
     }
 }
 
-/// Buckets of a coarser schema.
+/// Converts buckets from schema `from` to the lower-resolution schema `to`.
 fn reduce(buckets: Sparse, from: i32, to: i32) -> Sparse {
     if from == to {
         return buckets;
@@ -66,7 +66,7 @@ fn reduce(buckets: Sparse, from: i32, to: i32) -> Sparse {
     out
 }
 
-/// A copy with a coarser schema; the schema must not be finer.
+/// Returns a copy converted to `schema`, which must not have a higher resolution than the histogram.
 pub(crate) fn to_schema(histogram: &FloatHistogram, schema: i32) -> FloatHistogram {
     let mut copy = histogram.clone();
     if schema == histogram.schema || histogram.uses_custom_buckets() {
@@ -86,7 +86,7 @@ pub(crate) fn to_schema(histogram: &FloatHistogram, schema: i32) -> FloatHistogr
 /// Adds `other` to `sum`.
 ///
 /// # Errors
-/// [`Incompatible`]; nothing has changed then.
+/// [`IncompatibleSchemas`] if only one of them has custom buckets. `sum` is left unchanged.
 pub fn add(sum: &mut FloatHistogram, other: &FloatHistogram) -> Result<Combined, Incompatible> {
     combine(sum, other, 1.0)
 }
@@ -94,7 +94,7 @@ pub fn add(sum: &mut FloatHistogram, other: &FloatHistogram) -> Result<Combined,
 /// Subtracts `other` from `difference`.
 ///
 /// # Errors
-/// [`Incompatible`]; nothing has changed then.
+/// [`IncompatibleSchemas`] if only one of them has custom buckets. `difference` is left unchanged.
 pub fn subtract(difference: &mut FloatHistogram, other: &FloatHistogram) -> Result<Combined, Incompatible> {
     combine(difference, other, -1.0)
 }
@@ -119,7 +119,7 @@ fn combine(target: &mut FloatHistogram, other: &FloatHistogram, sign: f64) -> Re
     let side = |own: Sparse, others: Sparse| {
         let own = reduce(own, target.schema, schema);
         let mut others = reduce(others, other.schema, schema);
-        // What lies within the zero bucket has been counted there.
+        // Skip the buckets that have already been counted in the zero bucket.
         let inside =
             others.iter().take_while(|(i, _)| exponential_bound(*i, schema) <= target.zero_threshold).count();
         others.drain(..inside);
@@ -139,7 +139,7 @@ fn combine(target: &mut FloatHistogram, other: &FloatHistogram, sign: f64) -> Re
     Ok(Combined { reset_collision, bounds_reconciled: false })
 }
 
-/// The hint of a combination, and whether a reset met the lack of one.
+/// Returns the counter reset hint of the result, and whether the hints conflict (`Reset` and `NotReset`).
 pub(crate) fn combine_hints(a: CounterResetHint, b: CounterResetHint) -> (CounterResetHint, bool) {
     use CounterResetHint as H;
     match (a, b) {
@@ -173,7 +173,8 @@ fn merge(own: Sparse, others: Sparse, sign: f64) -> Sparse {
     }
 }
 
-/// The population of a wider zero bucket, and its width: it grows to the border of a bucket that it would split.
+/// Returns the count and threshold of the zero bucket when it is widened to `threshold`. If that would split
+/// a populated bucket, the threshold is raised to that bucket's boundary.
 pub(crate) fn zero_count_within(histogram: &FloatHistogram, mut threshold: f64) -> (f64, f64) {
     if threshold == histogram.zero_threshold {
         return (histogram.zero_count, threshold);
@@ -213,7 +214,7 @@ pub(crate) fn zero_count_within(histogram: &FloatHistogram, mut threshold: f64) 
     }
 }
 
-/// Empties the buckets that lie within the zero bucket.
+/// Removes the buckets that are covered by the zero bucket.
 fn trim_zero_bucket(histogram: &mut FloatHistogram) {
     let mut positive = sparse(&histogram.positive_spans, &histogram.positive_buckets);
     positive.retain(|(index, _)| positive_bucket(*index, 0.0, histogram).lower >= histogram.zero_threshold);
@@ -224,7 +225,8 @@ fn trim_zero_bucket(histogram: &mut FloatHistogram) {
     compact(histogram);
 }
 
-/// Widens the target's zero bucket until both have one width; returns the other's population of it.
+/// Widens the zero bucket of `target` until both histograms can use the same threshold. Returns the zero
+/// count of `other` at that threshold.
 fn reconcile_zero_buckets(target: &mut FloatHistogram, other: &FloatHistogram) -> f64 {
     let (mut other_count, mut other_threshold) = (other.zero_count, other.zero_threshold);
     while other_threshold != target.zero_threshold {
@@ -242,7 +244,8 @@ fn reconcile_zero_buckets(target: &mut FloatHistogram, other: &FloatHistogram) -
     other_count
 }
 
-/// Adds custom buckets; returns whether the bounds had to be cut to those in common.
+/// Adds or subtracts custom buckets. Returns whether the bounds differed and were reduced to their
+/// intersection.
 fn combine_custom(target: &mut FloatHistogram, other: &FloatHistogram, sign: f64) -> bool {
     let own = sparse(&target.positive_spans, &target.positive_buckets);
     let others = sparse(&other.positive_spans, &other.positive_buckets);

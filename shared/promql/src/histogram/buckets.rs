@@ -1,4 +1,4 @@
-//! The borders of buckets, and buckets in order of their values.
+//! Computes bucket boundaries and lists the buckets of a histogram in value order.
 
 use std::sync::LazyLock;
 
@@ -6,23 +6,23 @@ use tricord_model::{CUSTOM_BUCKETS_SCHEMA, FloatHistogram};
 
 use super::sparse;
 
-/// A bucket with its borders.
+/// A histogram bucket with its boundaries.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bucket {
-    /// The lower border.
+    /// The lower bound.
     pub lower: f64,
-    /// The upper border.
+    /// The upper bound.
     pub upper: f64,
-    /// Whether an observation of the lower border itself is in it.
+    /// Whether the lower bound is inclusive.
     pub lower_inclusive: bool,
-    /// Whether an observation of the upper border itself is in it.
+    /// Whether the upper bound is inclusive.
     pub upper_inclusive: bool,
-    /// How many observations there are.
+    /// The number of observations.
     pub count: f64,
 }
 
 impl Bucket {
-    /// Which part of the bucket lies below a value, interpolated linearly or exponentially.
+    /// Returns the fraction of the bucket that is below `value`, using linear or exponential interpolation.
     pub(crate) fn fraction_below(&self, value: f64, linear: bool) -> f64 {
         if linear {
             return (value - self.lower) / (self.upper - self.lower);
@@ -33,17 +33,17 @@ impl Bucket {
     }
 }
 
-/// `2^(i/256) / 2` for the finest schema; coarser ones take every 2nd, 4th, … of them.
+/// The values `2^(i/256) / 2` for the highest-resolution schema. Lower schemas use every 2nd, 4th, … entry.
 static FRACTIONS: LazyLock<Vec<f64>> =
     LazyLock::new(|| (0..256).map(|i| (f64::from(i) / 256.0).exp2() / 2.0).collect());
 
-/// `fraction * 2^exponent`, also where the power alone is out of range.
+/// Returns `fraction * 2^exponent`, even if `2^exponent` itself is out of range.
 fn scale_by_power(fraction: f64, exponent: i32) -> f64 {
     let half = exponent.clamp(-2400, 2400) / 2;
     fraction * 2f64.powi(half) * 2f64.powi(exponent.clamp(-2400, 2400) - half)
 }
 
-/// The upper border of an exponential bucket.
+/// Returns the upper bound of an exponential bucket.
 pub(crate) fn exponential_bound(index: i32, schema: i32) -> f64 {
     if schema < 0 {
         let exponent = i64::from(index) << -schema;
@@ -61,7 +61,7 @@ pub(crate) fn exponential_bound(index: i32, schema: i32) -> f64 {
     scale_by_power(fraction, exponent)
 }
 
-/// The upper border of a bucket on the positive side.
+/// Returns the upper bound of a positive exponential or custom bucket.
 pub(crate) fn bound(index: i32, schema: i32, custom_values: &[f64]) -> f64 {
     if schema != CUSTOM_BUCKETS_SCHEMA {
         return exponential_bound(index, schema);
@@ -72,7 +72,7 @@ pub(crate) fn bound(index: i32, schema: i32, custom_values: &[f64]) -> f64 {
     }
 }
 
-/// The index that a bucket gets in a coarser schema.
+/// Maps a bucket index from schema `from` to the lower-resolution schema `to`.
 pub(crate) fn coarser_index(index: i32, from: i32, to: i32) -> i32 {
     (index.wrapping_sub(1) >> (from - to).clamp(0, 31)).wrapping_add(1)
 }
@@ -106,7 +106,8 @@ pub(crate) fn zero_bucket(histogram: &FloatHistogram) -> Bucket {
     }
 }
 
-/// All buckets from the lowest values to the highest; those that reach into the zero bucket end at its border.
+/// Returns all buckets in ascending value order. Buckets that overlap the zero bucket are clipped at its
+/// boundary.
 #[must_use]
 pub fn all_buckets(histogram: &FloatHistogram) -> Vec<Bucket> {
     let zero = histogram.zero_threshold;

@@ -1,4 +1,4 @@
-//! Counter resets between histograms, and equality.
+//! Counter reset detection and equality for native histograms.
 
 use tricord_model::{CounterResetHint, FloatHistogram};
 
@@ -6,7 +6,8 @@ use super::arithmetic::zero_count_within;
 use super::buckets::{bound, coarser_index, exponential_bound};
 use super::sparse;
 
-/// Whether a counter was reset between `previous` and `current`: it must never fall, in any bucket.
+/// Returns whether the counter was reset between `previous` and `current`. An explicit hint takes precedence;
+/// otherwise a decrease in any count or an incompatible layout change is a reset.
 pub(crate) fn detect_reset(current: &FloatHistogram, previous: &FloatHistogram) -> bool {
     match current.counter_reset_hint {
         CounterResetHint::Reset => return true,
@@ -40,7 +41,7 @@ pub(crate) fn detect_reset(current: &FloatHistogram, previous: &FloatHistogram) 
         .any(|positive| buckets_fell(&side(current, positive), &side(previous, positive)))
 }
 
-/// Buckets at the resolution of `layout`, without those within its zero bucket.
+/// Converts buckets to the resolution of `layout` and drops the buckets that its zero bucket covers.
 fn above_zero(buckets: Vec<(i32, f64)>, schema: i32, layout: &FloatHistogram) -> Vec<(i32, f64)> {
     let mut out: Vec<(i32, f64)> = Vec::with_capacity(buckets.len());
     for (index, population) in buckets {
@@ -74,7 +75,7 @@ fn buckets_fell(current: &[(i32, f64)], previous: &[(i32, f64)]) -> bool {
     false
 }
 
-/// Compares the sums between bounds that both have in common.
+/// Returns whether the count decreased in any interval between the custom bounds that both histograms share.
 fn custom_buckets_fell(current: &FloatHistogram, previous: &FloatHistogram) -> bool {
     let rolled_up = |h: &FloatHistogram, after: f64, until: f64| {
         sparse(&h.positive_spans, &h.positive_buckets)
@@ -97,7 +98,8 @@ fn custom_buckets_fell(current: &FloatHistogram, previous: &FloatHistogram) -> b
     false
 }
 
-/// Whether two histograms hold the same, to the bit; hints do not count, and neither does how buckets are cut to spans.
+/// Returns whether two histograms are bitwise equal, ignoring reset hints and how buckets are divided into
+/// spans.
 pub(crate) fn equals(a: &FloatHistogram, b: &FloatHistogram) -> bool {
     let bits = |values: &[(i32, f64)]| values.iter().map(|(i, v)| (*i, v.to_bits())).collect::<Vec<_>>();
     let side = |h: &FloatHistogram| {

@@ -1,4 +1,5 @@
-//! Counter reset hints: what a store knows of neighbouring samples, and what queries of counts and sums alone need.
+//! Derives counter reset hints from adjacent samples, and strips buckets for queries that need only counts
+//! and sums.
 
 use std::sync::Arc;
 
@@ -6,8 +7,11 @@ use tricord_model::{CounterResetHint, FloatHistogram, Points, is_stale};
 
 use super::compare::detect_reset;
 
-/// The hint with which a store keeps a histogram, given the sample right before it in the series where that is a
-/// histogram: no reset is certain within a run of equal layout, anything else is unknown, as in Prometheus' chunks.
+/// Returns the hint that storage reports for `current`. `previous` is the immediately preceding sample, if it
+/// is a histogram.
+///
+/// As in Prometheus' chunks, a counter is `NotReset` within a run of nondecreasing histograms with the same
+/// layout, and `Unknown` otherwise.
 pub fn stored_reset_hint(previous: Option<&FloatHistogram>, current: &FloatHistogram) -> CounterResetHint {
     if current.counter_reset_hint == CounterResetHint::Gauge {
         return CounterResetHint::Gauge;
@@ -24,8 +28,8 @@ pub fn stored_reset_hint(previous: Option<&FloatHistogram>, current: &FloatHisto
     if breaks { CounterResetHint::Unknown } else { CounterResetHint::NotReset }
 }
 
-/// Gives the histograms of a series, in the order of time, the hints of a store. A run of histograms starts over at the
-/// first sample and behind each float.
+/// Applies [`stored_reset_hint`] to the histograms of a series, in timestamp order. A new run starts at the
+/// first sample and after each float.
 pub fn set_reset_hints(points: &mut Points) {
     let mut previous: Option<(u32, Arc<FloatHistogram>)> = None;
     for (at, histogram) in &mut points.histograms {
@@ -39,7 +43,7 @@ pub fn set_reset_hints(points: &mut Points) {
     }
 }
 
-/// Whether the populations themselves tell of a reset.
+/// Returns whether the counts indicate a reset, ignoring the hint of `current`.
 fn fell(current: &FloatHistogram, previous: &FloatHistogram) -> bool {
     let told = current.counter_reset_hint != CounterResetHint::Unknown;
     if told {
@@ -49,7 +53,8 @@ fn fell(current: &FloatHistogram, previous: &FloatHistogram) -> bool {
     detect_reset(current, previous)
 }
 
-/// Histograms without buckets, for queries that read counts and sums alone; resets are found before the buckets go.
+/// Removes all buckets, for queries that read only counts and sums. Resets are detected first and stored in
+/// the hints.
 pub(crate) fn stats_only(points: &mut Points) {
     let mut last: Option<Arc<FloatHistogram>> = None;
     for (_, histogram) in &mut points.histograms {

@@ -5,17 +5,17 @@ use tricord_model::FloatHistogram;
 use super::buckets::{Bucket, all_buckets};
 use crate::summation::KahanSum;
 
-/// What a result hides because NaN was observed.
+/// How NaN observations affected a quantile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NanNote {
     None,
-    /// So many that the quantile falls among them.
+    /// The quantile falls among the NaN observations, so the result is NaN.
     Result,
-    /// They count, but are in no bucket.
+    /// NaN observations are included in the count but not in any bucket, so the result is skewed higher.
     Skew,
 }
 
-/// Whether a side without buckets bounds the zero bucket at zero.
+/// Clips the zero bucket at 0 if the histogram has only positive or only negative buckets.
 fn narrow_zero_bucket(histogram: &FloatHistogram, bucket: &mut Bucket) {
     let (negative, positive) = (&histogram.negative_buckets, &histogram.positive_buckets);
     if negative.is_empty() && !positive.is_empty() {
@@ -25,7 +25,8 @@ fn narrow_zero_bucket(histogram: &FloatHistogram, bucket: &mut Bucket) {
     }
 }
 
-/// The quantile, interpolated exponentially within a bucket (linearly in the zero bucket and with custom bounds).
+/// Returns the `q`-quantile. Interpolation is exponential, except that it is linear in the zero bucket and in
+/// custom buckets.
 pub(crate) fn quantile(q: f64, histogram: &FloatHistogram) -> (f64, NanNote) {
     if q < 0.0 {
         return (f64::NEG_INFINITY, NanNote::None);
@@ -37,7 +38,8 @@ pub(crate) fn quantile(q: f64, histogram: &FloatHistogram) -> (f64, NanNote) {
         return (f64::NAN, NanNote::None);
     }
     let observed_nan = histogram.sum.is_nan();
-    // Counted from the nearer end, for precision; NaN observations are in no bucket, as if above all others.
+    // Count from the nearer end for precision. NaN observations are in no bucket and rank highest, so they
+    // require counting from the bottom.
     let forward = observed_nan || q < 0.5;
     let mut buckets = all_buckets(histogram);
     if !forward {
@@ -95,7 +97,7 @@ fn within(histogram: &FloatHistogram, bucket: &Bucket, fraction: f64) -> f64 {
     }
 }
 
-/// The part of the observations between two values, and whether NaN was observed.
+/// Returns the fraction of observations between `lower` and `upper`, and whether there were NaN observations.
 pub(crate) fn fraction(lower: f64, upper: f64, histogram: &FloatHistogram) -> (f64, bool) {
     if histogram.count == 0.0 || lower.is_nan() || upper.is_nan() {
         return (f64::NAN, false);
@@ -114,7 +116,7 @@ pub(crate) fn fraction(lower: f64, upper: f64, histogram: &FloatHistogram) -> (f
     ((rank(upper) - rank(lower)) / histogram.count, nans)
 }
 
-/// How many observations lie below a value; `None` where it lies above all buckets.
+/// Returns the estimated number of observations below `value`, or `None` if `value` is above all buckets.
 fn rank_of(value: f64, histogram: &FloatHistogram, buckets: &[Bucket]) -> Option<f64> {
     let mut rank = 0.0;
     for bucket in buckets {
@@ -138,7 +140,7 @@ fn rank_of(value: f64, histogram: &FloatHistogram, buckets: &[Bucket]) -> Option
     None
 }
 
-/// The variance, with every observation in the middle of its bucket.
+/// Estimates the variance by placing every observation at the midpoint of its bucket.
 pub(crate) fn variance(histogram: &FloatHistogram) -> f64 {
     let mean = histogram.sum / histogram.count;
     let mut sum = KahanSum::default();

@@ -1,4 +1,4 @@
-//! Histograms as texts: in labels of `count_values`, and as upstream's test files write them.
+//! Formats native histograms for `count_values` labels and in the notation of Prometheus' test files.
 
 use tricord_model::{CounterResetHint, FloatHistogram};
 
@@ -6,7 +6,7 @@ use super::buckets::{Bucket, negative_bucket, positive_bucket, zero_bucket};
 use super::{compact, sparse};
 use crate::text::float_g;
 
-/// `{count:2, sum:3, (1,2]:2}`
+/// Formats a histogram like `{count:2, sum:3, (1,2]:2}`.
 pub(crate) fn describe(histogram: &FloatHistogram) -> String {
     let mut out = format!("{{count:{}, sum:{}", float_g(histogram.count), float_g(histogram.sum));
     let mut push = |bucket: Bucket| {
@@ -31,7 +31,7 @@ pub(crate) fn describe(histogram: &FloatHistogram) -> String {
     out
 }
 
-/// `{{schema:1 count:2 sum:3 buckets:[2]}}`, for messages of tests.
+/// Formats a histogram in promqltest notation, like `{{schema:1 count:2 sum:3 buckets:[2]}}`.
 #[must_use]
 pub fn test_expression(histogram: &FloatHistogram) -> String {
     let mut histogram = histogram.clone();

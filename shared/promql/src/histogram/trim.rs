@@ -1,26 +1,26 @@
-//! `</` and `>/`: the part of a histogram below or above a bound.
+//! The trim operators `</` and `>/`, which keep the observations of a histogram below or above a bound.
 
 use tricord_model::FloatHistogram;
 
 use super::buckets::{Bucket, negative_bucket, positive_bucket, zero_bucket};
 use super::{compact, sparse};
 
-/// Which part stays.
+/// The side of the bound on which observations are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
     Below,
     Above,
 }
 
-/// Counts and sums that are left.
+/// The count and estimated sum of the remaining observations.
 struct Kept {
     count: f64,
     sum: f64,
     changed: bool,
 }
 
-/// Keeps the observations below or above a bound; buckets that it splits are interpolated, and the sum is estimated
-/// from the middles of what is left.
+/// Keeps the observations below `bound` if `trim_upper` is set, and those above it otherwise. A bucket that
+/// contains the bound is interpolated, and the sum is estimated from the midpoints of the remaining buckets.
 pub(crate) fn trim(histogram: &mut FloatHistogram, bound: f64, upper: bool) {
     let keep = if upper { Keep::Below } else { Keep::Above };
     let custom = histogram.uses_custom_buckets();
@@ -51,7 +51,7 @@ pub(crate) fn trim(histogram: &mut FloatHistogram, bound: f64, upper: bool) {
     }
 }
 
-/// What is left of a bucket.
+/// Returns the remaining count of a bucket and adds it to `totals`.
 fn trim_bucket(
     bucket: &Bucket,
     bound: f64,
@@ -104,7 +104,8 @@ fn finite_or_zero(value: f64) -> f64 {
     if value.is_infinite() { 0.0 } else { value }
 }
 
-/// Nothing is known about where the observations of an infinite bucket lie but for its finite border.
+/// Splits a bucket with an infinite boundary. It cannot be interpolated in general, so the estimate is based
+/// on its finite boundary.
 fn split_infinite(bucket: &Bucket, bound: f64, keep: Keep) -> (f64, f64) {
     let Bucket { lower, upper, count, .. } = *bucket;
     if lower != f64::NEG_INFINITY {
@@ -116,7 +117,7 @@ fn split_infinite(bucket: &Bucket, bound: f64, keep: Keep) -> (f64, f64) {
     let finite_upper = upper != f64::INFINITY;
     match keep {
         Keep::Below if bound >= upper => (count, 0.0),
-        // The lowest bucket is taken to start at zero where its border is above.
+        // The lowest bucket is assumed to start at zero if its upper bound is positive.
         Keep::Below if bound > 0.0 && upper > 0.0 && finite_upper => (count * bound / upper, bound / 2.0),
         Keep::Below if upper <= 0.0 => (count, bound),
         Keep::Above if bound <= lower => (count, 0.0),
@@ -141,7 +142,8 @@ fn trim_zero(bucket: &Bucket, bound: f64, has_negative: bool, has_positive: bool
     }
 }
 
-/// The middle of what is left: arithmetic with custom bounds, else geometric.
+/// Returns the midpoint of an interval: the arithmetic mean if `linear` is set, and the geometric mean
+/// otherwise.
 fn middle(lower: f64, upper: f64, positive: bool, linear: bool) -> f64 {
     if lower.is_infinite() {
         return match upper {

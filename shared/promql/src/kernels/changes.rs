@@ -1,4 +1,4 @@
-//! How often a series changes, or falls back.
+//! `changes` and `resets`: count the value changes or counter resets in a window.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ struct Point<'a> {
     value: Seen<'a>,
 }
 
-/// Floats and histograms in order of time.
+/// Iterates over the floats and histograms of a window in timestamp order.
 struct Merged<'a> {
     window: &'a Window<'a>,
     float: usize,
@@ -47,7 +47,8 @@ impl<'a> Iterator for Merged<'a> {
     }
 }
 
-/// The points that count: with `anchored` from the last one at or before the range's start on.
+/// Returns the samples to compare. With `anchored`, they begin with the last sample at or before the start of
+/// the range, and the result is `None` if no sample follows it.
 fn points<'a>(context: &KernelContext<'_>, window: &'a Window<'a>) -> Option<Merged<'a>> {
     if context.mode != RangeMode::Anchored {
         return Some(Merged { window, float: 0, histogram: 0 });

@@ -1,5 +1,5 @@
-//! `anchored` and `smoothed` ranges: values on the range's borders are taken over or interpolated, instead of
-//! extrapolated.
+//! `anchored` and `smoothed` ranges. Instead of being extrapolated, the values at the range boundaries are
+//! carried forward from the previous sample (`anchored`) or interpolated (`smoothed`).
 
 use std::sync::Arc;
 
@@ -11,13 +11,15 @@ use crate::annotations::{HistogramOp, Notes};
 use crate::ast::{Pos, RangeMode};
 use crate::histogram;
 
-/// The value at `t` on the line between two samples; a counter that fell starts from zero.
+/// Linearly interpolates the value at `t` between two samples. If a counter was reset between them,
+/// interpolation starts from zero.
 pub(crate) fn interpolate(left: (i64, f64), right: (i64, f64), t: i64, is_counter: bool) -> f64 {
     let start = if is_counter && right.1 < left.1 { 0.0 } else { left.1 };
     start + (right.1 - start) * (t - left.0) as f64 / (right.0 - left.0) as f64
 }
 
-/// The histogram at a time between those of two histograms; `times` are those of both and the one in question.
+/// Linearly interpolates between two histograms. `times` holds the timestamps of `left`, `right` and the
+/// result, in that order.
 pub(crate) fn interpolate_histograms(
     left: &FloatHistogram,
     right: &FloatHistogram,
@@ -58,7 +60,8 @@ pub(crate) fn interpolate_histograms(
     Some(value)
 }
 
-/// The first and the last sample that count; `None` where none lies in the range.
+/// Returns the indexes of the first and last sample to use, or `None` if the samples are all outside the
+/// range on one side.
 fn borders(context: &KernelContext<'_>, t_ms: &[i64]) -> Option<(usize, usize)> {
     let mut last = t_ms.len() - 1;
     let first = t_ms[..last].partition_point(|t| *t <= context.start_ms).saturating_sub(1);
@@ -121,7 +124,8 @@ pub(crate) fn float_rate(
     Some(Out::Float(if is_rate { difference / context.range_seconds() } else { difference }))
 }
 
-/// The samples of a range selector by itself: one on each border, and those in between.
+/// Returns the result of a bare `anchored` or `smoothed` range selector: a sample at each boundary, and the
+/// samples between them.
 pub(crate) fn extend(
     t_ms: &[i64],
     values: &[f64],
@@ -209,7 +213,7 @@ fn is_gauge(histogram: &FloatHistogram) -> bool {
     histogram.counter_reset_hint == CounterResetHint::Gauge
 }
 
-/// Adds what a counter had reached before each reset between the borders.
+/// Adds the counter's value before each reset within the range to `difference`.
 fn correct_for_resets(
     context: &mut KernelContext<'_>,
     window: &Window<'_>,
@@ -224,7 +228,7 @@ fn correct_for_resets(
     let smoothed = context.mode == RangeMode::Smoothed;
     let before = smoothed && t_ms[first] < context.start_ms;
     if before && histogram::detect_reset(&values[first + 1], &values[first]) {
-        // The left border was interpolated as if the counter had begun at zero: that reset is in it.
+        // The left boundary was interpolated from zero, so it already accounts for this reset.
         previous = Arc::clone(&values[first + 1]);
         from += 1;
     }

@@ -6,7 +6,7 @@ use crate::ast::BinaryOp;
 use crate::calendar::{civil_of_value, days_in_month};
 use crate::functions::Function;
 
-/// The function of one float behind a PromQL function, where there is one.
+/// Returns the kernel of an element-wise PromQL function, or `None` for other functions.
 pub(crate) fn elementwise(function: Function) -> Option<fn(f64) -> f64> {
     use Function as F;
     Some(match function {
@@ -45,7 +45,7 @@ pub(crate) fn elementwise(function: Function) -> Option<fn(f64) -> f64> {
     })
 }
 
-/// The date function of a Unix time in seconds.
+/// Returns the kernel of a date function. Its argument is a Unix time in seconds.
 fn date(function: Function) -> Option<fn(f64) -> f64> {
     use Function as F;
     Some(match function {

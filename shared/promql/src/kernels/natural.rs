@@ -1,8 +1,8 @@
-//! Natural order of texts: runs of digits compare as numbers.
+//! Natural sort order for strings, in which runs of digits are compared as numbers.
 
 use std::cmp::Ordering;
 
-/// Splits into runs of digits and runs of other characters.
+/// Splits `text` into runs of digits and runs of other characters.
 fn chunks(text: &str) -> Vec<&str> {
     let mut out = Vec::new();
     let mut start = 0;
@@ -26,7 +26,7 @@ fn compare_digits(a: &str, b: &str) -> Ordering {
     short_a.len().cmp(&short_b.len()).then_with(|| short_a.cmp(short_b)).then_with(|| b.len().cmp(&a.len()))
 }
 
-/// The natural order of two texts; equal only where the texts are.
+/// Compares two strings in natural order. Only identical strings compare as equal.
 pub(crate) fn compare(a: &str, b: &str) -> Ordering {
     for (x, y) in chunks(a).iter().zip(chunks(b)) {
         let numbers =

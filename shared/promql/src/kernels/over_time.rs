@@ -1,4 +1,4 @@
-//! Aggregations along the time of one series.
+//! Kernels for the `*_over_time` functions.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub(crate) fn avg(context: &mut KernelContext<'_>, window: &Window<'_>) -> Optio
     Some(Out::Float(mean(window.floats)))
 }
 
-/// The mean; where the sum passes the largest float, a mean that is moved from value to value.
+/// Returns the mean. If the sum would overflow, switches to an incremental mean.
 fn mean(values: &[f64]) -> f64 {
     let mut sum = KahanSum { sum: values[0], error: 0.0 };
     let mut moving: Option<KahanSum> = None;
@@ -104,7 +104,8 @@ pub(crate) fn time_of(window: &Window<'_>, last: bool) -> Option<Out> {
     t_ms.map(|t_ms| Out::Float(*t_ms as f64 / 1000.0))
 }
 
-/// Whether functions over floats alone have any, with a note where they pass histograms over.
+/// Returns whether the window has floats, for functions that ignore histograms. Adds an annotation if it also
+/// has histograms.
 fn floats_only(context: &mut KernelContext<'_>, window: &Window<'_>) -> bool {
     if window.is_mixed() {
         context.notes.histograms_ignored_in_range(context.pos, context.name);
@@ -119,14 +120,15 @@ pub(crate) fn extreme(context: &mut KernelContext<'_>, window: &Window<'_>) -> O
     let best = match context.function {
         Function::MaxOverTime => return Some(Out::Float(best_value(window.floats, |new, old| new > old))),
         Function::MinOverTime => return Some(Out::Float(best_value(window.floats, |new, old| new < old))),
-        // Of equal values the latest counts.
+        // On a tie, the latest sample wins.
         Function::TsOfMaxOverTime => best_of(window.floats, |new, old| new >= old),
         _ => best_of(window.floats, |new, old| new <= old),
     };
     Some(Out::Float(window.t_ms[best] as f64 / 1000.0))
 }
 
-/// The value at [`best_of`]. In a long window several are compared at once, which cannot tell which zero or NaN came first.
+/// Returns the value at [`extreme_index`]. Long windows are compared in eight parallel lanes. The lanes lose
+/// the sample order, which matters for signed zeros and NaN, so those results fall back to a sequential scan.
 #[inline]
 fn best_value(values: &[f64], better: impl Fn(f64, f64) -> bool) -> f64 {
     let keep = |old: f64, new: &f64| if better(*new, old) { *new } else { old };
@@ -144,7 +146,7 @@ fn best_value(values: &[f64], better: impl Fn(f64, f64) -> bool) -> f64 {
     values[best_of(values, better)]
 }
 
-/// The place of the value that is better than those before it; anything is better than NaN.
+/// Returns the index of the best value according to `is_better`. Any value replaces NaN.
 #[inline]
 fn best_of(values: &[f64], better: impl Fn(f64, f64) -> bool) -> usize {
     let (mut best, mut at_best) = (f64::NAN, 0);
@@ -200,7 +202,7 @@ pub(crate) fn median_absolute_deviation(context: &mut KernelContext<'_>, window:
     Some(Out::Float(median_deviation(context.scratch)))
 }
 
-/// The median distance from the median; the values are changed on the way.
+/// Returns the median absolute deviation. Overwrites `values`.
 pub(crate) fn median_deviation(values: &mut [f64]) -> f64 {
     let median = crate::value::quantile(0.5, values);
     values.iter_mut().for_each(|value| *value = (*value - median).abs());

@@ -6,11 +6,11 @@ use crate::value::almost_equal;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct ClassicBucket {
     pub(crate) upper: f64,
-    /// How many observations are at most `upper`.
+    /// The cumulative number of observations that are less than or equal to `upper`.
     pub(crate) count: f64,
 }
 
-/// What was done to buckets so that their counts never fall.
+/// Summarizes the corrections that made the bucket counts monotonic.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Forced {
     pub(crate) min_bucket: f64,
@@ -18,7 +18,8 @@ pub(crate) struct Forced {
     pub(crate) max_diff: f64,
 }
 
-/// Counts that differ by less than this part of their sum are taken for equal: float sums of shards differ so.
+/// The relative difference below which two counts are treated as equal. Such differences come from rounding
+/// errors in float sums.
 const SMALL_DELTA_TOLERANCE: f64 = 1e-12;
 
 fn sort_buckets(buckets: &mut [ClassicBucket]) -> bool {
@@ -26,7 +27,7 @@ fn sort_buckets(buckets: &mut [ClassicBucket]) -> bool {
     buckets.last().is_some_and(|bucket| bucket.upper == f64::INFINITY)
 }
 
-/// Adds up buckets of one bound.
+/// Merges adjacent buckets that have the same upper bound.
 fn coalesce(buckets: &mut Vec<ClassicBucket>) {
     buckets.dedup_by(|bucket, kept| {
         let same = bucket.upper == kept.upper;
@@ -68,7 +69,8 @@ fn make_monotonic(buckets: &mut [ClassicBucket]) -> Option<Forced> {
     forced
 }
 
-/// The quantile of a classic histogram, interpolated linearly within a bucket, and whether its counts had to be fixed.
+/// Returns the `q`-quantile of a classic histogram, interpolated linearly within a bucket, and any
+/// corrections that were needed to make its counts monotonic.
 pub(crate) fn bucket_quantile(q: f64, buckets: &mut Vec<ClassicBucket>) -> (f64, Option<Forced>) {
     if q.is_nan() {
         return (f64::NAN, None);
@@ -94,7 +96,7 @@ fn monotonic_quantile(q: f64, buckets: &[ClassicBucket]) -> f64 {
         return f64::NAN;
     }
     let mut rank = q * observations;
-    // A NaN count never reaches the rank, as in a binary search for the first that does.
+    // The binary search treats a NaN count as below the rank.
     let at = first_reaching(&buckets[..last], rank);
     if at == last {
         return buckets[last - 1].upper;
@@ -117,7 +119,7 @@ fn first_reaching(buckets: &[ClassicBucket], rank: f64) -> usize {
     buckets.partition_point(|bucket| !reaches(bucket))
 }
 
-/// The part of a classic histogram's observations between two values.
+/// Returns the fraction of a classic histogram's observations between `lower` and `upper`.
 pub(crate) fn bucket_fraction(lower: f64, upper: f64, buckets: &mut Vec<ClassicBucket>) -> f64 {
     if !sort_buckets(buckets) {
         return f64::NAN;

@@ -1,4 +1,5 @@
-//! Rates and differences: extrapolated to the range's borders, or between the last two samples.
+//! Kernels for `rate`, `increase` and `delta`, which extrapolate to the range boundaries, and for `irate` and
+//! `idelta`, which use the last two samples.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use crate::annotations::HistogramOp;
 use crate::ast::RangeMode;
 use crate::histogram::{self, Combined};
 
-/// Whether a start timestamp tells that the counter was reset between two samples.
+/// Returns whether the start timestamps indicate a counter reset between two consecutive samples.
 #[inline]
 pub(crate) fn is_start_reset(previous_start: i64, previous_t: i64, start: i64, t: i64) -> bool {
     if start == 0 || start >= t || start < previous_t {
@@ -18,7 +19,8 @@ pub(crate) fn is_start_reset(previous_start: i64, previous_t: i64, start: i64, t
     if start > previous_t {
         return true;
     }
-    // The start equals the previous sample's time: a reset, unless the previous sample says that it is its own.
+    // The start equals the previous sample's timestamp. That is a reset only if the previous sample has a
+    // known, earlier start.
     previous_start <= previous_t && previous_start != 0 && previous_start != previous_t
 }
 
@@ -26,7 +28,7 @@ fn overlaps(previous_start: i64, previous_t: i64, start: i64) -> bool {
     start != 0 && start < previous_t && start != previous_start
 }
 
-/// Start timestamps, where they are used and known.
+/// Returns `start_ms`, or an empty slice if start timestamps are disabled.
 #[inline]
 pub(super) fn starts<'a>(context: &KernelContext<'_>, start_ms: &'a [i64]) -> &'a [i64] {
     if context.start_timestamps { start_ms } else { &[] }
@@ -45,7 +47,7 @@ fn note_overlap(context: &mut KernelContext<'_>, starts: &[i64], t_ms: &[i64]) {
     }
 }
 
-/// `rate`, `increase` and `delta`.
+/// Computes `rate`, `increase` or `delta`.
 pub(crate) fn extrapolated(
     context: &mut KernelContext<'_>,
     window: &Window<'_>,
@@ -70,13 +72,14 @@ pub(crate) fn extrapolated(
     extrapolated_floats(context, window, is_counter, is_rate, resets)
 }
 
-/// Whether a counter was reset right before a sample.
+/// Returns whether the counter was reset just before the sample at `index`.
 #[inline]
 pub(super) fn is_reset(t_ms: &[i64], values: &[f64], starts: &[i64], at: usize) -> bool {
     values[at] < values[at - 1] || reset_at(starts, t_ms, at)
 }
 
-/// `rate`, `increase` and `delta` of a window of floats; `resets` are the places where the counter was reset.
+/// Computes `rate`, `increase` or `delta` over floats. `resets` yields the index of the first sample after
+/// each counter reset.
 #[inline]
 pub(super) fn extrapolated_floats(
     context: &mut KernelContext<'_>,
@@ -134,19 +137,19 @@ fn extrapolated_histogram(
     Some(Out::Histogram(difference))
 }
 
-/// The samples' part of the range.
+/// The interval that the samples cover, and how far to extrapolate beyond it, in seconds.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Span {
     pub(super) sampled_s: f64,
-    /// How far the series is taken to go on before the first sample and behind the last one.
+    /// The extrapolation before the first sample. `to_end_s` is the extrapolation after the last sample.
     pub(super) to_start_s: f64,
     pub(super) to_end_s: f64,
 }
 
 impl Span {
-    /// The span of samples at these times, in milliseconds, within a range that begins after `start_ms` and ends with
-    /// `end_ms`: the series is taken to go on to the range's borders where they are near, and by half a sample distance
-    /// where they are far.
+    /// Computes the span for the samples at `t_ms` in the range `(start_ms, end_ms]`. If a boundary is within
+    /// 1.1 average sample intervals, the series is extrapolated up to it. Otherwise it is extrapolated by
+    /// half an interval.
     #[inline(always)]
     pub(super) fn new(t_ms: &[i64], start_ms: i64, end_ms: i64) -> Self {
         let (first, last) = (t_ms[0], t_ms[t_ms.len() - 1]);
@@ -161,13 +164,13 @@ impl Span {
         }
     }
 
-    /// The same with a counter that started within the range, at `counted_ms`, and counts from zero there.
+    /// Adjusts the span for a counter that started from zero at `counter_start_ms`, within the range.
     fn counted_from(self, counted_ms: i64, t_ms: &[i64]) -> Self {
         Self { sampled_s: (t_ms[t_ms.len() - 1] - counted_ms) as f64 / 1000.0, to_start_s: 0.0, ..self }
     }
 
-    /// What the difference is multiplied with. `to_zero` is the part of the difference that a counter had at the first
-    /// sample: it is never taken to have been below zero.
+    /// Returns the factor to multiply the difference by. For a counter, `zero_ratio` is its first value
+    /// divided by the difference, which limits the extrapolation so that the counter never goes below zero.
     #[inline(always)]
     pub(super) fn factor(&self, range_s: f64, is_rate: bool, to_zero: Option<f64>) -> f64 {
         let zero_s = to_zero.map_or(self.to_start_s, |share| self.sampled_s * share);
@@ -180,7 +183,7 @@ impl Span {
     }
 }
 
-/// The span of a window's samples, and whether their counter started within the range.
+/// Returns the span of a window's samples, and whether the counter started within the range.
 fn span(context: &KernelContext<'_>, t_ms: &[i64], first_start: Option<i64>) -> (Span, bool) {
     let span = Span::new(t_ms, context.start_ms, context.end_ms);
     match first_start {
@@ -191,7 +194,7 @@ fn span(context: &KernelContext<'_>, t_ms: &[i64], first_start: Option<i64>) -> 
     }
 }
 
-/// Adds to a histogram, with the notes that it brings; `None` where the schemas do not go together.
+/// Adds `other` to `sum` and records any annotations. Returns `None` if the schemas are incompatible.
 pub(crate) fn add(
     context: &mut KernelContext<'_>,
     sum: &mut FloatHistogram,
@@ -201,7 +204,7 @@ pub(crate) fn add(
     note_combination(context, combined, HistogramOp::Add)
 }
 
-/// Subtracts from a histogram, as [`add`].
+/// Like [`add`], but subtracts `other` from `difference`.
 pub(crate) fn subtract(
     context: &mut KernelContext<'_>,
     difference: &mut FloatHistogram,
@@ -230,7 +233,7 @@ fn note_combination(
     }
 }
 
-/// The increase between the first and the last of at least two histograms.
+/// Returns the increase from the first to the last histogram. `values` must have at least two elements.
 fn histogram_difference(
     context: &mut KernelContext<'_>,
     t_ms: &[i64],
@@ -244,7 +247,7 @@ fn histogram_difference(
         context.notes.not_a_counter(context.pos, context.name);
     }
     let mut previous = Arc::clone(first);
-    // A reset right after the first sample makes the first one meaningless, even its bucket layout.
+    // If a reset follows the first sample, that sample is ignored entirely, including its bucket layout.
     if is_counter && (reset_at(starts, t_ms, 1) || histogram::detect_reset(&values[1], first)) {
         previous = Arc::new(FloatHistogram {
             schema: values[1].schema,
@@ -306,7 +309,7 @@ fn last_two(context: &KernelContext<'_>, window: &Window<'_>) -> Option<[Point; 
     Some([points.pop()?, last])
 }
 
-/// `irate` and `idelta`.
+/// Computes `irate` or `idelta`.
 pub(crate) fn instant(context: &mut KernelContext<'_>, window: &Window<'_>, is_rate: bool) -> Option<Out> {
     let [before, last] = last_two(context, window)?;
     let distance_ms = last.t_ms - before.t_ms;
@@ -322,7 +325,7 @@ pub(crate) fn instant(context: &mut KernelContext<'_>, window: &Window<'_>, is_r
             Some(Out::Float(if is_rate { difference / seconds } else { difference }))
         }
         (Some(before), Some(last)) => {
-            // Notes of these two functions stand at all their arguments.
+            // Annotations from these two functions point at the entire argument list.
             let pos = context.pos;
             context.pos = context.args_pos;
             let out = instant_histogram(context, &before, &last, is_rate, start_reset, seconds);

@@ -1,16 +1,19 @@
-//! `rate`, `increase` and `delta` of series of floats at all steps at once: first what each window begins and ends with,
-//! then one multiplication for each step, by what its times alone say. The values are those of [`super::rate`], to the
-//! bit.
+//! Columnar fast path for `rate`, `increase` and `delta` over float series.
+//!
+//! It first computes the difference between the last and first value of every window, and then multiplies
+//! each by an extrapolation factor that depends only on timestamps. The results are bit-identical to those of
+//! [`super::rate`].
 
 use super::rate::{Span, is_reset};
 use super::rate_layout::{Layout, Layouts};
 use crate::functions::Function;
 use crate::value::ABSENT;
 
-/// Steps that are looked at together for a counter near zero. Tests have fewer steps.
+/// The number of steps that are checked together for a counter near zero. Smaller in tests, which have fewer
+/// steps.
 const CHUNK: usize = if cfg!(test) { 8 } else { 64 };
 
-/// Which of the functions, and over how much time.
+/// The rate function to compute, and the length of its range.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
     is_counter: bool,
@@ -19,7 +22,7 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
-    /// The shape of a function over a range in milliseconds; `None` for functions of another kind.
+    /// Returns `None` unless `function` is `rate`, `increase` or `delta`.
     pub(crate) fn of(function: Function, range_ms: i64) -> Option<Self> {
         let (is_counter, is_rate) = match function {
             Function::Rate => (true, true),
@@ -31,33 +34,34 @@ impl Shape {
     }
 }
 
-/// The rates of many series over the same windows.
+/// Computes rates for many series over the same windows, reusing its buffers.
 pub(crate) struct RateColumns {
     shape: Shape,
     layouts: Layouts,
-    /// What the windows of the series at hand begin with, and the last value less the first one with what resets have
-    /// taken away.
+    /// The first value in each window of the current series. `difference` is the last value minus the first,
+    /// corrected for resets.
     first: Vec<f64>,
     difference: Vec<f64>,
-    /// Where a counter was reset.
+    /// The index of the first sample after each counter reset.
     resets: Vec<u32>,
 }
 
 impl RateColumns {
-    /// For windows that each begin after one time and end with another, in milliseconds, neither of which ever goes
-    /// back.
+    /// `windows` holds the `(start, end]` range of each step in milliseconds. Both starts and ends must be
+    /// nondecreasing.
     pub(crate) fn new(shape: Shape, windows: Vec<(i64, i64)>) -> Self {
         let (first, difference) = (vec![0.0; windows.len()], vec![0.0; windows.len()]);
         Self { shape, layouts: Layouts::new(shape, windows), first, difference, resets: Vec::new() }
     }
 
-    /// The value of each window, or [`ABSENT`]; `values` are as many as times.
+    /// Returns the result or [`ABSENT`] for each window. `t_ms` and `values` must have the same length.
     pub(crate) fn of(&mut self, t_ms: &[i64], values: &[f64]) -> Vec<f64> {
         let Self { shape, layouts, first, difference, resets } = self;
         let layout = layouts.of(t_ms);
         for ((first, difference), (from, last)) in first.iter_mut().zip(&mut *difference).zip(layout.places())
         {
-            // A series without samples has no windows with any, but still as many windows.
+            // A series without samples still has an entry for every window, so the indexes may be out of
+            // bounds.
             *first = values.get(from).copied().unwrap_or_default();
             *difference = values.get(last).copied().unwrap_or_default() - *first;
         }
@@ -78,7 +82,8 @@ fn find_resets(t_ms: &[i64], values: &[f64], resets: &mut Vec<u32>) {
     }
 }
 
-/// Adds to each window's difference what its resets have taken away: a reset counts between two samples of the window.
+/// Adds the value before each reset to the difference of every window that contains the samples on both sides
+/// of the reset.
 fn add_resets(layout: &Layout, values: &[f64], resets: &[u32], difference: &mut [f64]) {
     if resets.is_empty() {
         return;
@@ -115,13 +120,15 @@ impl Shape {
         out
     }
 
-    /// Corrects some steps from one on where a counter would be taken to have been below zero.
+    /// Recomputes the steps of the chunk starting at `from` where the counter would be extrapolated below
+    /// zero.
     fn stop_at_zero(self, layout: &Layout, from: usize, first: &[f64], difference: &[f64], out: &mut [f64]) {
-        // Slices of one length, so that the loops need no checks.
+        // Slices of equal length let the compiler remove the bounds checks.
         let len = out.len();
         let (first, difference) = (&first[from..][..len], &difference[from..][..len]);
         let (sampled_s, to_start_s) = (&layout.sampled_s[from..][..len], &layout.to_start_s[from..][..len]);
-        // Most counters are far from zero. The margin is for rounding: this only tells where to look closely.
+        // Most counters are far from zero, so run a cheap check first. The factor 4 is a safety margin for
+        // rounding errors.
         let mut is_any_near = false;
         for at in 0..len {
             let is_near = first[at] * sampled_s[at] <= 4.0 * difference[at] * to_start_s[at];
@@ -150,7 +157,7 @@ mod tests {
     use crate::ast::{Pos, RangeMode};
     use crate::kernels::{KernelContext, Out, Window, apply};
 
-    /// The value of one window as the plain kernel has it.
+    /// Computes one window with the per-window kernel.
     fn plain(
         function: Function,
         range_ms: i64,
@@ -225,7 +232,8 @@ mod tests {
             let mut columns = RateColumns::new(shape, windows.clone());
             let twice: Vec<f64> = values.iter().map(|value| value * 2.0).collect();
             let bits = |value: f64| if value.is_nan() && value.to_bits() != ABSENT.to_bits() { 1 } else { value.to_bits() };
-            // A later pass finds nothing of an earlier one, be its times the same or others.
+            // Reusing the buffers must not leak state between series, whether their timestamps are equal or
+            // different.
             for (t_ms, values) in [(&*t_ms, &*values), (&*t_ms, &*twice), (&[], &[]), (&*t_ms, &*values)] {
                 let out = columns.of(t_ms, values);
                 prop_assert_eq!(out.len(), steps);

@@ -1,27 +1,29 @@
-//! Where the windows of all steps lie in the samples of a series, and what follows from their times alone. The series of
-//! a target mostly have the same times: then this is worked out once for all of them.
+//! Caches the sample indexes and extrapolation factors of all windows, which depend only on a series'
+//! timestamps. The series of a scrape target usually have identical timestamps, so they share one layout.
 
 use std::collections::VecDeque;
 
 use super::rate::Span;
 use super::rate_columns::Shape;
 
-/// Layouts that are kept at most: about as many targets as come by turns in the order of series.
+/// The cache capacity. This is roughly the number of targets whose series can be interleaved without
+/// thrashing.
 const KEPT: usize = 16;
 
-/// Where a window that only moves forward lies.
+/// The index range of a window that only moves forward.
 #[derive(Clone, Copy, Default)]
 struct Sweep {
     from: usize,
     to: usize,
-    /// How many samples came with the last step that was looked for.
+    /// The number of samples that entered the window the last time that it was advanced by scanning.
     stride: usize,
 }
 
 impl Sweep {
     #[inline]
     fn advance(&mut self, t_ms: &[i64], after: i64, until: i64) {
-        // Samples at a steady distance: as many come and go as at the step before.
+        // Samples are usually evenly spaced, so first try to advance by as many samples as in the previous
+        // step.
         let leapt = self.to + self.stride;
         if leapt < t_ms.len() && leapt > 0 && t_ms[leapt - 1] <= until && t_ms[leapt] > until {
             self.to = leapt;
@@ -43,25 +45,27 @@ impl Sweep {
     }
 }
 
-/// The windows of all steps over samples at some times, in columns.
+/// The windows of all steps for one sequence of timestamps, in columnar form.
 #[derive(Default)]
 pub(super) struct Layout {
     t_ms: Vec<i64>,
-    /// The places of each window's first and last sample; both 0 where it has less than two.
+    /// The indexes of each window's first and last sample. Both are 0 if the window has fewer than two
+    /// samples.
     first: Vec<u32>,
     last: Vec<u32>,
-    /// The windows that have less than two samples.
+    /// The steps whose windows have fewer than two samples.
     pub(super) empty: Vec<u32>,
-    /// As in [`Span`]; all 0 where a window has less than two samples.
+    /// The fields of each window's [`ExtrapolationSpan`]. All are 0 if the window has fewer than two samples.
     pub(super) sampled_s: Vec<f64>,
     pub(super) to_start_s: Vec<f64>,
     pub(super) to_end_s: Vec<f64>,
-    /// What differences are multiplied with, unless a counter would be taken to have been below zero.
+    /// The extrapolation factor of each window. It does not apply if a counter would be extrapolated below
+    /// zero.
     pub(super) factor: Vec<f64>,
 }
 
 impl Layout {
-    /// Makes it that of other times, in the room that it has.
+    /// Recomputes the layout for `t_ms`, reusing its buffers.
     fn fill(&mut self, t_ms: &[i64], windows: &[(i64, i64)], shape: Shape) {
         t_ms.clone_into(&mut self.t_ms);
         self.empty.clear();
@@ -88,7 +92,7 @@ impl Layout {
         }
     }
 
-    /// The places of each window's first and last sample.
+    /// Returns the indexes of each window's first and last sample.
     #[inline]
     pub(super) fn places(&self) -> impl Iterator<Item = (usize, usize)> {
         self.first.iter().zip(&self.last).map(|(first, last)| (*first as usize, *last as usize))
@@ -99,7 +103,8 @@ impl Layout {
     }
 }
 
-/// So many zeros, as a slice of just that length: loops over several of them need no checks.
+/// Resets `buffer` to `count` zeros. Returning a slice of exactly that length lets the compiler remove bounds
+/// checks.
 #[inline]
 fn zeros<T: Clone + Default>(room: &mut Vec<T>, count: usize) -> &mut [T] {
     room.clear();
@@ -107,15 +112,15 @@ fn zeros<T: Clone + Default>(room: &mut Vec<T>, count: usize) -> &mut [T] {
     &mut room[..count]
 }
 
-/// The layouts of the series that came last. Mostly the series of a target come together and one is enough, which stays in the
-/// processor's cache. There are more only when times come again whose layout has given way.
+/// A cache of recently used layouts. The series of a target are usually adjacent, so a single layout is
+/// enough and stays in the CPU cache. The cache grows only when an evicted layout is needed again.
 pub(super) struct Layouts {
     shape: Shape,
     windows: Vec<(i64, i64)>,
     kept: Vec<Layout>,
-    /// The one that gives way next.
+    /// The index of the next layout to evict.
     oldest: usize,
-    /// The last times of those that have given way.
+    /// The last timestamp of each recently evicted layout.
     gone: VecDeque<Option<i64>>,
 }
 
@@ -124,7 +129,7 @@ impl Layouts {
         Self { shape, windows, kept: Vec::new(), oldest: 0, gone: VecDeque::new() }
     }
 
-    /// The layout over samples at these times, which ascend.
+    /// Returns the layout for `t_ms`, which must be in ascending order.
     pub(super) fn of(&mut self, t_ms: &[i64]) -> &Layout {
         let at = self.kept.iter().position(|layout| layout.is_of(t_ms)).unwrap_or_else(|| self.add(t_ms));
         &self.kept[at]

@@ -1,10 +1,10 @@
-//! Trends: linear regression and double exponential smoothing.
+//! Kernels for `deriv`, `predict_linear` and `double_exponential_smoothing`.
 
 use super::{KernelContext, Out, Window};
 use crate::error::EvalError;
 use crate::summation::KahanSum;
 
-/// Slope per second, and the value at `intercept_ms`.
+/// Returns the slope per second and the value at `intercept_ms`.
 fn linear_regression(t_ms: &[i64], values: &[f64], intercept_ms: i64) -> (f64, f64) {
     let (mut sum_x, mut sum_y) = (KahanSum::default(), KahanSum::default());
     let (mut sum_xy, mut sum_x2) = (KahanSum::default(), KahanSum::default());
@@ -28,7 +28,7 @@ fn linear_regression(t_ms: &[i64], values: &[f64], intercept_ms: i64) -> (f64, f
     (slope, sum_y / n - slope * sum_x / n)
 }
 
-/// Whether there are floats enough; notes histograms that are passed over.
+/// Returns whether the window has at least two floats. Adds an annotation if histograms are ignored.
 fn enough(context: &mut KernelContext<'_>, window: &Window<'_>) -> bool {
     if window.is_mixed() {
         context.notes.histograms_ignored_in_range(context.first_arg_pos, context.name);

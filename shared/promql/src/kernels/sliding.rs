@@ -1,5 +1,6 @@
-//! What is kept from one window of a series to the next, so that a step costs what it adds and not what its window
-//! holds. The values are those of the plain kernels, to the bit.
+//! Incremental kernels that carry state from one window to the next, so that the cost of a step depends on
+//! its new samples and not on the window size. The results are bit-identical to those of the per-window
+//! kernels.
 
 use std::collections::VecDeque;
 
@@ -8,29 +9,29 @@ use super::{KernelContext, Out, Window};
 use crate::ast::RangeMode;
 use crate::functions::Function;
 
-/// The state of one pass over a series' floats. Windows only move forward.
+/// The state of one pass over the floats of a series. Windows only move forward.
 pub(crate) enum Sliding {
-    /// `rate` and `increase`: where the counter was reset.
+    /// The counter resets, for `rate` and `increase`.
     Resets {
-        /// Places in the series, ascending.
+        /// The index of the first sample after each reset, in ascending order.
         places: Vec<u32>,
-        /// Those in the window.
+        /// `indexes[from..to]` are the resets in the current window.
         from: usize,
         to: usize,
         is_rate: bool,
     },
-    /// `min_over_time` and `max_over_time`: what may still become the extreme, best first.
+    /// A monotonic queue of candidate indexes, best first, for `min_over_time` and `max_over_time`.
     Extreme {
         queue: VecDeque<u32>,
-        /// The first place not looked at yet.
+        /// The index of the first sample that has not been processed.
         next: usize,
         is_max: bool,
     },
 }
 
 impl Sliding {
-    /// The state for a function over a series, whose samples are all in `series`; `None` where the function gains
-    /// nothing by it.
+    /// Creates the state for the function in `context`. `series` holds all samples of the series. Returns
+    /// `None` if no incremental kernel applies.
     pub(crate) fn new(context: &KernelContext<'_>, series: &Window<'_>) -> Option<Self> {
         if context.mode != RangeMode::Default || !series.histograms.is_empty() {
             return None;
@@ -51,7 +52,8 @@ impl Sliding {
         }
     }
 
-    /// The value of a window that is not empty; it begins at a place of the series.
+    /// Advances to a non-empty window that starts at index `window_start` of `floats`, and returns its
+    /// result.
     #[inline]
     pub(crate) fn value(
         &mut self,
@@ -66,7 +68,7 @@ impl Sliding {
                 while places.get(*to).is_some_and(|at| (*at as usize) < end) {
                     *to += 1;
                 }
-                // A reset counts between two samples of the window.
+                // A reset applies only if the samples on both sides of it are in the window.
                 while *from < *to && places[*from] as usize <= begin {
                     *from += 1;
                 }
@@ -79,7 +81,7 @@ impl Sliding {
                     if value.is_nan() {
                         continue;
                     }
-                    // Of equal values the earliest stays, as zeros have signs.
+                    // On a tie, keep the earliest value. This matters for signed zeros.
                     let beats = |old: f64| if *is_max { value > old } else { value < old };
                     while queue.back().is_some_and(|old| beats(floats[*old as usize])) {
                         queue.pop_back();

@@ -1,4 +1,4 @@
-//! Strings, numbers and durations: how far they reach, and whether their escapes are sound.
+//! Lexes string, number and duration literals, and validates escape sequences.
 
 use super::{Kind, Lexer, Step, is_alphanumeric};
 use crate::format::text::quote;
@@ -70,7 +70,8 @@ impl Lexer<'_> {
         Err(format!("bad number or duration syntax: {}", quote(&self.input[self.start..self.pos])))
     }
 
-    /// Takes what may be a number; whether it is one is found when it is converted.
+    /// Consumes the longest prefix that looks like a number and returns whether it is a complete token. The
+    /// parser validates the number when it converts it.
     fn scan_number(&mut self) -> bool {
         let mut digits = "0123456789";
         if self.accept("0") && self.accept("xX") {

@@ -1,17 +1,17 @@
-//! Durations in ranges, steps and offsets: constants and arithmetic over them.
+//! Parses the durations in ranges, subquery steps and offsets, including duration arithmetic.
 
 use super::{Parsed, Parser, merge};
 use crate::ast::{BinaryOp, Duration, DurationExpr, NumberLiteral, Pos, UnaryOp};
 use crate::lexer::Kind;
 
-/// More seconds than this do not fit into the 64-bit nanoseconds that Prometheus counts in.
+/// The longest duration that fits into the signed 64-bit nanoseconds that Prometheus uses.
 const MAX_SECONDS: f64 = 9_223_372_036.854_775;
 
-/// A duration and its place.
+/// A duration expression and its position in the query.
 type Placed = (DurationExpr, Pos);
 
 impl Parser<'_> {
-    /// The duration of a range or a step.
+    /// Parses the duration of a range or a subquery step.
     pub(super) fn positive_duration(&mut self) -> Parsed<Duration> {
         self.duration_operators = 0;
         let (expr, pos) = self.duration_binary(1)?;
@@ -23,14 +23,14 @@ impl Parser<'_> {
         Ok(finish(expr))
     }
 
-    /// The duration behind `offset`. Without parentheses it ends with the first number: `a offset 1m + 2` adds 2 to
-    /// the selector's values.
+    /// Parses the duration after `offset`. Without parentheses, it ends after the first number:
+    /// `a offset 1m + 2` adds 2 to the selector's values.
     pub(super) fn offset_duration(&mut self) -> Parsed<Duration> {
         self.duration_operators = 0;
         let sign = self.token().pos;
         if let Some(minus) = self.sign() {
             let (operand, pos) = self.duration_primary()?;
-            // A plus before parentheses is kept: it ends the duration, see below.
+            // Keep a plus sign before parentheses, because it marks the end of the duration (see below).
             if !minus && matches!(operand, DurationExpr::Paren(_)) {
                 return Ok(finish(DurationExpr::Unary(UnaryOp::Plus, Box::new(operand))));
             }
@@ -39,9 +39,10 @@ impl Parser<'_> {
         let in_parens = self.peek() == Kind::LeftParen;
         let (expr, pos) = self.duration_primary()?;
         if in_parens && matches!(self.peek(), Kind::Op(op) if op.is_duration_operator()) {
-            // Behind parentheses arithmetic goes on, as in the grammar of Prometheus. Where what follows is no
-            // duration, Prometheus refuses the query; here the operator belongs to the expression around, and a plus
-            // notes that the duration has ended.
+            // As in the Prometheus grammar, duration arithmetic continues after a closing parenthesis. If the
+            // right operand is not a duration, Prometheus rejects the query. This parser backtracks instead
+            // and leaves the operator to the enclosing expression. It adds a unary plus so that the printed
+            // duration ends at the same point.
             let (at, closing) = (self.at, self.last_closing);
             match self.duration_tail((expr.clone(), pos), 1) {
                 Ok((longer, _)) => return Ok(finish(longer)),
@@ -61,7 +62,8 @@ impl Parser<'_> {
         })
     }
 
-    /// Operators behind a duration. Their number is bounded, as a chain becomes a tree that leans to the left.
+    /// Parses the binary operators that follow `lhs`. Their number is limited, because each one deepens the
+    /// tree without any recursion in the parser.
     fn duration_tail(&mut self, mut lhs: Placed, min: u8) -> Parsed<Placed> {
         while let Kind::Op(op) = self.peek() {
             let Some(strength) = precedence(op).filter(|strength| *strength >= min) else { break };
@@ -96,7 +98,6 @@ impl Parser<'_> {
         }
     }
 
-    /// Puts a sign before a duration; a plus changes nothing.
     fn signed(&mut self, minus: bool, operand: DurationExpr, pos: Pos) -> Parsed<Placed> {
         Ok(match operand {
             _ if !minus => (operand, pos),
@@ -174,12 +175,13 @@ fn precedence(op: BinaryOp) -> Option<u8> {
     }
 }
 
-/// A plain number becomes a constant: whole milliseconds, cut off as in Prometheus, but never down to nothing.
+/// Converts a plain number to a constant in milliseconds, and keeps any other expression. Fractions of a
+/// millisecond are truncated as in Prometheus, but a nonzero duration never becomes zero.
 fn finish(expr: DurationExpr) -> Duration {
     match expr {
         DurationExpr::Number(number) => {
             let nearest = (number.value * 1000.0).round();
-            // What was written in whole milliseconds stays so, however far its float is from them.
+            // A duration written in exact milliseconds must not lose one to floating-point error.
             let whole = nearest / 1000.0 == number.value;
             let ms = if whole { nearest } else { (number.value * 1000.0).trunc() } as i64;
             Duration::Constant(if ms == 0 && number.value != 0.0 { number.value.signum() as i64 } else { ms })

@@ -1,4 +1,4 @@
-//! Parse errors and the names of tokens in them.
+//! Parse errors, token descriptions for their messages, and the tokens that are valid as names.
 
 use std::fmt;
 
@@ -6,16 +6,18 @@ use crate::ast::{BinaryOp, Pos};
 use crate::format::text::quote;
 use crate::lexer::{Keyword, Kind};
 
-/// Why a query was refused: shown as `line:column: parse error: message`.
+/// An invalid query. Displayed as `line:column: parse error: message`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseError {
-    /// Where, in bytes.
+    /// The byte range of the error in the query.
     pub pos: Pos,
-    /// What is wrong, in the words of Prometheus.
+    /// The error message, worded as in Prometheus.
     pub message: String,
-    /// Line and column of the start, from 1; the column counts bytes. `None` where the query is empty.
+    /// The 1-based line and column where the error starts. The column counts bytes. `None` if the query is
+    /// empty.
     pub place: Option<(u32, u32)>,
-    /// Prometheus finds it when it evaluates the query, and then names no place.
+    /// Whether Prometheus only detects this error during evaluation. Such an error is displayed without a
+    /// position.
     pub in_evaluation: bool,
 }
 
@@ -28,7 +30,7 @@ impl ParseError {
         Self { pos, message, place, in_evaluation: false }
     }
 
-    /// The same error as evaluation would give it.
+    /// Marks the error as one that Prometheus reports during evaluation.
     pub(crate) fn of_evaluation(self) -> Self {
         Self { in_evaluation: true, ..self }
     }
@@ -46,7 +48,7 @@ impl fmt::Display for ParseError {
 
 impl std::error::Error for ParseError {}
 
-/// A token as error texts name it.
+/// Describes a token for an error message.
 pub(super) fn describe(kind: Kind, text: &str) -> String {
     match kind {
         Kind::Eof => "end of input".to_owned(),
@@ -72,7 +74,7 @@ fn shortened(text: &str) -> String {
     }
 }
 
-/// Whether a token may be a metric's name.
+/// Returns whether a token is valid as a metric name.
 pub(super) fn is_metric_name(kind: Kind) -> bool {
     use crate::lexer::Keyword as K;
     match kind {
@@ -91,7 +93,8 @@ pub(super) fn is_metric_name(kind: Kind) -> bool {
     }
 }
 
-/// Whether a token may be a label's name in a list of labels: as upstream, any word but `without`.
+/// Returns whether a token is valid as a name in a label list. As in Prometheus, that includes every keyword
+/// except `without`.
 pub(super) fn is_label_name(kind: Kind) -> bool {
     let is_word = matches!(kind, Kind::Keyword(_) | Kind::Op(BinaryOp::Atan2));
     (is_metric_name(kind) || is_word) && kind != Kind::Keyword(Keyword::Without)

@@ -1,4 +1,4 @@
-//! Expressions: operators by precedence, signs, calls, aggregations, and what may stand behind an expression.
+//! Parses expressions: binary and unary operators, calls, aggregations, ranges and subqueries.
 
 use super::{Parsed, Parser, error, merge};
 use crate::ast::{
@@ -8,7 +8,8 @@ use crate::ast::{
 use crate::functions::Function;
 use crate::lexer::{Keyword, Kind, Token};
 
-/// The precedence that the operand of a sign has: `-a ^ b` is `-(a ^ b)`, and `-a * b` is `(-a) * b`.
+/// Minimum precedence within the operand of a unary operator: `-a ^ b` is `-(a ^ b)`, and `-a * b` is
+/// `(-a) * b`.
 const SIGN_OPERAND: u8 = 6;
 
 impl Parser<'_> {
@@ -16,7 +17,7 @@ impl Parser<'_> {
         self.binary(1)
     }
 
-    /// Operators that bind at least that strongly.
+    /// Parses an expression whose binary operators have at least `min_precedence`.
     fn binary(&mut self, min: u8) -> Parsed<Expr> {
         self.nested(|p| {
             let mut lhs = p.unary()?;
@@ -35,7 +36,7 @@ impl Parser<'_> {
         let left_height = self.height;
         self.bump();
         let (return_bool, matching) = self.binary_modifiers()?;
-        // `^` alone takes its right side first.
+        // `^` is the only right-associative operator.
         let rhs = self.binary(if op == BinaryOp::Pow { op.precedence() } else { op.precedence() + 1 })?;
         let pos = merge(lhs.pos, rhs.pos);
         self.grow(left_height.max(self.height), pos)?;
@@ -118,7 +119,7 @@ impl Parser<'_> {
         Ok(Expr { pos, kind: ExprKind::Paren(Box::new(inner)) })
     }
 
-    /// The arguments in parentheses; the height is that of the highest.
+    /// Parses a parenthesized argument list, and sets `self.height` to the height of the tallest argument.
     fn arguments(&mut self) -> Parsed<Vec<Expr>> {
         self.expect(Kind::LeftParen)?;
         let mut args = Vec::new();
@@ -131,7 +132,7 @@ impl Parser<'_> {
                     break;
                 }
                 let comma = self.expect(Kind::Comma)?;
-                // What the lexer refuses is reported as such.
+                // A lexer error takes precedence over the trailing comma error.
                 if self.peek() != Kind::Error && !begins_expression(self.peek()) {
                     return Err(self.error(comma.pos, "trailing commas not allowed in function call args"));
                 }
@@ -146,7 +147,7 @@ impl Parser<'_> {
         let args = self.arguments()?;
         let text = self.text(name.pos);
         let lower = text.to_ascii_lowercase();
-        // The words that the lexer knows are read in any case.
+        // Function names that are also lexer keywords are case-insensitive.
         let looked_up = if name.kind == Kind::Identifier { text } else { lower.as_str() };
         let Some(func) = Function::from_name(looked_up) else {
             return Err(self.error(name.pos, format!("unknown function with name {text:?}")));
@@ -170,7 +171,8 @@ impl Parser<'_> {
         let mut grouping = self.grouping()?;
         let args = self.within(("aggregation", ""), Self::arguments)?;
         if grouping.is_none() {
-            // Whether a grouping follows is known by the next token: what the lexer refuses there comes before all else.
+            // The next token determines whether a grouping follows, so a lexer error there takes precedence
+            // over errors in the arguments.
             if self.peek() == Kind::Error {
                 return Err(self.unexpected_here());
             }
@@ -219,7 +221,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `by (…)` or `without (…)`, if there is one.
+    /// Parses an optional `by (…)` or `without (…)` clause.
     fn grouping(&mut self) -> Parsed<Option<Grouping>> {
         let without = match self.peek() {
             Kind::Keyword(Keyword::By) => false,
@@ -230,7 +232,7 @@ impl Parser<'_> {
         Ok(Some(Grouping { without, labels: self.grouping_labels()? }))
     }
 
-    /// `[range]` or `[range:step]` behind an expression.
+    /// Parses the `[range]` or `[range:step]` that follows `expr`.
     fn range(&mut self, expr: Expr) -> Parsed<Expr> {
         let height = self.height;
         let open = self.bump();
@@ -274,7 +276,6 @@ impl Parser<'_> {
     }
 }
 
-/// Whether an expression may begin with that token.
 pub(super) fn begins_expression(kind: Kind) -> bool {
     match kind {
         Kind::Number | Kind::Duration | Kind::String | Kind::LeftParen | Kind::LeftBrace => true,

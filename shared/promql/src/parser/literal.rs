@@ -1,4 +1,4 @@
-//! Numbers, durations and strings: from their text to their value.
+//! Converts number, duration and string literals to their values.
 
 use super::{Parsed, Parser};
 use crate::ast::{NumberLiteral, Pos};
@@ -6,7 +6,7 @@ use crate::format::text::quote;
 use crate::lexer::{Kind, Token};
 
 impl Parser<'_> {
-    /// Takes a number or a duration, which must be at hand.
+    /// Consumes the current token, which must be a number or a duration.
     pub(super) fn number_literal(&mut self) -> Parsed<(NumberLiteral, Pos)> {
         let token = self.bump();
         let text = self.text(token.pos);
@@ -18,7 +18,8 @@ impl Parser<'_> {
         }
     }
 
-    /// The value of a string token. One that is not UTF-8 is noted, to be refused when its use is known.
+    /// Returns the value of a string token. Invalid UTF-8 is recorded and rejected later, because the error
+    /// message depends on how the string is used.
     pub(super) fn unquote(&mut self, token: Token) -> String {
         let text = self.text(token.pos);
         match String::from_utf8(unquote(text)) {
@@ -31,7 +32,8 @@ impl Parser<'_> {
     }
 }
 
-/// A number in the notations of Go: decimal, octal with a leading zero, hexadecimal, floats, `Inf` and `NaN`.
+/// Parses a number in Go syntax: decimal, octal with a leading zero, hexadecimal, floating-point, `Inf` or
+/// `NaN`.
 fn number(text: &str) -> Result<f64, String> {
     let wrong =
         |why: &str| format!("error parsing number: strconv.ParseFloat: parsing {}: {why}", quote(text));
@@ -59,7 +61,7 @@ fn number(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Whether each underscore stands between digits, or between the prefix `0x` and a digit.
+/// Returns whether every underscore is between two digits, or between the prefix `0x` and a digit.
 fn underscores_separate_digits(text: &str) -> bool {
     let hex = text.len() > 2 && text[..2].eq_ignore_ascii_case("0x");
     let digit =
@@ -71,7 +73,7 @@ fn underscores_separate_digits(text: &str) -> bool {
     })
 }
 
-/// The milliseconds of a duration such as `1h30m`.
+/// Parses a duration such as `1h30m` into milliseconds.
 fn duration_ms(text: &str) -> Result<u64, String> {
     const DAY: u64 = 86_400_000;
     let units = [
@@ -94,7 +96,7 @@ fn duration_ms(text: &str) -> Result<u64, String> {
         if digits > 0 && units.iter().all(|(name, _)| *name != unit) {
             return Err(format!("unknown unit {} in duration {}", quote(unit), quote(text)));
         }
-        // Each unit once, the longer ones first.
+        // Each unit may appear once, in descending order.
         let place = units.iter().position(|(name, _)| *name == unit).filter(|place| *place >= allowed);
         let (Some(place), true) = (place, digits > 0) else { return Err(invalid()) };
         let (_, length) = units[place];
@@ -102,7 +104,7 @@ fn duration_ms(text: &str) -> Result<u64, String> {
         total = count
             .and_then(|count| count.checked_mul(length))
             .and_then(|ms| total.checked_add(ms))
-            // Prometheus counts nanoseconds in 63 bits.
+            // Prometheus stores durations as signed 64-bit nanoseconds.
             .filter(|ms| *ms <= i64::MAX as u64 / 1_000_000)
             .ok_or_else(|| "duration out of range".to_owned())?;
         allowed = place + 1;
@@ -111,7 +113,7 @@ fn duration_ms(text: &str) -> Result<u64, String> {
     Ok(total)
 }
 
-/// The bytes of a quoted string whose escapes the lexer has checked.
+/// Removes the quotes from a string literal and resolves its escapes, which the lexer has already validated.
 fn unquote(text: &str) -> Vec<u8> {
     let mut chars = text.chars();
     let quote = chars.next();
@@ -169,7 +171,7 @@ fn plain_escape(escaped: char) -> u8 {
     }
 }
 
-/// Bytes in double quotes, those that are not UTF-8 as `\x…`.
+/// Formats bytes as a double-quoted string, with invalid UTF-8 escaped as `\x…`.
 fn quote_bytes(bytes: &[u8]) -> String {
     let mut out = String::from("\"");
     for chunk in bytes.utf8_chunks() {

@@ -1,4 +1,5 @@
-//! What stands behind operators (`bool`, `on`, `group_left`, `fill`) and behind selectors (`offset`, `@`, `anchored`).
+//! Parses the modifiers of binary operators (`bool`, `on`, `group_left`, `fill`) and of selectors (`offset`,
+//! `@`, `anchored`).
 
 use super::expr::begins_expression;
 use super::{Parsed, Parser, error};
@@ -11,7 +12,7 @@ fn is_fill(kind: Kind) -> bool {
 }
 
 impl Parser<'_> {
-    /// The modifiers of a binary operator: whether there is `bool`, and how vectors match.
+    /// Parses the modifiers of a binary operator. Returns whether `bool` is present, and the vector matching.
     pub(super) fn binary_modifiers(&mut self) -> Parsed<(bool, Matching)> {
         let mut matching = Matching {
             card: Cardinality::OneToOne,
@@ -30,7 +31,8 @@ impl Parser<'_> {
                 self.bump();
                 matching.card =
                     if group == Keyword::GroupLeft { Cardinality::ManyToOne } else { Cardinality::OneToMany };
-                // What can neither begin labels nor the right operand is taken for wrong labels.
+                // A token that starts neither a label list nor the right operand is reported as an invalid
+                // label list.
                 let goes_on = begins_expression(self.peek()) || is_fill(self.peek());
                 if self.peek() == Kind::LeftParen || !goes_on {
                     matching.include = self.grouping_labels()?;
@@ -71,7 +73,7 @@ impl Parser<'_> {
         Ok(if minus == Some(true) { -number.value } else { number.value })
     }
 
-    /// Takes a sign: whether it is a minus, or `None` where there is none.
+    /// Consumes an optional sign. Returns `Some(true)` for a minus and `Some(false)` for a plus.
     pub(super) fn sign(&mut self) -> Option<bool> {
         let minus = match self.peek() {
             Kind::Op(BinaryOp::Sub) => true,
@@ -82,7 +84,7 @@ impl Parser<'_> {
         Some(minus)
     }
 
-    /// Label names in parentheses.
+    /// Parses a parenthesized list of label names.
     pub(super) fn grouping_labels(&mut self) -> Parsed<Vec<String>> {
         if self.eat(Kind::LeftParen).is_none() {
             return Err(self.unexpected("grouping opts", "\"(\""));
@@ -200,7 +202,7 @@ impl Parser<'_> {
         let (number, _) = self.number_literal()?;
         let seconds = if minus { -number.value } else { number.value };
         let ms = (seconds * 1000.0).round();
-        // Beyond 2^53 a float no longer tells one millisecond from the next, so plain decimals are read as integers.
+        // A float cannot represent every millisecond above 2^53, so parse plain decimals as integers.
         let exact = if number.duration { None } else { decimal_ms(text, minus) };
         if !ms.is_finite() || (exact.is_none() && (ms >= i64::MAX as f64 || ms <= i64::MIN as f64)) {
             let shown = match seconds {
@@ -214,11 +216,12 @@ impl Parser<'_> {
     }
 }
 
-/// The milliseconds of a text such as `12.345` with up to three places, if it is one and fits.
+/// Parses seconds with up to three fractional digits, such as `12.345`, into exact milliseconds. Returns
+/// `None` for any other syntax and on overflow.
 fn decimal_ms(text: &str, minus: bool) -> Option<i64> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits = |part: &str| part.bytes().all(|b| b.is_ascii_digit());
-    // A leading zero makes an octal number.
+    // An integer with a leading zero is octal.
     let octal = whole.len() > 1 && whole.starts_with('0') && fraction.is_empty();
     if whole.is_empty()
         || whole.len() > 20

@@ -1,4 +1,4 @@
-//! Vector selectors: a metric's name and label matchers.
+//! Parses vector selectors: a metric name and label matchers.
 
 use super::{MAX_REGEX_MATCHERS, Parsed, Parser, error, merge};
 use crate::ast::{BinaryOp, Expr, ExprKind, Pos, VectorSelector};
@@ -6,7 +6,7 @@ use crate::lexer::Kind;
 use tricord_model::{METRIC_NAME, MatchOp, Matcher};
 
 impl Parser<'_> {
-    /// `name`, `{…}` or `name{…}`.
+    /// Parses `name`, `{…}` or `name{…}`.
     pub(super) fn vector_selector(&mut self) -> Parsed<Expr> {
         self.height = 1;
         let mut selector = VectorSelector::default();

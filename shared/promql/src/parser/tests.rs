@@ -1,9 +1,10 @@
-//! Tests of the parser: shapes by their printed form, errors by their text, and the upstream cases as a corpus.
+//! Parser tests. Valid queries are compared by their printed form, and invalid queries by their error
+//! message.
 
 use super::*;
 use proptest::prelude::*;
 
-/// The printed form of what a query parses to, or the error's text.
+/// Asserts that `query` prints as `expected` and round-trips, or fails with the message `expected`.
 #[track_caller]
 fn check(query: &str, expected: &str) {
     let found = match parse(query, &ParserOptions::default()) {
@@ -17,7 +18,7 @@ fn check(query: &str, expected: &str) {
     assert_eq!(found, expected, "{query}");
 }
 
-/// As [`check`], with one part of the language switched off.
+/// Asserts that `query` fails with the message `expected` under `options`, which disable a feature.
 #[track_caller]
 fn check_without(options: ParserOptions, query: &str, expected: &str) {
     assert_eq!(parse(query, &options).map_err(|e| e.to_string()), Err(expected.to_owned()));
@@ -65,7 +66,7 @@ fn strings_in_all_notations() {
 
 #[test]
 fn operators_bind_as_upstream() {
-    // Redundant parentheses stay, so grouping shows where a tree is printed without them.
+    // Print brackets around every operation to show the shape of the tree.
     let grouped = |query: &str| {
         fn show(expr: &Expr) -> String {
             match &expr.kind {

@@ -1,7 +1,7 @@
-//! Checks of a syntax tree after parsing: types of operands and arguments, and modifiers that do not fit.
+//! Validates a parsed syntax tree: operand types, argument types and modifiers.
 //!
-//! As in Prometheus it also settles how a binary operator matches: set operators are many-to-many, and an operator
-//! with a scalar side has no matching at all.
+//! As in Prometheus, this pass also finalizes the vector matching of binary operators. Set operators become
+//! many-to-many, and an operator with a scalar operand has no matching.
 
 use super::ParseError;
 use crate::ast::{AggregateOp, Binary, Call, Cardinality, Expr, ExprKind, Pos, ValueType, VectorSelector};
@@ -9,7 +9,7 @@ use crate::format::text::quote;
 use crate::functions::Function;
 use crate::seasonal::{Seasons, is_seasonal};
 
-/// Checks a tree that was read from that text.
+/// Type-checks a tree that was parsed from `input`.
 pub(super) fn check(input: &str, expr: &mut Expr) -> Result<(), ParseError> {
     Checker { input }.expr(expr).map(|_| ())
 }
@@ -25,7 +25,7 @@ impl Checker<'_> {
         Err(ParseError::new(self.input, pos, message.into()))
     }
 
-    /// Checks an expression, children first, and gives its type.
+    /// Checks an expression, children first, and returns its type.
     fn expr(&self, expr: &mut Expr) -> CheckResult<ValueType> {
         let pos = expr.pos;
         match &mut expr.kind {
@@ -63,7 +63,7 @@ impl Checker<'_> {
             }
             ExprKind::Number(_) | ExprKind::String(_) | ExprKind::Remote(_) => {}
         }
-        // None of those that are left looks further down for its type.
+        // For the remaining node kinds, `value_type` does not recurse, so the pass stays linear.
         Ok(expr.value_type())
     }
 
@@ -138,7 +138,7 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// Where the operator and its modifiers stand.
+    /// Returns the position of the operator and its modifiers.
     fn operator_pos(&self, binary: &Binary) -> Pos {
         let between =
             self.input.get(binary.lhs.pos.end as usize..binary.rhs.pos.start as usize).unwrap_or("");
@@ -174,7 +174,8 @@ impl Checker<'_> {
         }
         let context = format!("call to function {name}");
         for (at, arg) in call.args.iter_mut().enumerate() {
-            // The second argument of `info` may select everything: it was checked above.
+            // The second argument of `info` was checked above. Unlike other selectors, it may match every
+            // series.
             if call.func == Function::Info && at == 1 {
                 continue;
             }
@@ -185,7 +186,8 @@ impl Checker<'_> {
         if call.func == Function::LabelReplace
             && let Some(ExprKind::String(pattern)) = call.args.get(4).map(|arg| &arg.without_parens().kind)
         {
-            // Charges the query's regex budget. An invalid pattern fails only in evaluation, as in Prometheus.
+            // Charges the query's regex budget. An invalid pattern fails only in evaluation, as in
+            // Prometheus.
             let _ = tricord_model::compile_anchored(pattern);
         }
         if is_seasonal(call.func) {
@@ -220,7 +222,7 @@ impl Checker<'_> {
             }
             return Ok(());
         }
-        // The last matcher is the one made from the name in front of the braces.
+        // The parser appends a matcher for the metric name before the braces. Skip that matcher.
         let others = &selector.matchers[..selector.matchers.len().saturating_sub(1)];
         match others.iter().find(|m| m.name == tricord_model::METRIC_NAME) {
             Some(twice) => {

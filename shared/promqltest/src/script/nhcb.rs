@@ -1,4 +1,4 @@
-//! Classic histograms turned into native ones with custom bounds, as `load_with_nhcb` does.
+//! Converts classic histograms to native histograms with custom buckets (NHCB), for `load_with_nhcb`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use tricord_model::{
 use super::LoadedSeries;
 use tricord_promql::histogram;
 
-/// The parts of a classic histogram at one time.
+/// A classic histogram at one timestamp.
 #[derive(Default)]
 struct Parts {
     /// Cumulative counts by upper bound.

@@ -1,8 +1,8 @@
-//! Where test scripts are found: the project's own, and the cases of Prometheus.
+//! Locates Tricord's test scripts and the upstream scripts from Prometheus.
 
 use std::path::{Path, PathBuf};
 
-/// The names and texts of Prometheus' scripts; none where they are not at hand.
+/// Returns the name and contents of each Prometheus script, or an empty list if the scripts are unavailable.
 pub(crate) fn upstream() -> Vec<(String, String)> {
     let given = std::env::var_os("PROMQLTEST_DIR").map(PathBuf::from);
     let beside = || {
@@ -14,12 +14,12 @@ pub(crate) fn upstream() -> Vec<(String, String)> {
     given.or_else(beside).map(|folder| scripts(&folder)).unwrap_or_default()
 }
 
-/// The names and texts of the project's own scripts.
+/// Returns the name and contents of each script in `integration/cases`.
 pub(crate) fn own() -> Vec<(String, String)> {
     scripts(&crate_dir().join("../../integration/cases"))
 }
 
-/// The crate's folder as cargo says it at run time: a build cache may be shared by several checkouts.
+/// Returns the crate's directory. It is read at run time, because several checkouts may share a build cache.
 fn crate_dir() -> PathBuf {
     PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap())
 }

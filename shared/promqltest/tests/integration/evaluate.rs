@@ -1,4 +1,5 @@
-//! What upstream's scripts do not show: names that go at once, limits, notes with their places, parts from elsewhere.
+//! Tests evaluator behavior that the Prometheus scripts do not cover: immediate name removal, limits,
+//! annotation positions and remote results.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -48,7 +49,7 @@ fn run(query: &str, grid: Grid) -> Result<Evaluated, EvalError> {
     run_with(query, grid, |_| {})
 }
 
-/// The series of an instant query at 10 minutes, in their order.
+/// Asserts the series, in order, that an instant query returns at 10 minutes.
 fn check(query: &str, expected: &[&str]) {
     let QueryValue::Vector(columns) = run(query, Grid::instant(600_000)).unwrap().value else {
         panic!("{query}")
@@ -95,7 +96,7 @@ fn dropped_names_must_leave_label_sets_apart() {
 #[test]
 fn ranges_and_lookback_leave_their_start_out() {
     check("count_over_time(a_total[2m])", &[r#"{job="x"} 2"#]);
-    // The last sample lies exactly five minutes back.
+    // The last sample is exactly five minutes old.
     let QueryValue::Vector(columns) = run("a_total", Grid::instant(1_500_000)).unwrap().value else {
         panic!()
     };
@@ -137,7 +138,7 @@ fn limits_are_kept_and_named() {
     let text = "query processing would load too many samples into memory in query execution";
     assert_eq!((failed.kind(), failed.to_string()), (ErrorKind::Execution, text.to_owned()));
     assert!(run_with("a_total", HOUR, |options| options.max_samples = 21).is_ok());
-    // More steps than there is memory for: refused before anything is allocated.
+    // A subquery with too many steps is rejected before anything is allocated.
     let failed = run("sum_over_time(a_total[100y:1ms])", Grid::instant(1_200_000)).unwrap_err();
     assert_eq!(failed.to_string(), text);
     let cancelled = Some(Arc::new(AtomicBool::new(true)));
@@ -147,7 +148,7 @@ fn limits_are_kept_and_named() {
     assert_eq!(failed.kind(), ErrorKind::BadData);
 }
 
-/// One part that was computed elsewhere.
+/// The result of one remotely evaluated subexpression.
 struct Part(Vec<Column>);
 
 impl Sources for Part {
@@ -156,7 +157,7 @@ impl Sources for Part {
     }
 }
 
-/// Puts a leaf in the place of the first aggregation, which it returns.
+/// Replaces the first aggregation with a remote leaf and returns the aggregation.
 fn cut(expr: &mut Expr) -> Option<Expr> {
     if matches!(expr.kind, ExprKind::Aggregate(_)) {
         let leaf = ExprKind::Remote(Remote {
@@ -221,7 +222,7 @@ fn values_are_counted_at_the_steps_that_have_them() {
             &EvalOptions { max_samples: 100_000, ..EvalOptions::new(grid) },
         )
     };
-    // A column for each would be 200 million steps.
+    // One column per output series would need 200 million values.
     let counted = run("(count_values by (job) (\"v\", m))").unwrap();
     assert!(counted.stats.peak_samples <= 60_000, "{}", counted.stats.peak_samples);
     let QueryValue::Matrix(series) = counted.value else { panic!("columns") };
@@ -232,7 +233,7 @@ fn values_are_counted_at_the_steps_that_have_them() {
         (points.t_ms[0] / MINUTE, points.floats[0])
     };
     assert_eq!((of("77"), of("20077")), ((77, 2.0), (77, 1.0)));
-    // What stands above takes columns.
+    // An enclosing operator needs dense columns, which exceed the limit.
     let failed = run("count_values(\"v\", m) > 0").unwrap_err();
     assert!(matches!(failed, EvalError::TooManySamples(_)), "{failed}");
     assert!(matches!(run("count(count_values(\"v\", m < 100))").unwrap().value, QueryValue::Vector(columns)
@@ -242,7 +243,7 @@ fn values_are_counted_at_the_steps_that_have_them() {
 #[test]
 fn values_that_are_long_texts_are_bounded() {
     const MINUTE: i64 = 60_000;
-    // Each of these histograms is a text of more than a kilobyte.
+    // Each histogram formats to a label value of more than a kilobyte.
     let ones = vec!["1"; 60].join(" ");
     let histogram = format!("{{{{schema:0 sum:60 count:60 buckets:[{ones}]}}}}");
     let mut storage = MemoryStorage::default();

@@ -1,4 +1,4 @@
-//! The project's own cases and the upstream cases of Prometheus, in memory, by this crate's evaluator alone.
+//! Runs Tricord's scripts and the upstream Prometheus scripts against the in-memory evaluator.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -10,7 +10,7 @@ use tricord_promqltest::{LocalTarget, Outcome, run_script};
 
 use crate::cases;
 
-/// How many evals of each script there are in Prometheus 3.14, all of which pass.
+/// The number of `eval` commands in each Prometheus 3.14 script. All of them pass.
 const EVALS: [(&str, usize); 21] = [
     ("aggregators", 160),
     ("at_modifier", 71),
@@ -35,7 +35,7 @@ const EVALS: [(&str, usize); 21] = [
     ("type_and_unit", 58),
 ];
 
-/// The outcomes of scripts, and a report of them.
+/// Runs the scripts, and returns their outcomes and a printable report.
 fn run(files: Vec<(String, String)>) -> (Vec<(String, Vec<Outcome>)>, String) {
     let mut report = String::new();
     let mut all = Vec::new();
@@ -84,7 +84,7 @@ fn own_cases() {
     assert_eq!(failed.count(), 0, "own cases fail\n{report}");
 }
 
-/// The words of the language that an expression uses.
+/// Adds the names of the functions, aggregations and binary operators in `expr` to `found`.
 fn words(expr: &Expr, found: &mut BTreeSet<String>) {
     expr.walk(&mut |node| {
         match &node.kind {

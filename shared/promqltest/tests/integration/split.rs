@@ -1,4 +1,4 @@
-//! Aggregations over series that are split over shards give the same bits as over all series at once.
+//! Tests that merging per-shard aggregations gives bit-identical results to aggregating all series together.
 
 use tricord_model::codec::{Reader, Writer};
 use tricord_promql::aggregate::{GroupState, finish};
@@ -10,7 +10,7 @@ use tricord_promqltest::{Command, Load, MemoryStorage, parse_script};
 
 use crate::cases;
 
-/// Whether a series' result depends on that series alone.
+/// Returns whether each output series of `expr` depends on only one input series.
 fn is_local(expr: &Expr) -> bool {
     match &expr.kind {
         ExprKind::VectorSelector(_) | ExprKind::MatrixSelector(_) | ExprKind::Number(_) => true,
@@ -32,7 +32,7 @@ fn bits(columns: &[Column]) -> Vec<String> {
     columns.iter().map(show).collect()
 }
 
-/// The data of a script so far, whole and in three shards.
+/// The data that a script has loaded so far, both unsharded and split into three shards.
 struct Data {
     whole: MemoryStorage,
     shards: Vec<MemoryStorage>,
@@ -70,7 +70,8 @@ impl Data {
     }
 }
 
-/// Whether a query was compared.
+/// Asserts that the sharded and unsharded results are equal. Returns `false` if `query` is not an aggregation
+/// that can be pushed down.
 fn compare(data: &Data, query: &str, grid: Grid) -> bool {
     let Ok(expr) = parse(query, &ParserOptions::default()) else { return false };
     let ExprKind::Aggregate(aggregate) = &expr.without_parens().kind else { return false };

@@ -1,4 +1,4 @@
-//! The parser over the queries of Prometheus' own cases, beside another parser.
+//! Parses the queries in the Prometheus scripts, and compares the results with the `promql-parser` crate.
 
 use tricord_promql::ast::Expr;
 use tricord_promql::parser::{ParserOptions, parse};
@@ -35,11 +35,13 @@ fn upstream_cases_parse_and_print_losslessly() {
     assert!(parsed > 1000 && compared > 500, "{parsed} parsed, {compared} compared");
 }
 
-/// Whether the other parser reads the query; where it does, both print the same.
+/// Asserts that both parsers produce the same tree. Returns `false` if `promql-parser` cannot parse the
+/// query.
 #[track_caller]
 fn agrees_with_peer(query: &str, expr: &Expr) -> bool {
     let Ok(theirs) = promql_parser::parser::parse(query) else { return false };
-    // Both printed forms are read again by both: it prints some floats and matchers in another way.
+    // `promql-parser` prints some floats and matchers differently, so let it print both sides of the
+    // comparison.
     let Ok(printed) = promql_parser::parser::parse(&expr.to_string()) else { return false };
     assert_eq!(printed.to_string(), theirs.to_string(), "{query}");
     true

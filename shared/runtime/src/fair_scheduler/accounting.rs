@@ -1,4 +1,4 @@
-//! Recent CPU use per tenant, and the decision which tenant to throttle. The caller passes the time.
+//! Tracks recent CPU use per tenant and decides which tenant to throttle. The caller passes the time.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ const HALF_LIFE_S: f64 = 10.0;
 const ACTIVE_TTL: Duration = Duration::from_secs(60);
 /// Decayed CPU time below which no tenant is throttled. Equals continuous use of a quarter of a CPU.
 const THROTTLE_THRESHOLD_CPU_S: f64 = 0.25 * HALF_LIFE_S / std::f64::consts::LN_2;
-/// CPU time of one task beyond this duration counts [`LONG_WORK_WEIGHT`] times when tenants are compared.
-/// A throttled tenant uses little CPU, and would otherwise soon swap places with a tenant that runs many
-/// short queries.
+/// CPU time of one task beyond this duration is multiplied by [`LONG_WORK_WEIGHT`] when tenants are compared.
+/// A throttled tenant uses little CPU, so without the weight the throttling would soon shift to a tenant that
+/// runs many short queries.
 pub(super) const LONG_WORK: Duration = Duration::from_millis(50);
 const LONG_WORK_WEIGHT: f64 = 20.0;
 /// Inactive tenants are evicted when this many are tracked.
 const MAX_TRACKED_TENANTS: usize = 10_000;
 
-/// A tenant's decayed CPU time as of `at`.
+/// A tenant's decayed CPU time as of `updated_at`.
 #[derive(Debug)]
 pub(super) struct CpuUsage {
     pub(super) cpu_s: f64,

@@ -56,7 +56,8 @@ impl PriorityGate {
         self.priority_threads.load(Ordering::Acquire) > 0
     }
 
-    /// Returns whether other work has priority. `own` is 1 if the caller has entered the gate, else 0.
+    /// Returns whether other work has priority. `caller_count` is 1 if the caller has entered the gate, else
+    /// 0.
     pub(super) fn is_contended(&self, own: usize) -> bool {
         self.priority_threads.load(Ordering::Acquire) > own
             || self.writes.load(Ordering::Relaxed) >= self.write_threshold
@@ -69,7 +70,7 @@ impl PriorityGate {
         *credit
     }
 
-    /// Pauses a throttled thread that has run for `worked` while other work has priority.
+    /// Pauses a throttled thread that has run for `run_time` while other work has priority.
     pub(super) fn pause_for_others(&self, worked: Duration) {
         self.pause_while(worked.saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE), || self.is_contended(0));
     }

@@ -134,7 +134,7 @@ pub fn yield_if_throttled() {
     });
 }
 
-/// Sorts stably and calls [`yield_if_throttled`] meanwhile. Sorting many label sets takes milliseconds.
+/// Sorts stably, calling [`yield_if_throttled`] periodically. Sorting many label sets takes milliseconds.
 pub fn sort_by<T>(items: &mut [T], compare: impl Fn(&T, &T) -> std::cmp::Ordering) {
     let mut compared = 0u32;
     items.sort_by(|a, b| {

@@ -38,7 +38,8 @@ pub(super) async fn without_self_logging<T>(work: impl Future<Output = T>) -> T 
     QUIET.scope((), work).await
 }
 
-/// Buffer of log lines for the sink. When it is full, new lines are dropped and counted, so logging never blocks.
+/// Buffer of log lines for the sink. When it is full, new lines are dropped and counted, so logging never
+/// blocks.
 #[derive(Clone)]
 pub struct LineBuffer(Arc<Buffer>);
 
@@ -70,7 +71,7 @@ impl LineBuffer {
         Self(Arc::new(Buffer { waiting: Mutex::default(), capacity, dropped, collected }))
     }
 
-    /// Returns copies of the oldest lines. It returns the same lines until [`Self::written`] is called,
+    /// Returns copies of the oldest lines. It returns the same lines until [`Self::mark_written`] is called,
     /// because data nodes recognize a retry only if the request is identical.
     pub(super) fn oldest(&self, limit: usize) -> Vec<LogRecord> {
         let mut waiting = self.0.waiting.lock();
@@ -201,7 +202,7 @@ impl Fields {
 
     /// Returns the approximate size of the record in bytes.
     fn bytes(&self) -> usize {
-        // The attributes repeat the strings in `shown`, so its length counts twice.
+        // The attributes repeat the strings in `formatted`, so its length is counted twice.
         RECORD_BYTES + self.message.len() + 2 * self.shown.len() + self.attributes.len() * ATTRIBUTE_BYTES
     }
 }

@@ -91,6 +91,7 @@ fn compare(left: &Value<'_>, right: &Value<'_>) -> Option<Ordering> {
     }
 }
 
+/// Orders two values for `lt`, `le`, `gt` and `ge`. Fails unless both are integers, floats or strings.
 pub(super) fn order(left: &Value<'_>, right: &Value<'_>) -> Result<Option<Ordering>, String> {
     match (basic(left), basic(right)) {
         (None, _) | (_, None) | (Some(Basic::Bool), Some(Basic::Bool)) => {

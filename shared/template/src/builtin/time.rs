@@ -6,7 +6,7 @@ use crate::time::GoTime;
 use crate::value::Value;
 
 impl<D: Dialect> Function<D> {
-    /// The common methods of times, for [`Dialect::method`].
+    /// The `time.Time` methods that all dialects share, for use in [`Dialect::find_method`].
     pub const TIME_METHODS: &'static [Self] = &[
         Self::new("Format", &[Kind::Text], |env, args| {
             env.text(args.time(0).format(&characters(args.text(1))))

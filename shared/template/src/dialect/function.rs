@@ -56,7 +56,7 @@ pub type FunctionResult<'a> = Result<Value<'a>, String>;
 pub struct Env<'a, D: Dialect> {
     /// The input of the execution.
     pub context: D::Context<'a>,
-    /// The remaining work.
+    /// The remaining work budget.
     pub budget: Budget,
 }
 
@@ -74,7 +74,8 @@ impl<D: Dialect> Env<'_, D> {
         Ok(if D::SHARES_TEXT { Value::shared(&bytes) } else { Value::Text(Text::Owned(bytes)) })
     }
 
-    /// Returns the compiled form of a [`Kind::Regex`] argument. Compiling a non-constant is charged to the budget.
+    /// Returns the compiled form of a [`ParameterType::Regex`] argument. Compiling a non-constant is charged
+    /// to the budget.
     pub fn regex<'v>(&self, argument: &'v Value<'_>) -> Result<Cow<'v, Regex>, String> {
         if let Value::Regex(pattern) = argument {
             return Ok(Cow::Borrowed(&pattern.regex));
@@ -145,7 +146,7 @@ impl<'a> Args<'a> {
     }
 }
 
-/// The code of a function or method.
+/// The Rust implementation of a template function or method.
 pub type Implementation<D> = for<'e, 'a> fn(&'e Env<'a, D>, Args<'a>) -> FunctionResult<'a>;
 
 /// How the executor evaluates a call.
@@ -167,7 +168,7 @@ pub struct Function<D: Dialect> {
     pub name: &'static str,
     /// The types of the required parameters, without the receiver.
     pub(crate) parameters: &'static [Kind],
-    /// The type of any further arguments.
+    /// The type of any additional arguments. `None` if the function is not variadic.
     pub(crate) rest: Option<Kind>,
     pub(crate) body: Body<D>,
 }
@@ -178,7 +179,7 @@ impl<D: Dialect> Function<D> {
         Self { name, parameters, rest: None, body: Body::Native(code) }
     }
 
-    /// Creates a function that takes any number of `rest` arguments after `parameters`.
+    /// Creates a function that accepts any number of `variadic_type` arguments after `parameters`.
     pub const fn variadic(
         name: &'static str,
         parameters: &'static [Kind],

@@ -123,7 +123,7 @@ impl<'a, D: Dialect> Executor<'a, '_, D> {
         }
     }
 
-    /// Makes `word` the location of errors.
+    /// Reports subsequent errors at `operand`.
     fn locate(&mut self, word: &'a Word<D>) {
         self.location = match &word.term {
             Term::Pipe(pipe) => ErrorLocation::new(pipe.at, &**pipe),
@@ -131,7 +131,8 @@ impl<'a, D: Dialect> Executor<'a, '_, D> {
         };
     }
 
-    /// Calls a function, or a method of `receiver`. An error that the callee returns is reported at `location`.
+    /// Calls a function, or a method of `receiver`. An error that the callee returns is reported at
+    /// `location`.
     pub(super) fn call(
         &mut self,
         dot: &Value<'a>,
@@ -277,7 +278,7 @@ impl<'a, D: Dialect> Executor<'a, '_, D> {
     }
 }
 
-/// Returns the error message of `call`. `word` is the operand that produced `value`, unless it was piped in.
+/// Returns the error message of `call`. `operand` produced `value`, and is `None` if the value was piped in.
 fn not_callable<D: Dialect>(value: &Value<'_>, word: Option<&Word<D>>) -> String {
     let type_name = value.type_name();
     let shown = match (word, value) {

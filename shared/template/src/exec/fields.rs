@@ -28,8 +28,8 @@ impl<'a, D: Dialect> Executor<'a, '_, D> {
         Ok(self.field(dot, receiver, is_interface, last, location, arguments)?.0)
     }
 
-    /// Returns the value of one name, and whether its declared type is `interface {}`. `is_interface` is that flag for
-    /// `receiver`: Go's errors name the declared type.
+    /// Returns the value of one name, and whether its declared type is `interface {}`. `is_interface` is that
+    /// flag for `receiver`: Go's errors name the declared type.
     fn field(
         &mut self,
         dot: &Value<'a>,

@@ -2,13 +2,13 @@
 
 use crate::budget::Limits;
 
-/// Appends to the caller's string. A character that is split across two writes is reassembled, and each invalid byte
-/// becomes U+FFFD.
+/// Appends to the caller's string. A character that is split across two writes is reassembled, and each
+/// invalid byte becomes U+FFFD.
 pub(super) struct Output<'o> {
     text: &'o mut String,
     /// The length of `text` before the execution.
     start: usize,
-    /// The beginning of a character that the next write may complete.
+    /// An incomplete UTF-8 sequence that the next write may complete.
     pending: Vec<u8>,
     limits: &'static Limits,
 }
@@ -48,7 +48,7 @@ impl<'o> Output<'o> {
 
     /// Writes bytes that may be invalid UTF-8, and holds back an incomplete character at the end.
     fn push_invalid(&mut self, bytes: &[u8]) -> Result<(), String> {
-        // Each invalid byte expands to three.
+        // An invalid byte expands to the three bytes of U+FFFD.
         if self.text.len() - self.start + bytes.len() * 3 > self.limits.max_text_bytes * 3 {
             return Err(self.limits.length_error());
         }
@@ -66,7 +66,7 @@ impl<'o> Output<'o> {
         Ok(())
     }
 
-    /// Writes the pending bytes as invalid.
+    /// Writes U+FFFD for each pending byte.
     #[inline]
     pub(super) fn flush(&mut self) {
         if !self.pending.is_empty() {

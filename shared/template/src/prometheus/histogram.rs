@@ -43,7 +43,7 @@ fn float_list(floats: &[f64]) -> Value<'static> {
     Value::list("[]float64", floats.iter().copied().map(Value::Float).collect())
 }
 
-/// `{count:2, sum:3, (1,2]:2}`
+/// Formats a histogram as Prometheus does, such as `{count:2, sum:3, (1,2]:2}`.
 fn describe(histogram: &FloatHistogram) -> String {
     let number = |value| float::format(value, 'g', None);
     // Omits the zero bucket, so that the adjacent buckets keep their boundaries.

@@ -16,7 +16,8 @@ pub(super) static TABLE: &[Function] = &[
     }),
 ];
 
-/// Splits an address into host and port. Returns `None` if it has no port, or if colons or brackets make it ambiguous.
+/// Splits an address into host and port. Returns `None` if it has no port, or if colons or brackets make it
+/// ambiguous.
 fn split(address: &str) -> Option<(&str, &str)> {
     let (before, port) = address.rsplit_once(':')?;
     let host = match before.strip_prefix('[') {

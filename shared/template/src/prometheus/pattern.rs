@@ -11,7 +11,8 @@ use crate::pattern::replace_all;
 use crate::text::characters;
 use crate::value::Value;
 
-/// Matching with a compiled expression up to this size costs only the length of the text.
+/// For a compiled expression up to this size, a match is charged only the length of the text. Larger
+/// expressions cost more per byte.
 const SMALL_REGEX_BYTES: usize = 128 << 10;
 
 pub(super) static TABLE: &[Function] = &[

@@ -1,4 +1,4 @@
-//! Query results, the functions that read them, and `args`.
+//! The `query` function, the functions that read its results, and `args`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use crate::value::{Map, Object, Value};
 
 /// The maximum nesting of `args` results. Printing and dropping them is recursive.
 const MAX_ARGS_DEPTH: usize = 50;
-/// The cost of a query in bytes of the budget, which allows 1,024 queries.
+/// The bytes that one query deducts from the work budget, which therefore allows 1,024 queries.
 const QUERY_COST: usize = 64 << 10;
 
 const RESULT_TYPE: &str = "template.queryResult";

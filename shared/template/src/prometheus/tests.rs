@@ -1,4 +1,5 @@
-//! What Prometheus makes of templates, what an expansion may cost, and that no text breaks it.
+//! Tests of alert templates: compatibility with Prometheus, resource limits, and robustness against arbitrary
+//! input.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use tricord_model::{BucketSpan, FloatHistogram, Value};
 
 use super::{Data, Sample, Template};
 
-/// Rules are evaluated on any thread.
+/// Templates must be `Send` and `Sync`, because rules are evaluated on any thread.
 const fn is_shared<T: Send + Sync>() {}
 const _: () = is_shared::<Template>();
 
@@ -47,7 +48,8 @@ fn query(text: &str) -> Result<Vec<Sample>, String> {
     })
 }
 
-/// What comes out, or the error, with a word before it that says which step it is from.
+/// Expands a template and returns the outcome with the output or error message. The outcome is `expands`,
+/// `fails` (execution error) or `refused` (parse error).
 fn expand(template: &str) -> (&'static str, String) {
     let (value, text) = match template.strip_prefix("HIST") {
         Some(text) => (histogram(), text),
@@ -75,8 +77,8 @@ fn expand(template: &str) -> (&'static str, String) {
     }
 }
 
-/// Each line has a template, what becomes of it, and the text. Prometheus 3.14 with Go 1.26 gave the answers, for the
-/// data above; before a template for a histogram stands `HIST`.
+/// Each line of the fixture has a template, its outcome and its output, recorded from Prometheus 3.14 (Go
+/// 1.26) with the data above. A template with the prefix `HIST` gets a histogram as its value.
 #[test]
 fn answers_as_prometheus() {
     let mut wrong = Vec::new();
@@ -90,14 +92,15 @@ fn answers_as_prometheus() {
     assert!(wrong.is_empty(), "{}:\n{}", wrong.len(), wrong.join("\n"));
 }
 
-/// Go shows the addresses of samples, which are others each time: labels that hold them would make new alerts.
+/// Go prints the addresses of samples, which differ between evaluations. A label that contained them would
+/// create a new alert each time.
 #[test]
 fn lists_of_samples_show_the_samples() {
     let (outcome, text) = expand(r#"{{ slice (query "up") 0 1 }}"#);
     assert_eq!((outcome, text.as_str()), ("expands", "[&{map[__name__:up instance:b:9090 job:x] 1}]"));
 }
 
-/// Each of these would take minutes, gigabytes or all of the stack.
+/// Without limits, each of these templates would run for minutes, allocate gigabytes or overflow the stack.
 #[test]
 fn costs_are_bounded() {
     let nested = "{{ range 100000 }}".repeat(5) + &"{{ end }}".repeat(5);
@@ -131,12 +134,13 @@ fn nesting_is_bounded() {
             assert_eq!(expand(&template).0, outcome, "{depth} of {open}");
         }
     }
-    // Long chains are no nesting: rule files have them for codes and their names.
+    // `else if` chains do not count as nesting, because rule files use long chains to map codes to names.
     let chain = "{{ if false }}".to_owned() + &"{{ else if false }}".repeat(1_000) + "{{ else }}x{{ end }}";
     assert_eq!(expand(&chain), ("expands", "x".into()));
 }
 
-/// Words that make most of a template valid, so that the later steps are reached too.
+/// Generates fragments that often combine into a valid template, so that execution is tested as well as
+/// parsing.
 fn piece() -> impl Strategy<Value = String> {
     let words = [
         "{{",
@@ -257,7 +261,7 @@ fn piece() -> impl Strategy<Value = String> {
     ];
     prop_oneof![
         3 => prop::sample::select(words.to_vec()).prop_map(str::to_owned),
-        // A call that often fits.
+        // A function call with arguments that are often valid.
         4 => (prop::sample::select(names.to_vec()), prop::collection::vec(prop::sample::select(values.to_vec()), 0..4))
             .prop_map(|(name, values)| format!("{{{{ {name} {} }}}}", values.join(" "))),
         1 => any::<String>(),

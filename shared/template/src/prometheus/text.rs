@@ -47,7 +47,7 @@ fn title(text: &str) -> String {
     let mut in_word = false;
     let mut after_mark = false;
     for letter in text.chars() {
-        // One such mark may occur inside a word. Two in a row end the word.
+        // One of these punctuation marks may occur inside a word. Two in a row end the word.
         let is_mark = matches!(letter, '.' | ':' | '\'' | '’' | '‘' | '·' | '․' | '‧');
         in_word &= !(is_mark && after_mark);
         after_mark = is_mark;

@@ -1,4 +1,5 @@
-//! Go's time layouts, which describe a format by how it prints the reference time `Mon Jan 2 15:04:05 MST 2006`.
+//! Go's time layouts, which describe a format by how it prints the reference time
+//! `Mon Jan 2 15:04:05 MST 2006`.
 
 use std::fmt::Write as _;
 
@@ -29,8 +30,8 @@ pub(super) enum Part {
     Meridiem(bool),
     ZoneName,
     Offset(Offset),
-    /// Fractional seconds. Unless `always` is set, trailing zeros are omitted, and so is the separator if no
-    /// digit remains.
+    /// Fractional seconds. Unless `keep_zeros` is set, trailing zeros are omitted, and so is the separator if
+    /// no digit remains.
     Fraction {
         digits: usize,
         always: bool,
@@ -154,7 +155,7 @@ pub(super) fn day(time: DateTime) -> &'static str {
     DAYS[usize::from(time.weekday().to_sunday_zero_offset().unsigned_abs())]
 }
 
-/// Returns the name at the zero-based index `number`.
+/// Returns the name at the zero-based `index`.
 pub(crate) fn name(names: &[&str], number: i64) -> Option<String> {
     names.get(usize::try_from(number).ok()?).map(|&name| name.to_owned())
 }

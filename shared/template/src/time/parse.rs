@@ -30,7 +30,8 @@ enum Meridiem {
     Pm,
 }
 
-/// Parses `text`, in `zone` unless it names another. Returns `None` if it does not match `layout` or is not a valid date.
+/// Parses `text`, in `zone` unless it names another. Returns `None` if it does not match `layout` or is not a
+/// valid date.
 pub fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<GoTime> {
     let mut fields = Fields::default();
     let mut text = text;
@@ -66,7 +67,7 @@ fn skip(text: &mut &str, mut expected: &str) -> Option<()> {
     Some(())
 }
 
-/// Parses one or two digits, or exactly two if `is_filled` is set.
+/// Parses one or two digits, or exactly two if `is_padded` is set.
 fn number(text: &mut &str, is_filled: bool) -> Option<i8> {
     let two = text.as_bytes().get(1).is_some_and(u8::is_ascii_digit);
     if is_filled && !two {
@@ -85,7 +86,8 @@ fn up_to(number: i8, limit: i8) -> Option<i8> {
     (number < limit).then_some(number)
 }
 
-/// Parses one of `names`, ignoring case, and returns its index. If `is_short` is set, only three letters are matched.
+/// Parses one of `names`, ignoring case, and returns its index. If `is_short` is set, only three letters are
+/// matched.
 fn name(text: &mut &str, names: &[&str], is_short: bool) -> Option<i8> {
     for (index, name) in names.iter().enumerate() {
         let name = if is_short { &name[..3] } else { name };
@@ -246,8 +248,8 @@ impl Fields {
     }
 }
 
-/// Resolves an abbreviation for the standard or daylight saving time of `zone`. With any other abbreviation, the
-/// time is interpreted as UTC and displayed under that name.
+/// Resolves an abbreviation for the standard or daylight saving time of `zone`. With any other abbreviation,
+/// the time is interpreted as UTC and displayed under that name.
 fn named(time: DateTime, name: &str, zone: &TimeZone) -> Option<GoTime> {
     let near = GoTime::in_zone(time, zone)?.at;
     for days in [0, 182, -182] {

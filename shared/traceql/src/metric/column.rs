@@ -1,20 +1,21 @@
-//! The states of one series, point by point.
+//! The per-step aggregation state of one series.
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_promql::aggregate::ExactSum;
 
-/// States of one kind. All columns of a query are of one kind and length.
+/// The aggregation state of a series, with one element per step. All series of a query have the same kind and
+/// length.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Column {
     Counts(Vec<u64>),
-    /// How many values, and their sum.
+    /// The number of values and their sum.
     Sums(Vec<(u64, ExactSum)>),
-    /// The least value; NaN where there is none.
+    /// The minimum, or NaN for a step without values.
     Least(Vec<f64>),
     Greatest(Vec<f64>),
 }
 
-/// Which states a function needs.
+/// The kind of state that a metrics function needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Counts,
@@ -33,7 +34,7 @@ impl Column {
         }
     }
 
-    /// Adds a value to a point, so many times.
+    /// Adds a value to a step, counted `weight` times.
     #[inline]
     pub(super) fn add(&mut self, place: usize, value: f64, times: u64) {
         match self {
@@ -42,7 +43,7 @@ impl Column {
                 sums[place].0 = sums[place].0.saturating_add(times);
                 sums[place].1.add(value * times as f64);
             }
-            // NaN is neither less nor greater.
+            // `f64::min` and `f64::max` ignore the initial NaN.
             Self::Least(least) => least[place] = least[place].min(value),
             Self::Greatest(greatest) => greatest[place] = greatest[place].max(value),
         }
@@ -59,7 +60,7 @@ impl Column {
             }),
             (Self::Least(a), Self::Least(b)) => a.iter_mut().zip(b).for_each(|(a, b)| *a = a.min(b)),
             (Self::Greatest(a), Self::Greatest(b)) => a.iter_mut().zip(b).for_each(|(a, b)| *a = a.max(b)),
-            // Parts of one query are of one kind.
+            // Unreachable in practice: all partials of a query have the same kind.
             _ => {}
         }
     }

@@ -1,4 +1,4 @@
-//! Spans that stand for their series.
+//! Exemplar selection for TraceQL metrics.
 
 use std::collections::BTreeMap;
 
@@ -8,41 +8,43 @@ use tricord_series::StepGrid;
 use super::{decode_values, encode_values};
 use crate::value::Value;
 
-/// Names with their values.
+/// A list of labels with typed values.
 pub type Named = Vec<(String, Value<'static>)>;
 
-/// How many spans stand for each slice of the time.
+/// Number of exemplars kept per time slice.
 const PER_SLICE: usize = 2;
 
-/// Spans that were chosen so that any order of merging chooses the same: in each slice of the time those whose traces have
-/// the least hash.
+/// Selects exemplars deterministically, regardless of merge order. The query range is divided into slices,
+/// and each slice keeps the spans with the lowest trace ID hashes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Exemplars {
     slices: BTreeMap<u64, BTreeMap<u64, Exemplar>>,
 }
 
-/// A span that stands for its series.
+/// An example span for a series.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Exemplar {
-    /// When it began, in nanoseconds.
+    /// The start time of the span in Unix nanoseconds.
     pub time_ns: i64,
-    /// What was measured; where spans are counted that is for the series to say.
+    /// The measured value. `None` if the query counts spans, in which case the series' value at that step is
+    /// filled in later.
     pub value: Option<f64>,
-    /// What is known of it: names, each with its value.
+    /// Labels that identify the span.
     pub labels: Named,
-    /// Its series.
+    /// The key of the series that the span belongs to.
     pub(super) key: Vec<Value<'static>>,
 }
 
 impl Exemplars {
-    /// The slice of a moment, where so many are wanted.
+    /// Returns the time slice of a timestamp. The number of slices is chosen to yield `max_exemplars`
+    /// exemplars.
     pub(super) fn slice(grid: &StepGrid, wanted: usize, time_ns: i64) -> u64 {
         let slices = wanted.div_ceil(PER_SLICE).max(1) as i128;
         let length = i128::from(grid.until_ns()) - i128::from(grid.after_ns());
         ((i128::from(time_ns) - i128::from(grid.after_ns())) * slices / length.max(1)).max(0) as u64
     }
 
-    /// Whether a span would be among those chosen.
+    /// Returns whether `offer` would keep this span.
     pub(super) fn wants(&self, slice: u64, hash: u64, time_ns: i64) -> bool {
         self.slices.get(&slice).is_none_or(|chosen| match chosen.get(&hash) {
             // The earliest span represents its trace, because memtables and blocks order spans differently.
@@ -51,7 +53,7 @@ impl Exemplars {
         })
     }
 
-    /// Adds a span if it is among those chosen; it is made only then.
+    /// Offers a span as an exemplar. Calls `build` only if the span is kept.
     pub(super) fn offer(&mut self, slice: u64, hash: u64, time_ns: i64, make: impl FnOnce() -> Exemplar) {
         if !self.wants(slice, hash, time_ns) {
             return;
@@ -71,7 +73,7 @@ impl Exemplars {
         }
     }
 
-    /// All of them, at most so many.
+    /// Removes all exemplars and returns the `limit` with the lowest hashes.
     pub(super) fn take(&mut self, limit: usize) -> Vec<Exemplar> {
         let mut all: Vec<_> = std::mem::take(&mut self.slices).into_values().flatten().collect();
         all.sort_by_key(|(hash, _)| *hash);

@@ -1,4 +1,4 @@
-//! What the states of series become.
+//! Converts merged aggregation states into the time series of a response.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,20 @@ use super::fold::SELECTION;
 use crate::ast::{Attribute, Compare, Intrinsic, Metric, MetricFunction};
 use crate::value::Value;
 
-/// A series as it is answered.
+/// One series in the result of a metrics query.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Line {
-    /// Names, each with its value.
+    /// The labels of the series.
     pub labels: Named,
-    /// A value for each point; NaN where there is none.
+    /// One value per step. NaN marks a missing point.
     pub points: Vec<f64>,
-    /// Spans that stand for it.
+    /// Example spans for the series.
     pub exemplars: Vec<Exemplar>,
 }
 
-/// Nanoseconds of what is measured in seconds, as Tempo does: of lengths of time only `duration` is converted, unless they
-/// are counted.
+/// Returns the divisor that converts an attribute to its output unit. As in Tempo, `duration` is always
+/// converted from nanoseconds to seconds, and other durations only in histograms and quantiles
+/// (`is_bucketed`).
 fn unit(of: &Attribute, is_counted: bool) -> f64 {
     let is_time = match of {
         Attribute::Intrinsic(Intrinsic::Duration) => true,
@@ -33,7 +34,7 @@ fn unit(of: &Attribute, is_counted: bool) -> f64 {
     if is_time { 1e9 } else { 1.0 }
 }
 
-/// The series of a metric, and at most so many spans that stand for them.
+/// Computes the final series of a metrics query, with at most `max_exemplars` exemplars in total.
 #[must_use]
 pub fn finish(metric: &Metric, grid: &StepGrid, mut folded: Folded, exemplars: usize) -> Vec<Line> {
     let chosen = folded.exemplars.take(exemplars);
@@ -107,7 +108,7 @@ pub fn finish(metric: &Metric, grid: &StepGrid, mut folded: Folded, exemplars: u
     }
     for mut exemplar in chosen {
         if matches!(metric.function, MetricFunction::QuantileOverTime(..)) {
-            // Its power of two.
+            // Remove the bucket, which is not part of a quantile series' key.
             exemplar.key.pop();
         }
         let mut of =
@@ -134,10 +135,10 @@ fn measured(function: &MetricFunction) -> Option<&Attribute> {
     }
 }
 
-/// Counts by the power of two up to which their values go.
+/// Per-step counts by bucket. A bucket's key is the base-2 exponent of its upper bound.
 type ByPower = BTreeMap<i64, Vec<u64>>;
 
-/// Series by their groups alone.
+/// Collects the buckets of each group.
 fn by_power(folded: Folded) -> BTreeMap<Vec<Value<'static>>, ByPower> {
     let mut series: BTreeMap<Vec<Value<'static>>, ByPower> = BTreeMap::new();
     for (mut key, column) in folded.series {
@@ -148,7 +149,7 @@ fn by_power(folded: Folded) -> BTreeMap<Vec<Value<'static>>, ByPower> {
     series
 }
 
-/// A quantile of counts by powers of two, as if values lay evenly between the exponents.
+/// Estimates a quantile at one step, interpolating linearly between the exponents of a bucket's bounds.
 fn quantile_of(quantile: f64, counts: &ByPower, place: usize) -> f64 {
     let at = |counts: &Vec<u64>| counts.get(place).copied().unwrap_or(0);
     let all: u64 = counts.values().map(at).sum();
@@ -165,7 +166,8 @@ fn quantile_of(quantile: f64, counts: &ByPower, place: usize) -> f64 {
     0.0
 }
 
-/// The most frequent values of each attribute, for the selection and for the rest, and how many spans have the attribute.
+/// Builds the result of `compare()`. For each attribute, separately for the selection and the baseline, it
+/// has the most frequent values and the number of spans with that attribute.
 fn compared(compare: &Compare, points: usize, folded: Folded) -> Vec<Line> {
     type Counted = Vec<(Value<'static>, Vec<u64>)>;
     let mut attributes: BTreeMap<(i64, String), Counted> = BTreeMap::new();

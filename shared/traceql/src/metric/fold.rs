@@ -1,4 +1,4 @@
-//! Folding spans into the states of series.
+//! Aggregates spans into the per-step states of a metrics query.
 
 mod counted;
 
@@ -19,38 +19,39 @@ use crate::spans::{Spans, Tree, Values, service_name};
 use crate::value::Value;
 pub use counted::Counted;
 
-/// Tells what an exemplar shows of a row's span.
+/// Returns the exemplar labels for the span in a row.
 type Label<'a, C> = &'a dyn Fn(&mut C, usize) -> Result<Named, <C as Columns>::Error>;
 
-/// Chooses exemplars: all shards must choose alike.
+/// Hashes trace IDs for exemplar selection. The seed is fixed so that all shards select consistently.
 const HASHER: foldhash::quality::FixedState = foldhash::quality::FixedState::with_seed(0x0074_7261_6365_716c);
 
-/// The states of series, while spans are added to them.
+/// Accumulates spans into the series of a metrics query.
 pub struct Fold {
     pipeline: Pipeline,
-    /// The pipeline, where spans alone tell everything.
+    /// The pipeline as a single filter, if the query can be evaluated on individual spans without their
+    /// traces.
     local: Option<Filter>,
-    /// The groups, each with what stands for spans that have none.
+    /// The `by` expressions, each with the group value for spans that do not have the attribute.
     by: Vec<(Filter, Value<'static>)>,
-    /// What is measured of each span.
+    /// The attribute whose values are aggregated.
     measured: Option<Filter>,
     kind: Kind,
     is_by_power: bool,
     comparison: Option<(Filter, Option<(i64, i64)>)>,
     grid: StepGrid,
     exemplars: usize,
-    /// Whether spans count for those that samplers left out.
+    /// Whether each span is counted with its sampling weight.
     is_weighed: bool,
-    /// The place of each series among the states.
+    /// The index in `states` of each series.
     series: HashMap<Vec<Value<'static>>, u32, foldhash::fast::RandomState>,
     states: Vec<Column>,
     chosen: Exemplars,
     bytes: usize,
-    /// As so many each span counts that is added now.
+    /// Factor applied to the weight of the spans currently being added.
     stands_for: u32,
 }
 
-/// The point of the last moment, and between which two it lay: spans that lie together mostly began together.
+/// Caches the most recent step and its time range, because adjacent rows usually start in the same step.
 #[derive(Default)]
 struct Near {
     after_ns: i64,
@@ -71,15 +72,15 @@ impl Near {
     }
 }
 
-/// Values by which series differ: the groups, and a power of two.
+/// Maximum number of values in a series key: five `by` attributes and the bucket.
 const MAX_CODES: usize = 6;
 
-/// Whether a span counts for the selection of a comparison, and what says so in a series' key.
+/// The first key element of a `compare()` series: whether its spans belong to the baseline or the selection.
 pub(super) const BASELINE: i64 = 0;
 pub(super) const SELECTION: i64 = 1;
 
 impl Fold {
-    /// Prepares a metric; so many spans are to stand for its series.
+    /// Creates an aggregator that keeps about `max_exemplars` exemplars.
     #[must_use]
     pub fn new(metric: &Metric, grid: StepGrid, exemplars: usize) -> Self {
         let asked = |attribute: &Attribute| Filter::new(&Expr::Attribute(attribute.clone()));
@@ -119,49 +120,50 @@ impl Fold {
         }
     }
 
-    /// Says whether spans count for those that samplers left out, as they do by themselves.
+    /// Sets whether spans are counted with their sampling weights. The default is true.
     #[must_use]
     pub fn weighed(self, is_weighed: bool) -> Self {
         Self { is_weighed, ..self }
     }
 
-    /// Spans that are added from now on count as so many each: others like them were left out.
+    /// Counts each subsequently added span `multiplier` times. Used when the caller processes only a sample
+    /// of the data.
     pub fn stand_for(&mut self, spans: u32) {
         self.stands_for = spans;
     }
 
-    /// Whether spans can be added alone, without their traces.
+    /// Returns whether spans can be added individually, without their traces.
     #[must_use]
     pub fn is_local(&self) -> bool {
         self.local.is_some()
     }
 
-    /// What a span alone must satisfy, where that is all.
+    /// Returns the query's filter if the query is span-local.
     #[must_use]
     pub fn local(&self) -> Option<&Filter> {
         self.local.as_ref()
     }
 
-    /// What some span of each trace that counts must satisfy; nothing where that may be any.
+    /// Returns a condition that at least one span of every matching trace satisfies, if there is one.
     #[must_use]
     pub fn required(&self) -> Option<&Filter> {
         self.pipeline.required()
     }
 
-    /// Adds a span alone, if the query asks for it.
+    /// Adds a single span if it matches. Does nothing unless the query is span-local.
     pub fn add_alone(&mut self, spans: &dyn Spans, span: usize) {
         if self.local.as_ref().is_some_and(|local| local.holds_alone(spans, span)) {
             self.add(spans, None, span);
         }
     }
 
-    /// Whether a trace may count because of this span, as far as that is known without the others.
+    /// Returns whether the span satisfies the required filter, which makes its trace a candidate.
     #[must_use]
     pub fn may_match(&self, spans: &dyn Spans, span: usize) -> bool {
         self.pipeline.may_match(spans, span)
     }
 
-    /// Adds the spans of a trace that the pipeline finds.
+    /// Runs the pipeline on a trace and adds the matching spans.
     pub fn add_trace(&mut self, spans: &dyn Spans, tree: &Tree) {
         let mut found: Vec<u32> =
             self.pipeline.run(spans, tree).into_iter().flat_map(|set| set.spans).collect();
@@ -170,7 +172,7 @@ impl Fold {
         found.into_iter().for_each(|span| self.add(spans, Some(tree), span as usize));
     }
 
-    /// Adds a span that the pipeline finds. Its trace may be missing where nothing asks for it.
+    /// Adds a matching span. `tree` may be `None` if the query uses no trace-level attributes.
     fn add(&mut self, spans: &dyn Spans, tree: Option<&Tree>, span: usize) {
         let time_ns = i64::try_from(spans.head(span).start_ns).unwrap_or(i64::MAX);
         let Some(place) = self.grid.bucket_index(time_ns) else { return };
@@ -205,7 +207,7 @@ impl Fold {
         self.count(key, place, measured.unwrap_or(0.0), times);
     }
 
-    /// The values of the groups that a span belongs to.
+    /// Returns the span's values for the `by` attributes.
     fn groups(&self, spans: &dyn Spans, tree: Option<&Tree>, span: usize) -> Vec<Value<'static>> {
         let group = |(of, default): &(Filter, Value<'static>)| {
             let values = of.value(spans, tree, span);
@@ -221,7 +223,7 @@ impl Fold {
         self.states[series as usize].add(place, value, times);
     }
 
-    /// The place of a series among the states.
+    /// Returns the index of a series in `states`, creating the series if necessary.
     fn slot(&mut self, key: Vec<Value<'static>>) -> u32 {
         let (kind, points, bytes, states) = (self.kind, self.grid.points, &mut self.bytes, &mut self.states);
         *self.series.entry(key).or_insert_with(|| {
@@ -232,11 +234,14 @@ impl Fold {
         })
     }
 
-    /// Adds those of some rows that the query asks for, where spans alone tell that. `label` says what is known of a row,
-    /// and its trace. Answers whether it could: else they are to be added one by one.
+    /// Adds the given rows, which must match the query's span-local filter. The two callbacks return the
+    /// trace hash and the exemplar labels of a row.
+    ///
+    /// Returns false without adding anything if a required attribute is not available as a column. The caller
+    /// must then add the spans individually.
     ///
     /// # Errors
-    /// Those of the columns.
+    /// Fails if a column cannot be read.
     pub fn add_rows<C: Columns>(
         &mut self,
         columns: &mut C,
@@ -259,7 +264,8 @@ impl Fold {
         let starts = columns.starts();
         let weights = if self.is_weighed { columns.weights()? } else { None };
         let mut slots: HashMap<[u32; MAX_CODES], u32, foldhash::fast::RandomState> = HashMap::default();
-        // With one group its values' places are enough.
+        // With a single `by` attribute and no buckets, the dictionary code indexes a vector instead of the
+        // hash map.
         let mut of_one =
             vec![None; if groups.len() == 1 && !self.is_by_power { groups[0].1.len() } else { 0 }];
         let mut last = ([u32::MAX; MAX_CODES], 0);
@@ -320,7 +326,8 @@ impl Fold {
         Ok(true)
     }
 
-    /// For each row the place of its group, and the groups.
+    /// Returns the dictionary code of each row and the group value of each code, or `None` if `expr` is not
+    /// available as a column.
     #[expect(clippy::type_complexity, reason = "used once")]
     fn group<C: Columns>(
         &self,
@@ -337,7 +344,7 @@ impl Fold {
         Ok(Some((column.codes, column.values.iter().map(value).collect())))
     }
 
-    /// Counts each attribute of a span.
+    /// Counts each attribute value of the span for `compare()`.
     fn compare(
         &mut self,
         spans: &dyn Spans,
@@ -387,13 +394,13 @@ impl Fold {
         }
     }
 
-    /// About how much memory the states take.
+    /// Returns the approximate memory usage of the states in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The states.
+    /// Returns the accumulated partial result.
     #[must_use]
     pub fn finish(self) -> Folded {
         let mut states: Vec<Option<Column>> = self.states.into_iter().map(Some).collect();
@@ -403,13 +410,14 @@ impl Fold {
     }
 }
 
-/// What orders traces where spans are chosen to stand for others; `trace` is the id as a value.
+/// Returns the hash of a trace ID that ranks spans in exemplar selection.
 #[must_use]
 pub fn trace_hash(trace: &Values<'_>) -> u64 {
     HASHER.hash_one(&trace.items)
 }
 
-/// The power of two up to which a whole number goes; nothing for small ones.
+/// Returns the exponent of the smallest power of two that is at least `value`. Returns `None` for values
+/// below 2 and for non-integers.
 fn power(value: &Value<'_>) -> Option<u32> {
     match value {
         Value::Int(whole) | Value::Duration(whole) if *whole >= 2 => Some((whole - 1).ilog2() + 1),
@@ -417,7 +425,7 @@ fn power(value: &Value<'_>) -> Option<u32> {
     }
 }
 
-/// The number that is measured of each row.
+/// Returns the numeric value of `expr` for each row, or `None` if it is not available as a column.
 fn measured<C: Columns>(
     of: &Filter,
     columns: &mut C,
@@ -435,7 +443,7 @@ fn measured<C: Columns>(
     Ok(Some(column.codes.into_iter().map(|code| numbers[code as usize].clone()).collect()))
 }
 
-/// What people see of a span that stands for others.
+/// Returns the labels of an exemplar: trace ID, span ID, span name and service name.
 pub fn labels(spans: &dyn Spans, span: usize) -> Named {
     let shown = [
         Attribute::Intrinsic(Intrinsic::TraceId),

@@ -8,10 +8,11 @@ use super::Line;
 use crate::ast::{Metric, Op, Second, Series};
 use crate::value::Value;
 
-/// Evaluates an expression over series. `of` is asked for those of each metric, from the left to the right.
+/// Evaluates a metrics expression. Calls `evaluate_metric` for each metrics function in it, from left to
+/// right.
 ///
 /// # Errors
-/// Those of `of`.
+/// Returns the first error from `evaluate_metric`.
 pub fn evaluate<E>(
     series: &Series,
     of: &mut impl FnMut(&Metric) -> Result<Vec<Line>, E>,
@@ -67,7 +68,7 @@ fn each(mut lines: Vec<Line>, compute: impl Fn(f64) -> f64) -> Vec<Line> {
     lines
 }
 
-/// What tells a series from others: its labels without its name.
+/// Returns the labels on which series are matched: all except `__name__`.
 fn labels(line: &Line) -> BTreeMap<&str, &Value<'static>> {
     line.labels
         .iter()
@@ -76,7 +77,8 @@ fn labels(line: &Line) -> BTreeMap<&str, &Value<'static>> {
         .collect()
 }
 
-/// Joins series of equal labels; a side that is one series without labels goes with all of the other.
+/// Applies `op` to pairs of series with equal labels. If one side is a single series without labels, it is
+/// paired with every series of the other side.
 fn joined(op: Op, left: Vec<Line>, right: Vec<Line>) -> Vec<Line> {
     let is_plain = |lines: &[Line]| matches!(lines, [line] if labels(line).is_empty());
     let pair = |named: &Line, left: &Line, right: &Line| {
@@ -112,7 +114,7 @@ fn apply(second: &Second, lines: &mut Vec<Line>) {
 
 /// Keeps the `k` largest or smallest values at each point and replaces the others with NaN.
 ///
-/// The lesser labels win a tie in `topk`, and the greater labels in `bottomk`.
+/// Ties go to the labels that sort first in `topk`, and to those that sort last in `bottomk`.
 fn keep_top_k(lines: &mut [Line], k: usize, descending: bool) {
     let ranking = Ranking { descending, signed_zeros: true };
     let points = lines.iter().map(|line| line.points.len()).max().unwrap_or(0);

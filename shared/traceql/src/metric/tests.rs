@@ -1,3 +1,5 @@
+//! Tests for TraceQL metrics.
+
 use tricord_series::StepGrid;
 
 use super::*;
@@ -10,7 +12,7 @@ fn metric(text: &str) -> Metric {
     }
 }
 
-/// The spans of a test: when they begin, in seconds, how long they take, in nanoseconds, and their names.
+/// Spans given as start time in seconds, duration in nanoseconds and name.
 struct Few(Vec<(u64, u64, &'static str)>);
 
 impl crate::spans::Spans for Few {
@@ -49,7 +51,7 @@ impl crate::spans::Spans for Few {
 
 const GRID: StepGrid = StepGrid::with_points(0, 10_000_000_000, 3);
 
-/// Folds spans as two shards would, and finishes the states after they have travelled.
+/// Aggregates the spans on two simulated shards, checks that the partials round-trip, and merges them.
 fn lines(text: &str, spans: &[(u64, u64, &'static str)]) -> Vec<(String, Vec<f64>)> {
     let metric = metric(text);
     let (left, right) = spans.split_at(spans.len() / 2);

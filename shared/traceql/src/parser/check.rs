@@ -1,11 +1,11 @@
-//! Refuses what could never hold, because types do not go together.
+//! Type checking: rejects expressions that can never match because their types are incompatible.
 
 use tricord_model::compile_anchored;
 
 use crate::ast::{Attribute, Expr, Intrinsic, Op, Scope};
 use crate::value::Value;
 
-/// The type of an expression, as far as it is known without data.
+/// The type of an expression as far as it is known at parse time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Type {
     Unknown,
@@ -17,7 +17,7 @@ enum Type {
     Kind,
 }
 
-/// What stands in braces.
+/// Checks that the expression in a span filter can be a boolean.
 pub(super) fn filter(expr: &Expr) -> Result<(), String> {
     match type_of(expr)? {
         Type::Bool | Type::Unknown => Ok(()),
@@ -25,13 +25,13 @@ pub(super) fn filter(expr: &Expr) -> Result<(), String> {
     }
 }
 
-/// What `by` cuts sets by.
+/// Checks that the argument of `by()` references a span attribute.
 pub(super) fn group(expr: &Expr) -> Result<(), String> {
     type_of(expr)?;
     if asks_span(expr) { Ok(()) } else { Err(format!("by({expr}) names nothing that a span has")) }
 }
 
-/// What an aggregate is made of.
+/// Checks that the argument of an aggregate can be a number and references a span attribute.
 pub(super) fn aggregate(expr: &Expr) -> Result<(), String> {
     match type_of(expr)? {
         Type::Number | Type::Unknown if asks_span(expr) => Ok(()),

@@ -1,18 +1,19 @@
-//! Expressions on one span.
+//! Parses the expressions inside span filters.
 
 use super::lexer::Word;
 use super::{Parsed, Parser};
 use crate::ast::{Attribute, Expr, Intrinsic, Op, Scope};
 use crate::value::{Kind, Status, Value};
 
-/// How tightly operators bind. `&&` and `||` do so equally, and `!` is looser than `*`.
+/// Operator precedences, from lowest to highest. `&&` and `||` have the same precedence, and `!` binds less
+/// tightly than `*`.
 const LOGIC: u8 = 0;
 const COMPARISON: u8 = 1;
 const SUM: u8 = 2;
 const PRODUCT: u8 = 3;
 const POWER: u8 = 4;
 
-/// An operator by its sign, and how tightly it binds.
+/// Returns the binary operator for a symbol, with its precedence.
 pub(super) fn operator(sign: &str) -> Option<(Op, u8)> {
     Some(match sign {
         "&&" => (Op::And, LOGIC),
@@ -40,7 +41,7 @@ impl Parser<'_> {
         self.climb(LOGIC)
     }
 
-    /// Expressions joined by operators that bind at least so tightly.
+    /// Parses operators with a precedence of at least `min_precedence`, using precedence climbing.
     fn climb(&mut self, least: u8) -> Parsed<Expr> {
         let mut left = self.unary()?;
         loop {
@@ -51,7 +52,7 @@ impl Parser<'_> {
             self.count()?;
             let sign = self.at;
             self.bump();
-            // Only powers are read from the right.
+            // Only `^` is right-associative.
             let right = self.climb(if op == Op::Power { power } else { power + 1 })?;
             left = binary(op, left, right).map_err(|message| self.wrong_from(sign, message))?;
         }
@@ -96,7 +97,7 @@ impl Parser<'_> {
 }
 
 impl Parser<'_> {
-    /// `(event, …)`, behind `some`.
+    /// Parses the arguments of `some(event, …)` or `some(link, …)`.
     fn of_one(&mut self) -> Parsed<Expr> {
         self.expect("(")?;
         let scope = match self.word() {
@@ -112,7 +113,7 @@ impl Parser<'_> {
     }
 }
 
-/// What a name stands for.
+/// Returns the literal or intrinsic that a keyword denotes.
 fn named(name: &str) -> Option<Expr> {
     let value = match name {
         "true" => Value::Bool(true),
@@ -129,7 +130,7 @@ fn named(name: &str) -> Option<Expr> {
     Some(Expr::Value(value))
 }
 
-/// Joins two expressions; a comparison with `nil` asks whether something is there.
+/// Builds a binary expression. A comparison with `nil` becomes an existence check.
 fn binary(op: Op, left: Expr, right: Expr) -> Result<Expr, String> {
     let is_nil = |expr: &Expr| matches!(expr, Expr::Value(Value::Nil));
     if !is_nil(&left) && !is_nil(&right) {

@@ -1,4 +1,4 @@
-//! The words of TraceQL.
+//! The TraceQL lexer.
 
 use std::borrow::Cow;
 
@@ -6,7 +6,7 @@ use super::ParseError;
 use crate::ast::{Attribute, PARENT, Scope, ends_name};
 use crate::value::{Value, read_duration};
 
-/// A word, and where it begins and ends in the text.
+/// A token with its byte range in the query.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Token<'a> {
     pub(super) word: Word<'a>,
@@ -14,28 +14,28 @@ pub(super) struct Token<'a> {
     pub(super) end: usize,
 }
 
-/// What a word is.
+/// The kind and content of a token.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Word<'a> {
-    /// A bracket or an operator.
+    /// Punctuation or an operator.
     Sign(&'static str),
-    /// A number, a length of time or a text.
+    /// A number, duration or string literal.
     Value(Value<'static>),
-    /// An attribute with a name of its own.
+    /// A named attribute such as `span.http.route`.
     Attribute(Attribute),
-    /// Anything else that is made of letters, such as `name`, `span:kind` and `rate`.
+    /// A keyword, intrinsic or function name, such as `name`, `span:kind` or `rate`.
     Name(&'a str),
     End,
 }
 
-/// Longer ones before those that they begin with.
+/// All punctuation and operators. Each symbol precedes its prefixes, so the first match is the longest.
 const SIGNS: [&str; 39] = [
     "&>>", "&<<", "!>>", "!<<", "&&", "||", "&>", "&<", "&~", "!>", "!<", "!~", "!=", "=~", "<=", ">=", ">>",
     "<<", "=", "<", ">", "~", "!", "+", "-", "*", "/", "%", "^", "(", ")", "{", "}", "|", ",", "[", "]", ";",
     "&",
 ];
 
-/// Cuts a text into words; the last one is its end.
+/// Splits a query into tokens. The last token is always `End`.
 pub(super) fn tokens(text: &str) -> Result<Vec<Token<'_>>, ParseError> {
     let mut lexer = Lexer { text, at: 0 };
     let mut tokens = Vec::new();
@@ -61,7 +61,6 @@ impl<'a> Lexer<'a> {
         &self.text[self.at..]
     }
 
-    /// Passes white space and comments.
     fn skip_blanks(&mut self) {
         loop {
             let rest = self.rest();
@@ -112,7 +111,7 @@ impl<'a> Lexer<'a> {
         Ok(Word::Name(&rest[..end]))
     }
 
-    /// The name of an attribute; between quotes it may have any character.
+    /// Reads an attribute name. Quoted parts may contain any character.
     fn name(&mut self) -> Result<String, ParseError> {
         let (start, mut name) = (self.at, String::new());
         loop {
@@ -134,7 +133,7 @@ impl<'a> Lexer<'a> {
         Ok(name)
     }
 
-    /// A text between quotes; between backticks nothing is escaped.
+    /// Reads a string literal. Strings in backticks have no escape sequences.
     fn quoted(&mut self) -> Result<String, ParseError> {
         let start = self.at;
         let rest = self.rest();
@@ -162,12 +161,12 @@ impl<'a> Lexer<'a> {
         self.wrong(start, "the text has no closing quote")
     }
 
-    /// An integer, a float or a length of time.
+    /// Reads an integer, float or duration.
     fn number(&mut self) -> Result<Word<'a>, ParseError> {
         let (start, rest) = (self.at, self.rest());
         let is_part = |c: char| c.is_alphanumeric() || c == '.';
         let mut end = rest.find(|c| !is_part(c)).unwrap_or(rest.len());
-        // 1e-9
+        // Include a signed exponent, as in `1e-9`.
         let mantissa = rest[..end].strip_suffix(['e', 'E']);
         if mantissa.is_some_and(|digits| digits.chars().all(|c| c.is_ascii_digit() || c == '.'))
             && let Some(exponent) = rest[end..].strip_prefix(['-', '+'])
@@ -194,7 +193,7 @@ impl<'a> Lexer<'a> {
     }
 }
 
-/// The character that an escape stands for, behind its backslash.
+/// Reads an escape sequence after its backslash and returns the character.
 fn escaped(chars: &mut std::str::CharIndices<'_>) -> Option<char> {
     let digits = match chars.next()?.1 {
         'n' => return Some('\n'),

@@ -1,18 +1,19 @@
-//! Series made of spans, and what is done with them.
+//! Parses metrics functions and the operations on their series.
 
 use super::lexer::Word;
 use super::{Parsed, Parser, expr};
 use crate::ast::{Attribute, Compare, Expr, Metric, MetricFunction, Op, Second, Series, Stage};
 use crate::value::Value;
 
-/// The most groups of a metric; each may take many values.
+/// Maximum number of `by` attributes in a metrics query. Each one multiplies the number of series.
 const MAX_GROUPS: usize = 5;
-/// How many values of each attribute `compare` returns, where it does not say, and at most.
+/// Default number of values that `compare()` returns per attribute.
 const TOP: usize = 10;
+/// Maximum number of values that `compare()` returns per attribute.
 const MAX_TOP: usize = 1000;
 
 impl Parser<'_> {
-    /// A function over the spans of the stages before it, if one stands here.
+    /// Parses a metrics function if the current token starts one. Takes `stages` as the function's input.
     pub(super) fn metric(&mut self, stages: &mut Vec<Stage>) -> Parsed<Option<Series>> {
         type Make = fn(Attribute) -> MetricFunction;
         let Word::Name(name) = self.word() else { return Ok(None) };
@@ -47,7 +48,7 @@ impl Parser<'_> {
         Ok(Some(Series::Of(Box::new(Metric { spans, function, by }))))
     }
 
-    /// `, 0.5, 0.9`
+    /// Parses a quantile list such as `, 0.5, 0.9` and removes duplicates.
     fn quantiles(&mut self) -> Parsed<Vec<f64>> {
         let mut quantiles = Vec::new();
         loop {
@@ -66,7 +67,7 @@ impl Parser<'_> {
         }
     }
 
-    /// `by(a, b)`, if it stands here.
+    /// Parses an optional `by(a, b)` clause.
     fn groups(&mut self) -> Parsed<Vec<Attribute>> {
         if !self.takes_name("by") {
             return Ok(Vec::new());
@@ -81,7 +82,7 @@ impl Parser<'_> {
         Ok(groups)
     }
 
-    /// `{ status = error }, 10, start, end`
+    /// Parses the arguments of `compare({ status = error }, 10, start, end)`.
     fn compare(&mut self) -> Parsed<Compare> {
         self.expect("{")?;
         let selection: Expr = self.filter()?;
@@ -115,7 +116,7 @@ impl Parser<'_> {
         }
     }
 
-    /// What is done with series, up to the end.
+    /// Parses any `topk`, `bottomk` and comparison stages that follow `series`.
     pub(super) fn seconds(&mut self, mut series: Series) -> Parsed<Series> {
         loop {
             let start = self.at;
@@ -141,7 +142,7 @@ impl Parser<'_> {
                 Second::Filter(
                     op,
                     match self.literal()? {
-                        // Durations come out in seconds.
+                        // Metrics report durations in seconds.
                         Value::Duration(nanos) => nanos as f64 / 1e9,
                         value => value.number().unwrap_or(f64::NAN),
                     },
@@ -157,7 +158,8 @@ impl Parser<'_> {
         }
     }
 
-    /// Joins series with what stands behind an operator that binds at least so tightly; and whether there was one.
+    /// If the next token is an arithmetic operator with a precedence of at least `min_precedence`, parses it
+    /// and its right operand. Returns the expression and whether an operator was consumed.
     pub(super) fn joined_series(&mut self, left: Series, least: u8) -> Parsed<(Series, bool)> {
         let Word::Sign(sign) = self.word() else { return Ok((left, false)) };
         let found = expr::operator(sign)
@@ -175,7 +177,7 @@ impl Parser<'_> {
         Ok((Series::Binary(op, Box::new(left), Box::new(right)), true))
     }
 
-    /// A number, if one stands here.
+    /// Consumes the current token if it is a number.
     pub(super) fn number(&mut self) -> Option<f64> {
         let Word::Value(value @ (Value::Int(_) | Value::Float(_))) = self.word() else { return None };
         let number = value.number();

@@ -1,3 +1,5 @@
+//! Tests for the TraceQL parser.
+
 use super::*;
 
 fn shown(text: &str) -> String {
@@ -7,7 +9,7 @@ fn shown(text: &str) -> String {
     }
 }
 
-/// What a text means, with all brackets, which reads back to the same tree.
+/// The printed form makes precedence explicit with parentheses and must parse back to the same tree.
 #[test]
 fn operators_bind_as_in_tempo() {
     let cases = [

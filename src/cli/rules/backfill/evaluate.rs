@@ -13,28 +13,28 @@ use super::remote::{Remote, RequestError};
 use super::response::EvaluationResult;
 use crate::cli::table;
 
-/// The most rounds that one query answers: so many points a series may have.
+/// Maximum number of evaluations per range query, which is the API's limit on points per series.
 const MAX_ROUNDS: usize = 11_000;
-/// How many the first query answers, before it is known how many series there are.
+/// Evaluations in the first batch, when the number of series is still unknown.
 const FIRST_ROUNDS: usize = 10;
-/// The most rounds between two looks at what is left, where each round has a query.
+/// Maximum number of evaluations per batch if each needs its own instant query.
 const MAX_SINGLE_ROUNDS: usize = 100;
-/// So many samples an answer should have.
+/// The batch size adapts so that a response has about this many samples.
 const SAMPLES: usize = 200_000;
-/// How many samples are written at once.
+/// Buffered samples are written when they reach this count.
 const MAX_SAMPLES: usize = 20_000;
-/// Queries that are asked at once where each answers one round.
+/// Maximum number of concurrent instant queries.
 const AT_ONCE: usize = 4;
-/// How much longer a round takes that has a query of its own.
+/// The cost of an evaluation by instant query, relative to one step of a range query.
 const SINGLE_COST: u64 = 50;
 
-/// Rules of a group with the rounds that are to be written.
+/// The rules of a group to backfill, and their evaluation times.
 #[derive(Clone, Debug)]
 pub(super) struct GroupPlan {
     pub(super) path: String,
     /// The group without alerting rules.
     pub(super) group: Arc<RuleGroup>,
-    /// The places of the rules that are evaluated.
+    /// The indexes of the rules to evaluate.
     pub(super) rules: Vec<usize>,
     pub(super) settings: Arc<Settings>,
     pub(super) schedule: Schedule,
@@ -43,30 +43,31 @@ pub(super) struct GroupPlan {
 }
 
 impl GroupPlan {
-    /// How many rounds there are.
+    /// Returns the number of evaluations.
     pub(super) fn rounds(&self) -> u64 {
         if self.last_ms < self.first_ms { 0 } else { self.schedule.count(self.first_ms, self.last_ms) + 1 }
     }
 
-    /// How long all of it takes, beside other groups.
+    /// Returns the relative cost of the entire plan, for estimating the remaining time.
     pub(super) fn work(&self) -> u64 {
         let (order, by_range) = self.plan();
         self.rounds().saturating_mul(order.iter().map(|at| self.cost(*at, by_range)).sum())
     }
 
-    /// How long a round of a rule takes, beside other rules.
+    /// Returns the relative cost of one evaluation of a rule.
     fn cost(&self, rule: usize, by_range: bool) -> u64 {
         let is_metric = |rule: &tricord_rules::Rule| rule.expression.language() == Language::PromQl;
         if by_range && self.group.rules.get(rule).is_some_and(is_metric) { 1 } else { SINGLE_COST }
     }
 
-    /// The first round whose samples are not older than a time.
+    /// Returns the first evaluation time whose samples are not older than `time_ms`.
     fn first_since(&self, time_ms: i64) -> i64 {
         let offset_ms = self.group.query_offset_ms.unwrap_or(self.settings.query_offset_ms);
         self.schedule.at_or_after(time_ms.saturating_add(offset_ms))
     }
 
-    /// The rules in the order of their evaluation, and whether a range query may answer many rounds of one.
+    /// Returns the rule indexes in evaluation order, and whether range queries can compute many evaluations
+    /// at a time.
     fn plan(&self) -> (Vec<usize>, bool) {
         let mut evaluated = (*self.group).clone();
         evaluated.rules = self.rules.iter().filter_map(|at| self.group.rules.get(*at).cloned()).collect();
@@ -76,7 +77,7 @@ impl GroupPlan {
     }
 }
 
-/// A rule that had no result in some rounds.
+/// A rule that failed in one or more evaluations, with the time and reason of the first failure.
 #[derive(Debug)]
 struct Failure {
     rule: usize,
@@ -90,11 +91,11 @@ struct Backfiller<'a> {
     state: GroupState,
     step_ms: i64,
     failures: Vec<Failure>,
-    /// How many rounds the next queries may ask for: the rule with the largest answers decides.
+    /// The number of evaluations in the next batch. The rule with the largest responses determines it.
     at_once: usize,
 }
 
-/// Writes the past of a group; answers which rules failed there, a line each. What is older than `keep_ms` is left out.
+/// Backfills a group and returns one message per rule that failed. Skips samples older than `retention_ms`.
 pub(super) async fn write(
     planned: &GroupPlan,
     remote: &Remote<'_>,
@@ -111,7 +112,7 @@ pub(super) async fn write(
     };
     let mut next_ms = planned.first_ms;
     while next_ms <= planned.last_ms {
-        // What has become too old in the meantime is not taken any more.
+        // Skip evaluations that have fallen out of the retention period since the backfill started.
         let oldest_ms =
             keep_ms.map_or(next_ms, |keep_ms| planned.first_since(now_ms().saturating_sub(keep_ms)));
         next_ms = next_ms.max(oldest_ms);
@@ -134,7 +135,8 @@ pub(super) async fn write(
     Ok(past.failures.iter().map(|failure| failure.line(&planned.group)).collect())
 }
 
-/// The state before the first round: which series were written in the round before that, so that they end where they do.
+/// Rebuilds the group's state from the series that the preceding evaluation wrote, so that series which
+/// disappear in the first evaluation get a staleness marker.
 async fn begin(planned: &GroupPlan, remote: &Remote<'_>) -> Result<GroupState> {
     let (group, settings) = (Arc::clone(&planned.group), Arc::clone(&planned.settings));
     let before_ms = planned.first_ms.saturating_sub(planned.schedule.interval_ms());
@@ -148,7 +150,7 @@ async fn begin(planned: &GroupPlan, remote: &Remote<'_>) -> Result<GroupState> {
 }
 
 impl Backfiller<'_> {
-    /// Evaluates a rule in rounds that follow each other, and writes what comes of it.
+    /// Evaluates a rule at consecutive evaluation times and writes the results.
     async fn rule(&mut self, at: usize, rounds_ms: &[i64]) -> Result<()> {
         let results = self.ask(at, rounds_ms).await?;
         let mut samples: Vec<(Labels, Sample)> = Vec::new();
@@ -178,7 +180,8 @@ impl Backfiller<'_> {
         }
     }
 
-    /// Asks for all times at once, and for fewer where that fails: one that fails takes all others with it.
+    /// Evaluates all timestamps with one range query. One failing step fails the entire query, so a failed
+    /// range is bisected and retried.
     async fn over_ranges(&mut self, text: &str, times_ms: &[i64]) -> Result<Vec<EvaluationResult>> {
         let (mut left, mut results) = (vec![times_ms], Vec::with_capacity(times_ms.len()));
         while let Some(part) = left.pop() {
@@ -202,7 +205,8 @@ impl Backfiller<'_> {
         Ok(results)
     }
 
-    /// Asks for each time by itself, as ranges over logs and spans lie at other times.
+    /// Runs one instant query per timestamp, because LogQL and TraceQL range queries align their steps
+    /// differently.
     async fn one_by_one(
         &mut self,
         language: Language,

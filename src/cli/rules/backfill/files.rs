@@ -1,4 +1,4 @@
-//! Which rules are evaluated: recording rules of the files, as far as they are asked for.
+//! Reads rule files and selects the recording rules to backfill.
 
 use std::path::PathBuf;
 
@@ -7,18 +7,19 @@ use tricord_rules::{ReadOptions, RuleFile, RuleGroup};
 
 use crate::config::file::read_rule_file;
 
-/// A group with rules that are to be evaluated.
+/// A group with at least one selected rule.
 #[derive(Debug)]
 pub(super) struct SelectedGroup {
-    /// The file as it was given.
+    /// The file path as given on the command line.
     pub(super) path: String,
     /// The group without its alerting rules.
     pub(super) group: RuleGroup,
-    /// The places of the rules that are evaluated. The others stay in the group, as series may be theirs.
+    /// The indexes of the selected rules. The other recording rules stay in the group, because existing
+    /// series may belong to them.
     pub(super) rules: Vec<usize>,
 }
 
-/// Matches names; without patterns all of them.
+/// Returns a predicate that matches names against any of `patterns`. Without patterns, it matches every name.
 pub(super) fn is_named(flag: &str, patterns: &[String]) -> Result<impl Fn(&str) -> bool + use<>> {
     let pattern = match patterns.is_empty() {
         true => None,
@@ -27,7 +28,8 @@ pub(super) fn is_named(flag: &str, patterns: &[String]) -> Result<impl Fn(&str) 
     Ok(move |name: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(name)))
 }
 
-/// Reads the files; answers also how many alerting rules are left out that were asked for.
+/// Reads the files and returns the selected groups, and the number of matching alerting rules that were
+/// skipped.
 pub(super) fn choose(
     files: &[PathBuf],
     is_group: impl Fn(&str) -> bool,

@@ -1,22 +1,23 @@
-//! In which order rules are written: each has its whole past written at once, so those that it reads come first.
+//! Orders rules for a backfill. Each batch of rules is backfilled over the entire time range before the next,
+//! so a rule's dependencies must come first.
 
 use std::collections::BTreeSet;
 
 use tricord_rules::{Dependencies, RuleGroup};
 
-/// Rules of a group that are written together.
+/// Rules of one group that are backfilled together.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct RuleBatch {
-    /// The place of the group.
+    /// The index of the group.
     pub(super) group: usize,
-    /// The places of the rules in their group.
+    /// The indexes of the rules within the group.
     pub(super) rules: Vec<usize>,
-    /// Whether they read rules of other groups that are written later, as those read them.
+    /// Whether the rules are part of a dependency cycle and therefore read rules that are backfilled later.
     pub(super) in_circle: bool,
 }
 
-/// Orders the evaluated rules of groups. Groups stay whole and in the given order wherever nothing speaks against it. Of
-/// groups that read each other, rules go first that read none of the others.
+/// Orders the selected rules by their dependencies. If possible, groups stay intact and in the given order.
+/// Mutually dependent groups are split, starting with the rules that do not depend on another pending group.
 pub(super) fn order(groups: &[(&RuleGroup, &[usize])]) -> Vec<RuleBatch> {
     let places: Vec<(usize, usize)> = groups
         .iter()
@@ -54,7 +55,8 @@ pub(super) fn order(groups: &[(&RuleGroup, &[usize])]) -> Vec<RuleBatch> {
     parts
 }
 
-/// The rules of a group that read nothing that is left to others.
+/// Returns the subset of `rules` that does not depend, directly or indirectly, on pending rules of other
+/// groups.
 fn ready(rules: &BTreeSet<usize>, left: &BTreeSet<usize>, reads: &[Vec<usize>]) -> BTreeSet<usize> {
     let mut ready = rules.clone();
     loop {
@@ -69,11 +71,11 @@ fn ready(rules: &BTreeSet<usize>, left: &BTreeSet<usize>, reads: &[Vec<usize>]) 
     }
 }
 
-/// For each evaluated rule those that it reads, and those of its group that write to the same name: a series may go on with
-/// another one of them, so they stay together.
+/// Returns the dependencies of each selected rule. Rules of one group that record the same metric also count
+/// as dependencies: a series can move from one of them to another, so they must stay in one batch.
 fn reads(groups: &[(&RuleGroup, &[usize])], places: &[(usize, usize)]) -> Vec<Vec<usize>> {
     let Some((first, _)) = groups.first() else { return Vec::new() };
-    // As if all rules were in one group.
+    // Analyze all rules as if they were in one group.
     let mut all = (*first).clone();
     let rule = |(group, rule): &(usize, usize)| groups.get(*group)?.0.rules.get(*rule).cloned();
     all.rules = places.iter().filter_map(rule).collect();
@@ -90,7 +92,8 @@ fn reads(groups: &[(&RuleGroup, &[usize])], places: &[(usize, usize)]) -> Vec<Ve
 mod tests {
     use super::*;
 
-    /// Groups of rules with their names and expressions, and the parts: a group, its rules, and whether they are in a circle.
+    /// Orders groups of `(name, expression)` rules and compares the result with `(group, rules, in_cycle)`
+    /// batches.
     #[track_caller]
     fn check(groups: &[&[(&str, &str)]], expected: &[(usize, &[usize], bool)]) {
         let group = |rules: &&[(&str, &str)]| {
@@ -121,7 +124,7 @@ mod tests {
 
     #[test]
     fn groups_that_read_each_other_take_turns() {
-        // The level, its band, and what is outside of it.
+        // `outside` depends on `band` in the other group, which depends on `level`.
         check(
             &[&[("level", "up"), ("outside", "level > band")], &[("band", "level * 2")]],
             &[(0, &[0], false), (1, &[0], false), (0, &[1], false)],
@@ -131,7 +134,7 @@ mod tests {
             &[&[("a", "up"), ("a", "b"), ("c", "up")], &[("b", "c")]],
             &[(0, &[2], false), (1, &[0], false), (0, &[0, 1], false)],
         );
-        // Rules that read each other have no first one.
+        // Rules in a dependency cycle have no valid order.
         check(
             &[&[("a", "b"), ("d", "up")], &[("b", "a")], &[("c", "up")]],
             &[(2, &[0], false), (0, &[1], false), (0, &[0], true), (1, &[0], false)],

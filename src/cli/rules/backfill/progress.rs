@@ -1,4 +1,4 @@
-//! How far the past is written, told on stderr.
+//! Reports the progress of a backfill on stderr.
 
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,17 +9,18 @@ use tricord_runtime::Shutdown;
 
 use crate::cli::stderr;
 
-/// How often it is told, on a terminal and in a log.
+/// Interval between progress updates on a terminal.
 const EVERY: Duration = Duration::from_millis(500);
+/// Interval between progress lines if stderr is not a terminal.
 const SELDOM: Duration = Duration::from_secs(10);
-/// Back to the begin of the line, which is emptied.
+/// Moves the cursor to the start of the line and erases the line.
 const CLEAR: &str = "\r\x1b[K";
 
-/// What is done so far, and of how much.
+/// Progress counters of a backfill. Each pair holds the completed and the total amount.
 #[derive(Debug)]
 pub(super) struct Progress {
     rounds: (AtomicU64, u64),
-    /// The time that is left goes by it: rounds of some rules take much longer than those of others.
+    /// The basis of the time estimate, because evaluations of different rules differ greatly in cost.
     work: (AtomicU64, u64),
     samples: AtomicU64,
     began: Instant,
@@ -53,13 +54,13 @@ impl Progress {
         self.samples.load(Ordering::Relaxed)
     }
 
-    /// Says something beside the progress.
+    /// Prints a message, first erasing the progress line on a terminal.
     pub(super) fn say(&self, text: &str) {
         let clear = if self.has_terminal { CLEAR } else { "" };
         stderr::print(&format!("{clear}tricord: {text}\n"));
     }
 
-    /// Runs work, and tells how far it is in the meantime; answers nothing when it is to stop before its end.
+    /// Runs `work` and periodically prints the progress. Returns `None` if a shutdown interrupts it.
     pub(super) async fn watch<T>(&self, shutdown: &Shutdown, work: impl Future<Output = T>) -> Option<T> {
         tokio::pin!(work);
         let every = if self.has_terminal { EVERY } else { SELDOM };
@@ -80,7 +81,7 @@ impl Progress {
         done
     }
 
-    /// `1200 of 43200 rounds, 8100 samples written, 3m left`
+    /// Formats the progress, such as `1200 of 43200 evaluations, 8100 samples written, 3m left`.
     pub(super) fn line(&self, took: Duration) -> String {
         let of = |(done, all): &(AtomicU64, u64)| (done.load(Ordering::Relaxed), *all);
         let ((rounds, all), (work, all_work)) = (of(&self.rounds), of(&self.work));
@@ -93,7 +94,7 @@ impl Progress {
     }
 }
 
-/// Seconds in the unit that people would take.
+/// Rounds a duration up to seconds, minutes or hours, depending on its length.
 fn about(seconds: f64) -> HumanDuration {
     let unit = match seconds {
         ..120.0 => 1.0,

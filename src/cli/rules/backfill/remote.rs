@@ -13,27 +13,25 @@ use super::remote_write;
 use super::response::{self, EvaluationResult};
 use crate::cli::client::Server;
 
-/// How long one request may take.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// The longest that a server may ask for.
+/// Upper limit on the delay that a `Retry-After` header can request.
 const MAX_WAIT: Duration = Duration::from_secs(300);
-/// How long a request is tried again.
+/// Total time for which a request is retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(900);
-/// The largest answer that is read.
 const MAX_RESPONSE_BYTES: usize = 128 << 20;
-/// How much of an error is shown.
+/// Error messages from the server are truncated to this length.
 const MAX_ERROR: usize = 1000;
-/// Where a server tells that an answer lacks a part.
+/// Headers that mark a response as partial.
 const PARTIAL_RESPONSE_HEADERS: [&str; 2] = ["x-tricord-missing-shards", "x-tricord-behind-shards"];
 
-/// Why there is no answer.
+/// A request that failed and will not be retried unchanged.
 #[derive(Debug)]
 pub(super) enum RequestError {
-    /// The query fails for these times. Over fewer of them it may not.
+    /// The query failed for this time range, but may succeed for a smaller one.
     Query(String),
-    /// Nothing goes on.
+    /// The backfill cannot continue.
     Permanent(Error),
 }
 
@@ -46,39 +44,39 @@ impl From<RequestError> for Error {
     }
 }
 
-/// Where results are asked for, and where they are written.
+/// The clients that a backfill uses to query and write one group.
 pub(super) struct Remote<'a> {
-    /// It answers with the data that the rules of the group read, which may be of other tenants.
+    /// Queries the group's source tenants, which may differ from the tenant that owns the group.
     pub(super) reader: Server,
-    /// It answers with the data of the group's own tenant.
+    /// Queries the tenant that owns the group.
     pub(super) own: Server,
     pub(super) writer: Server,
     pub(super) progress: &'a Progress,
 }
 
-/// What came back.
+/// The parts of an HTTP response that determine whether to retry.
 struct HttpResponse {
     status: StatusCode,
     wait: Option<Duration>,
     lacks: bool,
-    /// Nothing where it is too large.
+    /// `None` if the body exceeds [`MAX_RESPONSE_BYTES`].
     body: Option<Vec<u8>>,
 }
 
 #[derive(Debug, PartialEq)]
 enum RetryDecision {
     Good,
-    /// The same may succeed later.
+    /// The same request may succeed later.
     Later,
-    /// It is too much at once.
+    /// The request may be too expensive. Split its time range if possible, and otherwise retry.
     Fewer,
-    /// The query fails.
+    /// The server rejected the query or could not evaluate it.
     Query,
     Never,
 }
 
 impl Remote<'_> {
-    /// The value of an expression in PromQL at each time of a grid.
+    /// Evaluates a PromQL expression at each step of `grid`.
     pub(super) async fn metrics(
         &self,
         text: &str,
@@ -97,7 +95,8 @@ impl Remote<'_> {
         response::of_range(&body, grid).map_err(|why| RequestError::Permanent(Error::msg(why)))
     }
 
-    /// The value of a metric query in LogQL at one time. A range of them would lie at multiples of its step.
+    /// Evaluates a LogQL metric query at `time_ms`. A range query would align its timestamps to multiples of
+    /// the step.
     pub(super) async fn logs(&self, text: &str, time_ms: i64) -> Result<EvaluationResult, RequestError> {
         let time = moment(time_ms);
         let form = [("query", text), ("time", &time), ("partial_response", "deny")];
@@ -105,7 +104,7 @@ impl Remote<'_> {
         Ok(response::of_instant(&body))
     }
 
-    /// The value of a metric query in TraceQL at one time, for the spans of a step that ends there.
+    /// Evaluates a TraceQL metric query over the step that ends at `time_ms`.
     pub(super) async fn spans(
         &self,
         text: &str,
@@ -119,7 +118,7 @@ impl Remote<'_> {
         Ok(response::of_spans(&body))
     }
 
-    /// The samples that a selector with a range finds at a time.
+    /// Returns the raw samples of a range selector at `time_ms`.
     pub(super) async fn samples(&self, selector: &str, time_ms: i64) -> Result<QueryValue, RequestError> {
         let time = moment(time_ms);
         let form = [("query", selector), ("time", &time), ("partial_response", "deny")];
@@ -127,7 +126,7 @@ impl Remote<'_> {
         response::of_samples(&body).map_err(|why| RequestError::Permanent(Error::msg(why)))
     }
 
-    /// Writes samples.
+    /// Sends samples with remote write.
     pub(super) async fn write(&self, samples: &[(Labels, Sample)]) -> Result<()> {
         if samples.is_empty() {
             return Ok(());
@@ -142,7 +141,8 @@ impl Remote<'_> {
         Ok(())
     }
 
-    /// Asks until there is an answer, or until it is clear that there will be none.
+    /// Sends a request and retries transient failures for up to [`RETRY_TIMEOUT`]. If `can_split` is set, a
+    /// request that may be too expensive fails immediately, so that the caller can split its range.
     async fn ask(
         &self,
         may_be_fewer: bool,
@@ -187,7 +187,7 @@ impl Remote<'_> {
     }
 }
 
-/// Finds out whether results could be written, before they are computed.
+/// Sends an empty write to detect a missing permission or an incorrect URL before any results are computed.
 pub(super) async fn check_writes(writer: &Server) -> Result<()> {
     let received = receive(writer.write(remote_write::body(&[])?).await?).await?;
     match received.status {
@@ -237,7 +237,7 @@ impl HttpResponse {
         }
     }
 
-    /// What the server says.
+    /// Describes why the response is unusable.
     fn why(&self) -> String {
         let Some(body) = &self.body else {
             return format!("the answer has more than {} MiB", MAX_RESPONSE_BYTES >> 20);

@@ -30,19 +30,18 @@ struct Label {
 
 #[derive(Clone, PartialEq, Message)]
 struct Sample {
-    // Optional, as -0 would not be sent otherwise.
+    // Optional, because protobuf would otherwise omit -0 as the default value.
     #[prost(double, optional, tag = "1")]
     value: Option<f64>,
     #[prost(int64, tag = "2")]
     t_ms: i64,
 }
 
-/// The body of a request with samples, each with the labels of its series. Those of a series come in the order of their
-/// times.
+/// Encodes samples as a remote write request body. The samples of each series must be in timestamp order.
 pub(super) fn body(samples: &[(Labels, tricord_model::Sample)]) -> Result<Vec<u8>> {
     let mut series: BTreeMap<&Labels, Vec<Sample>> = BTreeMap::new();
     for (labels, sample) in samples {
-        // Answers over HTTP have no histograms that could be written.
+        // Histograms never occur here, because they cannot be rebuilt from JSON query responses.
         if let Value::Float(value) = sample.value {
             series.entry(labels).or_default().push(Sample { value: Some(value), t_ms: sample.t_ms });
         }
@@ -55,7 +54,7 @@ pub(super) fn body(samples: &[(Labels, tricord_model::Sample)]) -> Result<Vec<u8
     snap::raw::Encoder::new().compress_vec(&request.encode_to_vec()).context("the results cannot be packed")
 }
 
-/// The samples of a request, each with the name of its series and the bits of its value.
+/// Decodes a request body into the metric name, timestamp and value bits of each sample.
 #[cfg(test)]
 pub(super) fn read(body: &[u8]) -> Vec<(String, i64, u64)> {
     let read = WriteRequest::decode(&*snap::raw::Decoder::new().decompress_vec(body).unwrap()).unwrap();

@@ -8,10 +8,10 @@ use tricord_model::{Labels, Points, Sample};
 use tricord_promql::value::{Grid, QueryValue};
 use tricord_rules::Element;
 
-/// What a rule's expression yields in a round, or why it yields nothing.
+/// The result of one evaluation of a rule's expression, or an error message.
 pub(super) type EvaluationResult = Result<Vec<Element>, String>;
 
-/// The format of answers tells of native histograms only what people read of them.
+/// JSON responses describe native histograms in a lossy form, so they cannot be written back.
 const NATIVE: &str = "it yields native histograms, which cannot be written by this command";
 
 #[derive(Deserialize)]
@@ -42,7 +42,7 @@ struct Single {
     value: Option<(f64, String)>,
 }
 
-/// The results at each time of a grid, out of the answer of a range query.
+/// Parses a range query response into one result per step of `grid`.
 pub(super) fn of_range(body: &[u8], grid: Grid) -> Result<Vec<EvaluationResult>, String> {
     let Data::Matrix(matrix) = read(body)? else {
         return Err("the answer of a range query is no matrix".to_owned());
@@ -63,7 +63,7 @@ pub(super) fn of_range(body: &[u8], grid: Grid) -> Result<Vec<EvaluationResult>,
     Ok(results)
 }
 
-/// The result of an instant query.
+/// Parses an instant query response.
 pub(super) fn of_instant(body: &[u8]) -> EvaluationResult {
     match read(body)? {
         Data::Scalar((_, text)) => Ok(vec![Element::float(Labels::empty(), number(&text)?)]),
@@ -78,7 +78,7 @@ pub(super) fn of_instant(body: &[u8]) -> EvaluationResult {
     }
 }
 
-/// The result of an instant query over spans, with labels as the ruler writes them.
+/// Parses a TraceQL instant query response, formatting label values as the ruler does.
 pub(super) fn of_spans(body: &[u8]) -> EvaluationResult {
     #[derive(Deserialize)]
     struct Answer {
@@ -98,7 +98,7 @@ pub(super) fn of_spans(body: &[u8]) -> EvaluationResult {
     }
     let text = |label: &Label| match label.value.first_key_value() {
         Some((_, serde_json::Value::String(text))) => text.clone(),
-        // Whole numbers have lost their point on the way.
+        // JSON drops the decimal point of integral doubles, so restore it.
         Some((kind, value)) if kind == "doubleValue" => format!("{:?}", value.as_f64().unwrap_or(f64::NAN)),
         Some((_, value)) => value.to_string(),
         None => "nil".to_owned(),
@@ -112,7 +112,8 @@ pub(super) fn of_spans(body: &[u8]) -> EvaluationResult {
     Ok(answer.series.into_iter().filter_map(one).collect())
 }
 
-/// The samples that an instant query for a range finds. Of native histograms there are the labels alone.
+/// Parses the response to an instant query of a range selector. Native histogram series keep only their
+/// labels.
 pub(super) fn of_samples(body: &[u8]) -> Result<QueryValue, String> {
     let Data::Matrix(matrix) = read(body)? else {
         return Err("the answer for a range is no matrix".to_owned());

@@ -7,18 +7,19 @@ use tricord_model::HumanDuration;
 
 use crate::cli::client::Server;
 
-/// Results may take so long from the query to their place, and must not be too old by then.
+/// Safety margin subtracted from the retention, so that samples do not expire between their query and their
+/// write.
 const MARGIN_MS: i64 = 10 * 60_000;
 
-/// A group that the server evaluates.
+/// A rule group as reported by the server's rules API.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ServerGroup {
     pub(super) name: String,
-    /// The path of its file as the server has it, or its namespace.
+    /// The group's file path on the server, or its namespace.
     pub(super) file: String,
     interval: f64,
-    /// How much later than multiples of the interval its rounds are. Only Tricord says it.
+    /// The offset of evaluations from multiples of the interval, in seconds. Only Tricord reports it.
     phase: Option<f64>,
     query_offset: Option<f64>,
 }
@@ -41,7 +42,7 @@ fn millis(seconds: f64) -> i64 {
     (seconds * 1000.0).round() as i64
 }
 
-/// The groups with recording rules.
+/// Fetches the groups that have recording rules.
 pub(super) async fn groups(server: &Server) -> Result<Vec<ServerGroup>> {
     #[derive(Deserialize)]
     struct Groups {
@@ -51,7 +52,8 @@ pub(super) async fn groups(server: &Server) -> Result<Vec<ServerGroup>> {
     Ok(read.groups)
 }
 
-/// How old data may be that is written, in milliseconds; nothing where that is not known, or there is no limit.
+/// Fetches the maximum age of writable samples in milliseconds: the retention minus a safety margin. Returns
+/// `None` if the retention is unknown or unlimited.
 pub(super) async fn retention_ms(server: &Server) -> Result<Option<i64>> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -79,7 +81,8 @@ async fn ask<T: DeserializeOwned>(server: &Server, endpoint: &str, parameters: &
     Ok(read.data)
 }
 
-/// The group of a file among those of the server, which may have the file under another path.
+/// Finds the server's group that corresponds to a local group. The server may have the file under a different
+/// path.
 pub(super) fn find<'a>(
     known: &'a [ServerGroup],
     path: &str,
@@ -90,7 +93,8 @@ pub(super) fn find<'a>(
     let files = || named.iter().map(|known| known.file.as_str()).collect::<Vec<_>>().join(", ");
     if let Some(namespace) = namespace {
         let found = named.iter().copied().find(|known| known.file == namespace);
-        // Where it is misspelt, rounds would lie beside those that are written.
+        // Reject a namespace that is probably misspelled, because it would produce different timestamps than
+        // the server's.
         if found.is_none() && !named.is_empty() {
             bail!("the server has no group {group} in {namespace}, but in {}", files());
         }
@@ -100,7 +104,7 @@ pub(super) fn find<'a>(
     if let Some(same) = named.iter().find(|known| known.file == path || known.file == absolute) {
         return Ok(Some(same));
     }
-    // Copies of a folder are alike in the ends of their paths.
+    // Prefer the longest common path suffix, which identifies a copy of the same directory tree.
     let alike = |known: &ServerGroup| {
         let parts = known.file.rsplit('/').zip(absolute.rsplit('/'));
         parts.take_while(|(theirs, ours)| theirs == ours).count()

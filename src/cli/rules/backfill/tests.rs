@@ -1,4 +1,4 @@
-//! The whole command against a server that has trouble: what it writes, and what it says at its end.
+//! Tests the backfill command against a mock server that injects failures.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use super::*;
 
 const RULES: &str = "groups: [{name: g, interval: 1s, rules: [{record: a, expr: x}, {alert: B, expr: a}]}]";
 
-/// What the server says of its groups.
 const KNOWN: &str =
     r#"{"data":{"groups":[{"name":"g","file":"/etc/a.yaml","interval":1,"phase":0.25,"queryOffset":0}]}}"#;
 
-/// A server whose one series ends at some time, and whose queries fail where they touch another one.
+/// Serves one series that ends at `series_end_ms`. Throttles the first range query, and fails every query
+/// whose range includes `fail_at_ms`.
 #[derive(Default)]
 struct Server {
     fails_ms: i64,

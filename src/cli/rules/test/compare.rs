@@ -1,4 +1,4 @@
-//! Whether a test found what it expects, and how the difference is shown.
+//! Compares actual test results with expected results and formats the differences.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,10 +9,10 @@ use tricord_promql::histogram::test_expression;
 
 use super::engine::Engine;
 
-/// Labels with annotations.
+/// The labels and annotations of each alert.
 pub(super) type Alerts = Vec<(BTreeMap<String, String>, BTreeMap<String, String>)>;
 
-/// A value as it is compared.
+/// A sample value in a form that can be compared and printed.
 #[derive(Clone, Debug)]
 pub(super) enum ComparableValue {
     Float(f64),
@@ -28,7 +28,8 @@ impl ComparableValue {
         }
     }
 
-    /// Whether they are equal; as in promtool, NaN equals nothing.
+    /// Returns whether the values are equal. With `is_fuzzy`, floats may differ by one ULP. As in promtool,
+    /// NaN equals nothing.
     fn is(&self, other: &Self, is_fuzzy: bool) -> bool {
         match (self, other) {
             (Self::Float(a), Self::Float(b)) => {
@@ -49,17 +50,16 @@ impl fmt::Display for ComparableValue {
     }
 }
 
-/// How a test compares.
+/// Compares the results of one test.
 pub(super) struct Comparison<'a> {
-    /// The name of the test.
     pub(super) test: &'a str,
     pub(super) is_fuzzy: bool,
-    /// Whether alerts are shown line by line.
+    /// Whether to print a line-by-line diff of mismatched alerts.
     pub(super) shows_diff: bool,
 }
 
 impl Comparison<'_> {
-    /// Compares alerts, in whatever order they come.
+    /// Compares alerts regardless of order. Returns a failure message if they differ.
     pub(super) fn alerts(&self, when: &str, expected: &Alerts, mut found: Alerts) -> Option<String> {
         let mut expected = expected.clone();
         expected.sort();
@@ -78,7 +78,7 @@ impl Comparison<'_> {
         Some(self.told(when, lines))
     }
 
-    /// Compares samples, in whatever order they come.
+    /// Compares samples regardless of order. Returns a failure message if they differ.
     pub(super) fn samples(
         &self,
         when: &str,
@@ -111,7 +111,6 @@ impl Comparison<'_> {
     }
 }
 
-/// Lines below what they are.
 fn listed(what: &str, lines: Vec<String>) -> Vec<String> {
     if lines.is_empty() {
         return vec![format!("{what} nothing")];
@@ -130,9 +129,9 @@ fn alert_lines(alerts: &Alerts) -> Vec<String> {
     lines
 }
 
-/// All lines, those that are only expected with `-`, those that are only found with `+`.
+/// Returns a diff that marks expected-only lines with `-` and actual-only lines with `+`.
 fn difference(expected: &[String], found: &[String]) -> Vec<String> {
-    // The longest list of lines that both have, counted from each place to the end.
+    // `common[i][j]` is the length of the longest common subsequence of `expected[i..]` and `actual[j..]`.
     let mut common = vec![vec![0_usize; found.len() + 1]; expected.len() + 1];
     for i in (0..expected.len()).rev() {
         for j in (0..found.len()).rev() {
@@ -158,7 +157,7 @@ fn difference(expected: &[String], found: &[String]) -> Vec<String> {
     lines
 }
 
-/// All series with their values and times in seconds.
+/// Formats all series with their values and timestamps in seconds.
 pub(super) fn dump(engine: &Engine) -> String {
     let mut text = String::new();
     for (labels, points) in engine.series() {

@@ -1,4 +1,4 @@
-//! Series in memory for one test, and the evaluator of PromQL over them.
+//! In-memory storage and PromQL evaluation for one rule test.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use tricord_promql::storage::{Selection, Storage, StorageError, set_reset_hints}
 use tricord_promql::value::Grid;
 use tricord_rules::{Element, elements_at};
 
-/// The series of a test.
+/// Stores the series of a test and evaluates PromQL over them.
 #[derive(Debug)]
 pub(super) struct Engine {
     series: BTreeMap<Labels, Points>,
-    /// The step of subqueries that name none.
+    /// The default step of subqueries.
     interval_ms: i64,
 }
 
@@ -23,8 +23,8 @@ impl Engine {
         Self { series: BTreeMap::new(), interval_ms }
     }
 
-    /// Stores a sample, which must not be earlier than the last one of its series. The end of a series that has a value
-    /// already is passed over.
+    /// Appends a sample, which must be newer than the last sample of its series. An exact duplicate of the
+    /// last sample, or a staleness marker that is not newer, is ignored.
     pub(super) fn append(&mut self, labels: &Labels, sample: Sample) -> Result<(), String> {
         let points = self.series.entry(labels.clone()).or_default();
         if let Some(last) = points.len().checked_sub(1).and_then(|last| points.get(last))
@@ -47,7 +47,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Evaluates an expression at a time.
+    /// Evaluates an expression at `time_ms`.
     pub(super) fn evaluate(&self, expr: &Expr, time_ms: i64) -> Result<Vec<Element>, String> {
         let grid = Grid::instant(time_ms);
         let options = EvalOptions { default_subquery_step_ms: self.interval_ms, ..EvalOptions::new(grid) };
@@ -56,13 +56,13 @@ impl Engine {
         elements_at(&evaluated.value, 0)
     }
 
-    /// Asks a query at a time.
+    /// Parses a query and evaluates it at `time_ms`.
     pub(super) fn query(&self, query: &str, time_ms: i64) -> Result<Vec<Element>, String> {
         let expr = parse(query, &ParserOptions::default()).map_err(|error| error.to_string())?;
         self.evaluate(&expr, time_ms)
     }
 
-    /// All series with their samples.
+    /// Returns all series with their samples.
     pub(super) fn series(&self) -> impl Iterator<Item = (&Labels, &Points)> {
         self.series.iter()
     }

@@ -1,4 +1,4 @@
-//! The format of test files, strictly read.
+//! Parses rule test files. Unknown fields are errors.
 
 use std::collections::BTreeMap;
 
@@ -6,25 +6,25 @@ use tricord_yaml::{Document, Fields, Node, Reader};
 
 const MINUTE_MS: i64 = 60_000;
 
-/// A file with tests.
+/// A parsed test file.
 #[derive(Debug)]
 pub(super) struct TestFile {
-    /// Patterns of names, relative to the file.
+    /// Glob patterns of the rule files, relative to the test file.
     pub(super) rule_files: Vec<String>,
-    /// The time between two evaluations of all groups.
+    /// The evaluation interval of all groups.
     pub(super) interval_ms: i64,
-    /// Names of groups in the order of their evaluation.
+    /// Group names in evaluation order.
     pub(super) group_order: Vec<String>,
     /// Whether floats may differ by their last bit.
     pub(super) is_fuzzy: bool,
     pub(super) tests: Vec<TestGroup>,
 }
 
-/// Input with what is expected to come of it.
+/// Input series and the results expected for them.
 #[derive(Debug)]
 pub(super) struct TestGroup {
     pub(super) name: String,
-    /// The time between two values of the input.
+    /// The interval between input samples.
     pub(super) interval_ms: i64,
     pub(super) start_ms: i64,
     /// Series and their values, in the notation of promtool.
@@ -35,16 +35,16 @@ pub(super) struct TestGroup {
     pub(super) external_url: String,
 }
 
-/// The alerts of a name that fire at a time.
+/// The alerts with a given name that are expected to fire at a given time.
 #[derive(Debug)]
 pub(super) struct AlertTest {
     pub(super) at_ms: i64,
     pub(super) name: String,
-    /// Labels and annotations.
+    /// The labels and annotations of each expected alert.
     pub(super) expected: Vec<(BTreeMap<String, String>, BTreeMap<String, String>)>,
 }
 
-/// The answer of a query at a time.
+/// The expected result of a query at a given time.
 #[derive(Debug)]
 pub(super) struct QueryTest {
     pub(super) at_ms: i64,
@@ -56,12 +56,12 @@ pub(super) struct QueryTest {
 pub(super) struct ExpectedSample {
     pub(super) labels: String,
     pub(super) value: f64,
-    /// Empty where a float is expected.
+    /// Empty if a float is expected.
     pub(super) histogram: String,
 }
 
 impl TestFile {
-    /// Reads a file; answers all of its errors.
+    /// Parses a test file. On failure, returns all errors in the file.
     pub(super) fn read(text: &str) -> Result<Self, Vec<String>> {
         let Document { root, .. } = tricord_yaml::read(text).map_err(|error| vec![error.to_string()])?;
         let mut reader = Reader::default();
@@ -166,7 +166,7 @@ fn query(reader: &mut Reader, node: &Node) -> QueryTest {
     }
 }
 
-/// Seconds since 1970, or a time as RFC 3339 has it.
+/// Parses `start_timestamp`, which is either Unix seconds or an RFC 3339 timestamp.
 fn start_ms(reader: &mut Reader, fields: &Fields<'_>) -> i64 {
     let text = text(reader, fields, "start_timestamp");
     if text.is_empty() {

@@ -1,15 +1,15 @@
-//! Results as JUnit has them, for CI systems.
+//! Writes test results as JUnit XML for CI systems.
 
 use std::fmt::Write;
 
-/// The results of a file.
+/// The results of one test file.
 pub(super) struct Suite {
     name: String,
-    /// The time of the run, as ISO 8601 has it.
+    /// The start time of the run in ISO 8601 format.
     time: String,
-    /// Why the file could not be run.
+    /// The error that prevented the file from running.
     aborted: Option<String>,
-    /// Tests with their errors.
+    /// The name and errors of each test.
     cases: Vec<(String, Vec<String>)>,
 }
 
@@ -27,7 +27,7 @@ impl Suite {
         self.cases.push((name, errors));
     }
 
-    /// All that went wrong.
+    /// Returns all errors of the file and its tests.
     pub(super) fn errors(&self) -> impl Iterator<Item = &str> {
         let of_cases = self.cases.iter().flat_map(|(_, errors)| errors);
         self.aborted.iter().chain(of_cases).map(String::as_str)
@@ -69,7 +69,7 @@ fn escaped(text: &str) -> String {
             '>' => out.push_str("&gt;"),
             '"' => out.push_str("&quot;"),
             '\n' => out.push_str("&#10;"),
-            // XML has no other control characters.
+            // XML does not allow most control characters.
             c if c.is_control() && c != '\t' => out.push('\u{fffd}'),
             c => out.push(c),
         }

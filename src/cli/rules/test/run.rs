@@ -1,4 +1,5 @@
-//! Runs one test: loads the input as time goes on, evaluates all groups in each round, and compares.
+//! Runs one rule test. At each evaluation time, it appends the input samples that are due, evaluates all
+//! groups and compares the results.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use super::compare::{Alerts, ComparableValue, Comparison};
 use super::engine::Engine;
 use super::file::{AlertTest, ExpectedSample, QueryTest, TestFile, TestGroup};
 
-/// Runs a test; answers what went wrong, and all data at its end.
+/// Runs a test and returns its errors and the engine with all series.
 pub(super) fn run(
     test: &TestGroup,
     file: &TestFile,
@@ -36,18 +37,18 @@ pub(super) fn run(
     (run.errors, run.engine)
 }
 
-/// The samples of the input in the order of their times.
+/// Parses the input series and returns their samples in timestamp order.
 fn input(test: &TestGroup) -> Result<Vec<(Labels, Sample)>, String> {
     let mut all = BTreeMap::new();
     for (series, values) in &test.input {
-        // A value in several lines is one sequence.
+        // Values may span several lines.
         let line = format!("{series} {values}").replace('\n', " ");
         let script = format!("load {}ms\n  {line}", test.interval_ms);
         let commands =
             parse_script(&script).map_err(|error| format!("input series {series}: {}", error.message))?;
         for command in commands {
             let Command::Load(load) = command else { continue };
-            // A series that stands there twice has the values of the later one.
+            // If a series is listed twice, the later entry wins.
             all.extend(load.series.into_iter().map(|series| (series.labels, series.points)));
         }
     }
@@ -77,7 +78,7 @@ impl Run<'_> {
         let mut input = input.into_iter().peekable();
         let mut round_ms = start_ms;
         while round_ms <= end_ms {
-            // Queries see only what a round was there for, as in promtool.
+            // As in promtool, queries see only the input up to the last evaluation.
             while let Some((labels, sample)) = input.next_if(|(_, sample)| sample.t_ms <= round_ms) {
                 self.errors.extend(self.engine.append(&labels, sample).err());
             }
@@ -103,7 +104,7 @@ impl Run<'_> {
         }
     }
 
-    /// Evaluates all rules once; answers what failed.
+    /// Evaluates all rules once and returns the errors.
     fn round(&mut self, round_ms: i64) -> Vec<String> {
         let mut failures = Vec::new();
         for state in &mut self.states {
@@ -128,7 +129,7 @@ impl Run<'_> {
         failures
     }
 
-    /// The firing alerts of all rules with that name.
+    /// Returns the firing alerts of all rules named `name`.
     fn firing(&self, name: &str) -> Alerts {
         let rules = self.states.iter().flat_map(GroupState::rules).filter(|(rule, _)| rule.name == name);
         let alerts = rules.flat_map(|(_, state)| state.active_alerts());
@@ -141,7 +142,7 @@ impl Run<'_> {
             .collect()
     }
 
-    /// Compares the answer of a query.
+    /// Runs a query test. Returns a failure message if the result differs from the expected samples.
     fn query(&self, test: &QueryTest) -> Option<String> {
         let when = format!("query {} at {}", test.query, duration(test.at_ms));
         let found = self.engine.query(&test.query, self.test.start_ms.saturating_add(test.at_ms));
@@ -180,7 +181,7 @@ fn expected(sample: &ExpectedSample) -> Result<(Labels, ComparableValue), String
     }
 }
 
-/// A metric as `name{label="value"}`.
+/// Parses a series in the form `name{label="value"}`.
 fn labels(text: &str) -> Result<Labels, String> {
     if text.trim().is_empty() {
         return Ok(Labels::empty());

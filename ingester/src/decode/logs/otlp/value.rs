@@ -1,4 +1,4 @@
-//! Attributes and bodies of OTLP as texts, read where they lie.
+//! Converts OTLP attributes and log bodies to strings, borrowing from the request if possible.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use tricord_model::protobuf::{self, WireError};
 use super::super::super::json::{format_float, quote};
 use super::super::{Fields, Text};
 
-/// How deep lists and maps may lie in one another.
+/// Maximum nesting depth of lists and maps.
 const MAX_DEPTH: u32 = 32;
 
-/// The parts of a `KeyValue`.
+/// Returns the key and the encoded value of a `KeyValue`.
 fn key_value(bytes: &[u8]) -> Result<(&str, &[u8]), WireError> {
     let (mut key, mut value) = ("", &[][..]);
     let mut message = protobuf::Fields(bytes);
@@ -25,7 +25,7 @@ fn key_value(bytes: &[u8]) -> Result<(&str, &[u8]), WireError> {
     Ok((key, value))
 }
 
-/// What an `AnyValue` holds.
+/// A borrowed `AnyValue`. Lists and maps are still encoded.
 enum Any<'a> {
     Nothing,
     Text(&'a str),
@@ -55,7 +55,7 @@ fn any(bytes: &[u8]) -> Result<Any<'_>, WireError> {
     Ok(value)
 }
 
-/// Adds an attribute; of a map each of its members by itself.
+/// Adds an attribute to `fields`. A map is flattened into one field per member.
 pub(super) fn attribute<'a>(bytes: &'a [u8], fields: &mut Fields<'a>) -> Result<(), WireError> {
     let (key, value) = key_value(bytes)?;
     fields.begin_key(key);
@@ -82,7 +82,7 @@ fn member<'a>(name: Text<'a>, value: &'a [u8], depth: u32, fields: &mut Fields<'
     Ok(())
 }
 
-/// An `AnyValue` as a text; lists and maps as JSON.
+/// Converts an encoded `AnyValue` to a string. Lists and maps become JSON.
 pub(super) fn text<'a>(bytes: &'a [u8], fields: &mut Fields<'a>) -> Result<Text<'a>, WireError> {
     shown(any(bytes)?, fields)
 }
@@ -110,7 +110,7 @@ fn shown<'a>(value: Any<'a>, fields: &mut Fields<'a>) -> Result<Text<'a>, WireEr
     })
 }
 
-/// Appends a value as JSON, maps in the order of their keys.
+/// Appends a value as JSON, with map keys sorted.
 fn json(value: Any<'_>, depth: u32, out: &mut String) -> Result<(), WireError> {
     let deeper = || depth.checked_sub(1).ok_or(WireError::TooDeep(MAX_DEPTH));
     match value {

@@ -1,19 +1,19 @@
-//! Labels of a stream as one text: `{a="b", c="d"}`, values quoted as in Go.
+//! Parses stream labels of the form `{a="b", c="d"}`, with values quoted as in Go.
 
 use std::borrow::Cow;
 
 use super::super::fields::MAX_FIELDS;
 
-/// Fails if a stream with `count` labels cannot take another. Tenant limits are usually far lower, but they apply
-/// only after all labels are in memory.
+/// Fails if a stream with `count` labels cannot accept another. Tenant limits are usually far lower, but they
+/// apply only after all labels are in memory.
 pub(super) fn check_count(count: usize) -> Result<(), String> {
     if count < MAX_FIELDS { Ok(()) } else { Err(format!("a stream has more than {MAX_FIELDS} labels")) }
 }
 
-/// The labels in their order.
+/// Parses a label string and returns the labels in input order.
 ///
 /// # Errors
-/// A reason for people.
+/// A human-readable rejection reason.
 pub(super) fn parse(text: &str) -> Result<Vec<(&str, Cow<'_, str>)>, String> {
     let wrong = |rest: &str| {
         let at = text.len() - rest.len();
@@ -45,7 +45,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<(&str, Cow<'_, str>)>, String> {
     }
 }
 
-/// A quoted value and what stands behind it.
+/// Parses a quoted value and returns it with the remaining input.
 fn quoted(text: &str) -> Option<(Cow<'_, str>, &str)> {
     if let Some(raw) = text.strip_prefix('`') {
         return raw.split_once('`').map(|(value, rest)| (Cow::Borrowed(value), rest));
@@ -68,7 +68,7 @@ fn quoted(text: &str) -> Option<(Cow<'_, str>, &str)> {
     }
 }
 
-/// Appends what an escape means, without its backslash; answers what stands behind it.
+/// Decodes the escape sequence that follows a backslash, appends it to `out` and returns the remaining input.
 fn escape<'a>(text: &'a str, out: &mut Vec<u8>) -> Option<&'a str> {
     let kind = text.bytes().next()?;
     let rest = text.get(1..)?;

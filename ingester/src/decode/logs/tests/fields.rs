@@ -1,4 +1,4 @@
-//! Name collisions, ignored fields and memory limits of log fields.
+//! Tests of name collisions, ignored fields and the memory limits for log fields.
 
 use super::*;
 

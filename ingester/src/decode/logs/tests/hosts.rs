@@ -1,4 +1,4 @@
-//! What hosts send of themselves: journals and syslog.
+//! Tests of the host log protocols: journald and syslog.
 
 use super::*;
 
@@ -78,7 +78,7 @@ fn syslog_of_both_kinds_is_read() {
         "text",
         "detected_level=error facility=user severity=err",
     );
-    // Without a zone it is the configured one, without a year the nearest.
+    // A missing time zone defaults to the configured offset, and a missing year to the nearest one.
     syslog(
         "<34>Dec 31 01:00:00 web cron[12]: (root) CMD",
         "app_name=cron hostname=web service_name=cron",

@@ -1,7 +1,8 @@
 //! Clusters log lines into patterns that are valid `|>` filters and match all lines that they count.
 //!
-//! A line is split into words and separators. Lines can share a pattern if they have the same level, separators and first
-//! word; the words that differ become `<_>`. The input is raw lines, or templates from data nodes that already contain `<_>`.
+//! A line is split into words and separators. Lines can share a pattern if they have the same level,
+//! separators and first word; the words that differ become `<_>`. The input is raw lines, or templates from
+//! data nodes that already contain `<_>`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -10,11 +11,12 @@ use std::collections::{BTreeMap, HashMap};
 const ANY: &str = "<_>";
 /// Punctuation that separates words, as whitespace does.
 const DELIMITERS: &str = "\"',:;=|()[]{}";
-/// Words and separators in a pattern. One wildcard replaces the rest of a longer line.
+/// Maximum number of words and separators in a pattern. One wildcard replaces the rest of a longer line.
 const MAX_TOKENS: usize = 400;
-/// The same limit in bytes, so that a pattern fits in a query.
+/// Maximum length of the line prefix that a pattern covers, so that the pattern fits in a query.
 const MAX_PATTERN_BYTES: usize = 8 << 10;
-/// How many clusters a line is compared with. Further clusters are combined only if their patterns are equal.
+/// Maximum number of clusters that a line is compared with. Further clusters are combined only if their
+/// patterns are equal.
 const MAX_CANDIDATES: usize = 100;
 
 /// A pattern with its line counts.
@@ -24,7 +26,7 @@ pub struct Pattern {
     pub level: String,
     /// The pattern, with `<_>` as the wildcard.
     pub text: String,
-    /// Seconds, and how many lines came in the step that they begin.
+    /// Pairs of a step's start time, in seconds, and the number of lines in that step.
     pub samples: Vec<(i64, u64)>,
 }
 
@@ -64,8 +66,9 @@ struct LineCluster {
 }
 
 impl LineCluster {
-    /// Generalizes the pattern to a line with the same separators. Returns false and changes nothing if the line looks like
-    /// another statement: two adjacent constants would differ, or no more constants would stay than differ.
+    /// Generalizes the pattern to cover a line with the same separators. Returns false and changes nothing if
+    /// the line seems to come from a different log statement: two adjacent constants differ, or at least as
+    /// many constants differ as are equal.
     fn try_merge(&mut self, line: &[Token]) -> bool {
         let compare = |(own, other): (&Token, &Token)| match (own.kind, other.kind) {
             _ if own.text == other.text => Difference::Equal,
@@ -102,7 +105,7 @@ impl LineCluster {
 /// Collects lines into clusters.
 pub(super) struct Miner {
     step_ns: i64,
-    /// By level and [`cluster_key`].
+    /// The clusters, keyed by level and [`cluster_key`].
     clusters: HashMap<(String, String), Vec<LineCluster>>,
 }
 
@@ -111,7 +114,8 @@ impl Miner {
         Self { step_ns, clusters: HashMap::new() }
     }
 
-    /// Takes lines that are equal, or have the same pattern: how many came at which times.
+    /// Adds occurrences of one line or template. `samples` contains pairs of a timestamp in nanoseconds and a
+    /// line count.
     pub(super) fn take(&mut self, level: &str, line: &str, samples: impl IntoIterator<Item = (i64, u64)>) {
         let tokens = tokenize(line);
         let clusters = self.clusters.entry((level.to_owned(), cluster_key(&tokens))).or_default();
@@ -127,12 +131,13 @@ impl Miner {
         }
     }
 
-    /// Whether putting the patterns in order is worth a thread of its own.
+    /// Returns whether there are enough clusters to build and sort the patterns in the blocking pool.
     pub(super) fn is_heavy(&self) -> bool {
         self.clusters.values().map(Vec::len).sum::<usize>() > 100
     }
 
-    /// Returns the patterns that have more than one line and more than wildcards, the most frequent first.
+    /// Returns up to `limit` patterns, the most frequent first. Skips patterns that count only one line or
+    /// consist only of wildcards.
     pub(super) fn patterns(self, limit: usize) -> Vec<Pattern> {
         let mut by_text: BTreeMap<(String, String), BTreeMap<i64, u64>> = BTreeMap::new();
         for ((level, _), clusters) in self.clusters {
@@ -193,7 +198,8 @@ fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// Returns the text that all lines of a cluster share: the separators, and the first token if it is a constant.
+/// Returns the text that all lines of a cluster share: the separators, and the first token if it is a
+/// constant.
 fn cluster_key(tokens: &[Token]) -> String {
     let mut key = String::new();
     for token in tokens {
@@ -204,8 +210,9 @@ fn cluster_key(tokens: &[Token]) -> String {
     key
 }
 
-/// Removes what `|>` rejects. The syntax has no escapes, so text that reads as a named capture gets a wildcard in place of
-/// its closing bracket: `<div>` becomes `<div<_>`. Consecutive wildcards become one.
+/// Rewrites the text that a `|>` filter would reject. The syntax has no escapes, so text that would be parsed
+/// as a named capture gets a wildcard in place of its closing bracket: `<div>` becomes `<div<_>`. Consecutive
+/// wildcards are collapsed into one.
 fn escape_captures(text: &str) -> String {
     let is_name =
         |name: &str| name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(is_name_char);

@@ -1,3 +1,5 @@
+//! Tests of merging log lines and volume series, and of sampling lines at an interval.
+
 use proptest::prelude::*;
 use tricord_fragment::log::{LineLabels, LogLine};
 
@@ -79,7 +81,7 @@ proptest! {
     ) {
         let partials: Vec<Partial> = shards.iter().enumerate().map(|(shard, found)| {
             let mut found: Vec<LogLine> = found.iter().enumerate().map(|(at, (time, stream))| {
-                // The number of a stream has the shard.
+                // A stream id includes the shard, so ids differ between shards.
                 line(*time, stream * 4 + shard as u64, 0, &format!("{shard}/{at}"))
             }).collect();
             found.sort_by_key(|line| (line.time_ns, line.stream));

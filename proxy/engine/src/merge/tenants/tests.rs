@@ -1,3 +1,5 @@
+//! Tests of adding the tenant label to partials and of merging traces across tenants.
+
 use tricord_fragment::log::LogLine;
 
 use super::*;

@@ -1,5 +1,5 @@
-//! The plan of a LogQL query as a tree, for `explain`: what the proxy evaluates, what data nodes run, which texts they look
-//! for before they read a block, and what they read of each line.
+//! Builds the `explain` tree of a LogQL query. The tree shows what the proxy evaluates, what the data nodes
+//! run, which strings they search for before they read a block, and which parts of each line they read.
 
 use serde::Serialize;
 use tricord_fragment::log::{LogLinesQuery, LogTotals};
@@ -13,35 +13,35 @@ use tricord_series::StepGrid;
 use super::LogRange;
 use crate::plan::tree::{ExecutionSite, Step, step};
 
-/// Lines that data nodes look for.
+/// A read of log lines on the data nodes.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct LogRead {
-    /// From, in nanoseconds (inclusive).
+    /// The start of the range in nanoseconds, inclusive.
     pub start_ns: i64,
-    /// To, in nanoseconds (exclusive).
+    /// The end of the range in nanoseconds, exclusive.
     pub end_ns: i64,
-    /// What the streams have in that time.
+    /// The totals of the selected streams in the range.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub estimated: Option<StreamEstimate>,
-    /// A block is read only where it may have a text of each.
+    /// The strings to search for. A block is read only if it may contain at least one string of each entry.
     pub needles: Vec<Needle>,
-    /// Whether the texts of lines are read.
+    /// Whether the line text is read.
     pub text: bool,
-    /// The metadata that is read; none is all of it.
+    /// The names of the structured metadata that is read, or `None` for all of it.
     pub metadata: Option<Vec<String>>,
-    /// Of which streams.
+    /// The stream selector.
     #[serde(skip)]
     pub matchers: Vec<Matcher>,
 }
 
-/// What streams have.
+/// The totals of the streams that a read selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct StreamEstimate {
-    /// How many streams.
+    /// The number of streams.
     pub streams: usize,
-    /// How many lines.
+    /// The number of lines.
     pub lines: u64,
-    /// Bytes of their texts and metadata.
+    /// The size of the lines and their metadata, in bytes.
     pub bytes: u64,
 }
 
@@ -72,10 +72,10 @@ impl LogRead {
     }
 }
 
-/// The tree of a query for lines.
+/// Builds the tree of a query that returns log lines.
 ///
 /// # Errors
-/// [`ParseError`] where its pipeline cannot run; so for all functions here.
+/// [`ParseError`] if the pipeline is invalid.
 pub fn lines(log: &LogExpr, query: &LogLinesQuery, now_ns: i64) -> Result<Step<LogRead>, ParseError> {
     let pipeline = Pipeline::new(log, None, &Needs::All, now_ns)?;
     let range = LogRange { start_ns: query.start_ns, end_ns: query.end_ns };
@@ -85,10 +85,10 @@ pub fn lines(log: &LogExpr, query: &LogLinesQuery, now_ns: i64) -> Result<Step<L
     Ok(step(ExecutionSite::Proxy, format!("part 0: {first} of all shards"), Some(0), vec![pushed]))
 }
 
-/// The tree of a query for numbers.
+/// Builds the tree of a metric query.
 ///
 /// # Errors
-/// As [`lines`].
+/// [`ParseError`] if a pipeline is invalid.
 pub fn numbers(expr: &MetricExpr, steps: StepGrid, now_ns: i64) -> Result<Step<LogRead>, ParseError> {
     let mut parts = parts(expr).into_iter().enumerate();
     let mut part = || parts.next().map(|(id, part)| of_part(id, &part, steps, now_ns)).transpose();
@@ -98,7 +98,8 @@ pub fn numbers(expr: &MetricExpr, steps: StepGrid, now_ns: i64) -> Result<Step<L
 
 type StepResult = Result<Option<Step<LogRead>>, ParseError>;
 
-/// The step of an expression; none for a number. `part` gives the next range aggregation, in the order of the text.
+/// Returns the step for `expr`, or `None` for a number literal. `next_subplan` returns the step of the next
+/// range aggregation, in source order.
 fn of_expr(expr: &MetricExpr, part: &mut dyn FnMut() -> StepResult) -> StepResult {
     let (does, inputs) = match expr {
         MetricExpr::Number(_) => return Ok(None),

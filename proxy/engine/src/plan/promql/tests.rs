@@ -1,8 +1,11 @@
+//! Tests of PromQL planning that compare printed plans.
+
 use tricord_promql::parser::{ParserOptions, parse};
 
 use super::*;
 
-/// Plans a range query over 0s to 100s by 10s and compares its tree with the expected text, line by line.
+/// Plans a range query from 0s to 100s with a 10s step, and compares the printed plan with `expected` line by
+/// line.
 #[track_caller]
 fn check(query: &str, expected: &str) {
     let grid = Grid { start_ms: 0, end_ms: 100_000, step_ms: 10_000 };
@@ -59,7 +62,7 @@ fn joins_are_pushed_only_where_the_match_implies_the_shard() {
     check("a / ignoring (x) b", "<part 0> / ignoring (x) <part 1>\n0: a\n1: b");
     check("a / on (x) group_left () b", "<part 0> / on (x) group_left () <part 1>\n0: a\n1: b");
     check("a + fill (0) b", "<part 0> + fill (0) <part 1>\n0: a\n1: b");
-    // Whether two of one signature are an error depends on whether there is anything on the other side, on any shard.
+    // Duplicate series on the right are an error only if the left side is non-empty on some shard.
     check("a / {x=\"y\"}", "<part 0> / <part 1>\n0: a\n1: {x=\"y\"}");
     check("a and {x=\"y\"}", "<part 0>\n0: a and {x=\"y\"}");
     check("{x=\"y\"} / a", "<part 0>\n0: {x=\"y\"} / a");
@@ -94,7 +97,7 @@ fn a_subquery_over_a_merge_is_a_query_of_its_own() {
 fn former_periods_are_read_where_the_data_lies() {
     check("seasonal_median(m[5m], 1h, 2)", "<part 0>\n0: seasonal_median(m[5m], 1h, 2)");
     check("sum(seasonal_mad(m[5m], 1h, 2))", "<part 0>\n0: sum by () of seasonal_mad(m[5m], 1h, 2)");
-    // Over a merge each period is a query of its own.
+    // Over an aggregation, each period is a separate subplan.
     check(
         "seasonal_median(sum(m)[15s:15s] offset 5s, 1m, 2)",
         "seasonal_median(<part 0>[15s:15s] offset 1m5s, <part 1>[15s:15s] offset 2m5s)
@@ -125,7 +128,7 @@ fn for_several_tenants_nothing_is_pushed_that_needs_their_label() {
     let one = "rate(a{__tenant_id__=\"x\"}[5m]) / rate(b{__tenant_id__=\"x\"}[5m])";
     check(one, &format!("<part 0>\n0: {one}"));
     check("a{__tenant_id__=\"x\"} / b", "<part 0> / <part 1>\n0: a{__tenant_id__=\"x\"}\n1: b");
-    // Data nodes take no selector that selects by nothing.
+    // Without the tenant matcher the selector is empty, which data nodes reject.
     check("rate({__tenant_id__=\"x\"}[5m])", "rate({__tenant_id__=\"x\"}[5m])");
     check("absent({__tenant_id__=\"x\"})", "absent({__tenant_id__=\"x\"})");
     let relabelled = r#"label_replace(m, "a", "$1", "__tenant_id__", "(.*)")"#;

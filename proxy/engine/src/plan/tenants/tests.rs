@@ -1,3 +1,5 @@
+//! Tests of rewriting multi-tenant fragments for one tenant.
+
 use tricord_fragment::log::StreamDetail;
 use tricord_model::MatchOp;
 
@@ -42,7 +44,7 @@ fn alternatives_that_leave_the_tenant_out_go() {
     assert_eq!(alternatives(&tenant(), &[of("shop"), job]), Some(vec![]), "everything matches");
 }
 
-/// The text that a tenant is asked for lines; none where it is not asked.
+/// Returns the log query as rewritten for the tenant, or `None` if it excludes the tenant.
 fn lines(query: &str) -> Option<String> {
     let query =
         LogLinesQuery { query: query.into(), start_ns: 0, end_ns: 1, limit: 1, forward: true, from: None };
@@ -74,7 +76,7 @@ fn pipelines_make_the_label_where_somebody_may_look_at_it() {
         assert_eq!(lines(query), Some(same(&expected)), "{query}");
     }
     assert_eq!(lines("{__tenant_id__=\"pay\", a=\"b\"}"), None);
-    // Nobody sees it in sums by other labels.
+    // A sum by other labels does not need the tenant label.
     let count = same("count_over_time({a=\"b\"} | json [5m])");
     let by = |name: &str| Some((false, vec![name.to_owned()]));
     assert_eq!(series(&count, by("c")), count);

@@ -1,4 +1,4 @@
-//! Fields that filters name, and constants beside them.
+//! The fields that Jaeger filters can refer to, and the parsing of constants in comparisons.
 
 use tricord_proxy_engine::Error;
 use tricord_traceql::ast::Intrinsic;
@@ -7,18 +7,18 @@ use tricord_traceql::value::{Kind, Status, Value, read_duration};
 use super::error::wrong;
 use crate::api::params::rfc3339;
 
-/// What a field holds, which constants beside it are read as.
+/// The type of a field, which determines how a constant that is compared with it is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Type {
     Text,
     Duration,
-    /// A moment.
+    /// A timestamp.
     Time,
     Kind,
     Status,
 }
 
-/// The fields by level and name.
+/// The level, name, TraceQL intrinsic and type of each field.
 pub(super) const FIELDS: [(&str, &str, Intrinsic, Type); 21] = [
     ("span", "traceID", Intrinsic::TraceId, Type::Text),
     ("span", "spanID", Intrinsic::SpanId, Type::Text),
@@ -47,7 +47,8 @@ pub(super) const KINDS: [Kind; 6] =
     [Kind::Unspecified, Kind::Internal, Kind::Server, Kind::Client, Kind::Producer, Kind::Consumer];
 pub(super) const STATUSES: [Status; 3] = [Status::Unset, Status::Ok, Status::Error];
 
-/// What a constant may mean beside a field of a type, or beside an attribute.
+/// Returns every value that the constant `text` may represent. `field_type` is the type of the other operand,
+/// or `None` if that is an attribute. `is_ordered` is set for the operators `gt`, `gte`, `lt` and `lte`.
 pub(super) fn readings(
     holds: Option<Type>,
     text: &str,
@@ -89,7 +90,7 @@ pub(super) fn readings(
         (None, "int") => vec![int.ok_or_else(|| none("whole number"))?],
         (None, "double") => vec![float.map(Value::Float).ok_or_else(|| none("number"))?],
         (None, "bool") => vec![truth.ok_or_else(|| none("truth value that can be compared so"))?],
-        // It matches as whatever it was sent.
+        // The attribute's type is unknown, so match every type that the constant can be parsed as.
         (None, "") => {
             let number = int.or(float.map(Value::Float));
             std::iter::once(own()).chain(number).chain(truth).collect()

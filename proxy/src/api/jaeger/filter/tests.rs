@@ -1,4 +1,4 @@
-//! Filters of Jaeger's own shape, and the TraceQL that they become.
+//! Tests of the translation from Jaeger's JSON filters to TraceQL.
 
 use super::*;
 

@@ -1,22 +1,23 @@
-//! Text search in filters, as expressions that find words.
+//! Builds the regular expressions for text search in filters.
 //!
-//! Words are runs of letters, marks and digits; whatever stands between them only parts them. Case does not count.
+//! A word is a run of Unicode letters, marks and digits. Any other character separates words. Matching is
+//! case-insensitive.
 
 use tricord_model::compile_anchored;
 use tricord_proxy_engine::Error;
 
 use super::error::wrong;
 
-/// What words are made of, and what parts them.
+/// A character that is part of a word.
 const WORD: &str = r"[\p{L}\p{M}\p{N}]";
 const BETWEEN: &str = r"[^\p{L}\p{M}\p{N}]";
-/// The longest word, in units of UTF-16.
+/// Maximum word length, in UTF-16 code units.
 const MAX_UNITS: usize = 255;
 
-/// An expression that matches a whole text which has these words one behind the other.
+/// Returns a regex that matches an entire string if it contains `words` consecutively.
 ///
 /// # Errors
-/// [`Error::BadData`] where one of them is no word.
+/// [`Error::BadData`] if an element of `words` is not a single word or is too long.
 pub(super) fn phrase<'a>(words: impl Iterator<Item = &'a str>) -> Result<String, Error> {
     let is_word = compile_anchored(&format!("{WORD}+")).map_err(|error| wrong(error.message))?;
     let mut phrase = String::new();
@@ -34,7 +35,7 @@ pub(super) fn phrase<'a>(words: impl Iterator<Item = &'a str>) -> Result<String,
     Ok(format!("(?s:.*{BETWEEN})?(?i:{phrase})(?s:{BETWEEN}.*)?"))
 }
 
-/// An expression that matches a text alone.
+/// Returns a regex that matches `text` literally.
 pub(super) fn literally(text: &str) -> String {
     let mut pattern = String::with_capacity(text.len());
     for c in text.chars() {

@@ -1,5 +1,5 @@
-//! Finds fields in lines: structured metadata, what the query's own parsers have made, and what JSON and logfmt would make
-//! where it has none.
+//! Detects fields in log lines: structured metadata, the labels that the query's parsers extracted and, for
+//! lines without such labels, the labels that the `json` or `logfmt` parser would extract.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -13,22 +13,22 @@ use tricord_proxy_engine::Error;
 
 use super::kind::{KINDS, Kind};
 
-/// Set where a parser fails with a line.
+/// The label that a parser sets when it fails on a line.
 const ERROR: &str = "__error__";
-/// What a name gets behind it where the stream has such a label already.
+/// Appended to an extracted label's name if the stream already has a label with that name.
 const EXTRACTED: &str = "_extracted";
 
-/// A field, and what lines have in it.
+/// A detected field and the values observed for it.
 #[derive(Debug, Default)]
 pub(super) struct Field {
-    /// How many values there are of each kind.
+    /// Number of observed values per type.
     kinds: [u64; KINDS.len()],
     values: HashSet<String>,
-    /// In the order in which they were found.
+    /// The distinct values, in order of first occurrence.
     order: Vec<String>,
-    /// What makes it of a line; none where it is metadata.
+    /// The parsers that extract the field. Empty if the field is only structured metadata.
     parsers: BTreeSet<&'static str>,
-    /// The names that lead to it in JSON.
+    /// The field's key path in a JSON line.
     path: Option<Vec<String>>,
 }
 
@@ -41,7 +41,7 @@ impl Field {
         }
     }
 
-    /// What most values look like. One odd value must not change how a whole field is shown.
+    /// Returns the most frequent type, so that one outlier does not change how the field is displayed.
     fn kind(&self) -> Kind {
         let mut best = Kind::String;
         for kind in KINDS.into_iter().rev() {
@@ -52,12 +52,12 @@ impl Field {
         best
     }
 
-    /// The distinct values, those of the newest lines first.
+    /// Returns the distinct values, starting with the values of the newest lines.
     pub(super) fn values(&self) -> impl Iterator<Item = &str> {
         self.order.iter().map(String::as_str)
     }
 
-    /// The field as it is answered.
+    /// Renders the field as an entry of the `detected_fields` response.
     pub(super) fn json(&self, name: &str) -> Value {
         let parsers = if self.parsers.is_empty() { Value::Null } else { json!(self.parsers) };
         let mut field = json!({
@@ -73,16 +73,16 @@ impl Field {
     }
 }
 
-/// A parser that is tried with lines of which the query itself makes nothing.
+/// A parser that is tried on lines from which the query extracted no labels.
 struct Attempt {
     name: &'static str,
     pipeline: Pipeline,
 }
 
-/// Collects the fields of lines.
+/// Collects the fields of log lines.
 pub(super) struct Detector {
     attempts: Vec<Attempt>,
-    /// The parsers that the query names.
+    /// The names of the `json` and `logfmt` parsers in the query.
     own: Vec<&'static str>,
     fields: BTreeMap<String, Field>,
 }
@@ -104,12 +104,12 @@ impl Detector {
         Ok(Self { attempts, own: own.collect(), fields: BTreeMap::new() })
     }
 
-    /// The fields by their names.
+    /// Returns the fields, sorted by name.
     pub(super) fn fields(&self) -> impl Iterator<Item = (&str, &Field)> {
         self.fields.iter().map(|(name, field)| (name.as_str(), field))
     }
 
-    /// Takes the fields of lines.
+    /// Records the fields of `lines`.
     pub(super) fn look_at(&mut self, lines: &LogLines) {
         let mut streams: HashMap<u32, Labels> = HashMap::new();
         for line in &lines.lines {
@@ -137,7 +137,7 @@ impl Detector {
         }
     }
 
-    /// Takes what the first parser that knows a line makes of it.
+    /// Records the fields from the first fallback parser that extracts labels from `line` without an error.
     fn attempt(&mut self, line: &LogLine, stream: &Labels) {
         for attempt in &mut self.attempts {
             attempt.pipeline.set_stream(stream);
@@ -164,11 +164,11 @@ impl Detector {
     }
 }
 
-/// What names of labels that tell of errors begin with.
+/// The prefix of the labels that report parser errors.
 const ERROR_PREFIX: &str = "__error";
 
-/// Where a line's JSON has the value of a label. It is read when the first label is looked for: most fields have their
-/// path from an earlier line.
+/// Maps label names to key paths in one JSON line. The line is parsed lazily on the first lookup, because
+/// most fields already have a path from an earlier line.
 struct Paths<'a> {
     text: Option<&'a str>,
     known: HashMap<String, Vec<String>>,
@@ -204,7 +204,7 @@ impl<'a> Paths<'a> {
     }
 }
 
-/// The label of a path, as the parser names it.
+/// Returns the label name that the `json` parser derives from `path`.
 fn label_of(path: &[String]) -> String {
     let mut label = String::new();
     for name in path {

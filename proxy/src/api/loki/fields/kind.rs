@@ -1,8 +1,8 @@
-//! What kind of value a field has, by how it is written.
+//! Infers the type of a detected field's value from its text.
 
 use tricord_logql::pipeline::{bytes, duration};
 
-/// The kinds of values, the more special ones first.
+/// The type of a field value. More specific types come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Int,
@@ -13,12 +13,12 @@ pub(super) enum Kind {
     String,
 }
 
-/// All of them, in their order.
+/// All types, in declaration order.
 pub(super) const KINDS: [Kind; 6] =
     [Kind::Int, Kind::Float, Kind::Boolean, Kind::Duration, Kind::Bytes, Kind::String];
 
 impl Kind {
-    /// The name in answers.
+    /// Returns the type's name in responses.
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Int => "int",

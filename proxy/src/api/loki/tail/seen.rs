@@ -1,18 +1,20 @@
-//! Which lines were sent already, among those that are still asked for.
+//! Deduplicates the lines that the overlapping polls of a live tail return.
 
 use std::collections::HashMap;
 
 use tricord_fragment::log::LogLines;
 
-/// A line: its time, its stream, and its text.
+/// A line's timestamp, stream and text.
 type Key = (i64, u64, String);
 
-/// Lines that were sent, with how often: equal lines of one moment are lines of their own.
+/// Counts how often each line was sent. Identical lines with the same timestamp are distinct lines, and each
+/// must be sent.
 #[derive(Debug, Default)]
 pub(super) struct Seen(HashMap<Key, u32>);
 
 impl Seen {
-    /// The lines that were not sent yet. Those before `from_ns` will not be asked for again, and are forgotten.
+    /// Returns the lines that have not been sent yet. Evicts entries before `from_ns`, which later polls will
+    /// not return.
     pub(super) fn fresh(&mut self, mut lines: LogLines, from_ns: i64) -> LogLines {
         let mut now: HashMap<Key, u32> = HashMap::new();
         lines.lines.retain(|line| {
@@ -51,7 +53,7 @@ mod tests {
     fn each_line_is_sent_once_and_equal_ones_are_counted() {
         let mut seen = Seen::default();
         assert_eq!(sent(&mut seen, &[(1, "a"), (2, "b"), (2, "b")], 1), ["a", "b", "b"]);
-        // One came late, one is equal to two others.
+        // One line arrived late, and a third copy of `b` arrived.
         assert_eq!(sent(&mut seen, &[(1, "a"), (1, "late"), (2, "b"), (2, "b"), (2, "b")], 2), ["late", "b"]);
         assert_eq!(sent(&mut seen, &[(2, "b"), (2, "b"), (2, "b")], 2), Vec::<String>::new());
         assert_eq!(seen.0.len(), 1, "what is past is forgotten");

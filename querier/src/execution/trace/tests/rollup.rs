@@ -12,7 +12,7 @@ use super::*;
 
 const SHARD: ShardId = ShardId(0);
 const WINDOW_S: u64 = 1800;
-/// The start of a window and of six hours, in seconds.
+/// A time in seconds that is aligned to a window and to a six-hour boundary.
 const T0: u64 = 21_600 * 80_000;
 
 /// A reader that ignores rollups and scans every span.
@@ -50,7 +50,6 @@ impl Spans for FullScanReader<'_> {
 struct Shard {
     dir: tempfile::TempDir,
     store: Option<Arc<Store>>,
-    /// Decides what spans are like.
     random: u64,
 }
 
@@ -79,7 +78,8 @@ impl Shard {
         (self.random >> 33) % end
     }
 
-    /// Traces of three spans that begin within some seconds; many begin on the full second.
+    /// Generates traces of three spans that start in the given range of seconds. Many spans start exactly on
+    /// a second.
     fn traces(&mut self, count: u64, (from_s, until_s): (u64, u64)) -> Vec<SpanRecord> {
         let mut spans = Vec::new();
         for _ in 0..count {
@@ -94,7 +94,7 @@ impl Shard {
                 span.status = (code > 0).then(|| Status { code, message: String::new() });
                 let mut record = by(["shop", "pay"][usize::from(at) % 2], &span);
                 if self.below(9) == 0 {
-                    // Nobody says whose it is.
+                    // A span without a service name.
                     record.resource = Vec::new().into();
                 }
                 spans.push(record);
@@ -115,7 +115,8 @@ impl Shard {
         self.store().commit(SHARD, seq);
     }
 
-    /// Asks both ways; answers how much was read for both.
+    /// Runs a query with and without rollups, and asserts that the results are equal. Returns the read cost
+    /// of each run.
     #[track_caller]
     fn ask(&self, query: &str, step_s: u64) -> (u64, u64) {
         let reader = self.store().reader(&[SHARD], &Tenant::default(), i64::MIN);
@@ -141,7 +142,7 @@ impl Shard {
         (rolled_up.1, unrolled.1)
     }
 
-    /// Asks what people ask; answers whether all of it needed less than the spans.
+    /// Runs typical queries and returns whether rollups reduced the read cost of all of them.
     #[track_caller]
     fn check(&self) -> bool {
         let queries = [
@@ -162,12 +163,12 @@ fn roll_ups_answer_what_spans_do() {
     let mut shard = Shard::new();
     let spans = shard.traces(3_000, (T0 - 300, T0 + 3 * WINDOW_S));
     shard.write(&spans);
-    // Nothing is written out yet.
+    // Nothing is flushed yet.
     shard.check();
     shard.store().flush().unwrap();
     assert!(shard.check(), "windows have roll-ups");
 
-    // Some come again, with others of their traces, and some late: in memory, and then on disk.
+    // Write duplicates, new spans of existing traces, and late traces. Check them in memory and then on disk.
     let mut late = spans[..700].iter().step_by(5).cloned().collect::<Vec<_>>();
     for span in spans[600..1200].iter().step_by(7) {
         late.push(SpanRecord { span_id: [77; 8], ..span.clone() });
@@ -180,7 +181,7 @@ fn roll_ups_answer_what_spans_do() {
     shard.reopen();
     assert!(shard.check(), "the store was opened again");
 
-    // Merged, and then with more behind that.
+    // Compact, then write more spans into the compacted windows.
     let merge = |shard: &Shard| shard.store().merge(i64::MAX / 2, true, &|_| true).unwrap().windows;
     assert!(merge(&shard) > 0);
     assert!(shard.check(), "windows are merged");
@@ -197,7 +198,7 @@ fn failed_spans_are_read_alone_and_count_as_ever() {
     let spans = shard.traces(3_000, (T0, T0 + 3 * WINDOW_S));
     shard.write(&spans);
     shard.store().flush().unwrap();
-    // Some come again.
+    // Write some duplicates.
     shard.write(&spans[..700].iter().step_by(5).cloned().collect::<Vec<_>>());
     for merged in [false, true] {
         for query in [

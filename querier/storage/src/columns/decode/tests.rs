@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::super::encode::Sink;
 use super::*;
 
-/// Writes a column and reads it; answers its kind.
+/// Checks that a column round-trips, and returns the ID of the encoding that was chosen.
 fn check(values: &[String], times: Option<&[i64]>) -> u8 {
     let (mut sink, values) = (Sink::default(), values.iter().map(String::as_str).collect::<Vec<_>>());
     let is_timed = times.is_some_and(|times| sink.push_times(&values, times));

@@ -1,4 +1,4 @@
-//! What a merge leaves out of a source since it was deleted.
+//! Determines which samples and exemplars a compaction drops because of tombstones.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -9,15 +9,15 @@ use crate::Error;
 use crate::metrics::deletes::{Deletes, Ranges};
 use crate::window::disk::GenerationReader;
 
-/// The place of a series that is left out.
+/// The new position of a series that is omitted from the compacted generation.
 pub(crate) const GONE: u32 = u32::MAX;
 
-/// What is deleted of a source's exemplars.
+/// The deleted exemplars of one source generation.
 #[derive(Default)]
 pub(crate) struct HiddenExemplars {
-    /// When, by the place of the series.
+    /// Deleted time ranges by series position.
     pub(crate) ranges: HashMap<u32, Ranges>,
-    /// Series that have exemplars left.
+    /// Positions of the series that still have exemplars.
     pub(crate) left: HashSet<u32>,
 }
 
@@ -48,18 +48,18 @@ impl HiddenExemplars {
     }
 }
 
-/// What is deleted of one tenant's series in the sources of a merge.
+/// Applies one tenant's tombstones to the source generations of a compaction.
 #[derive(Default)]
 pub(crate) struct Hidden {
     deletes: Deletes,
-    /// For each source the entry up to which deletes are carried out in it.
+    /// For each source, the WAL entry up to which deletes have already been applied.
     after: Vec<Seq>,
-    /// For each source the series that have exemplars left.
+    /// For each source, the positions of the series that still have exemplars.
     left: Vec<HashSet<u32>>,
 }
 
 impl Hidden {
-    /// Also answers what is deleted of each source's exemplars.
+    /// Builds the filter, and also returns the deleted exemplars of each source.
     pub(crate) fn read(
         mut deletes: Deletes,
         sources: &[(GenerationReader<'_>, Seq)],
@@ -74,7 +74,7 @@ impl Hidden {
         Ok((Self { deletes, after, left }, exemplars))
     }
 
-    /// When samples of a series are deleted in a source.
+    /// Returns the time ranges in which a series is deleted in a source.
     pub(crate) fn ranges(&mut self, source: usize, fingerprint: u128, labels: &Labels) -> Ranges {
         match self.after.get(source) {
             Some(after) => self.deletes.ranges(fingerprint, labels, *after),
@@ -82,7 +82,7 @@ impl Hidden {
         }
     }
 
-    /// Whether a series has exemplars left in a source, by its place there.
+    /// Returns whether the series at `position` in a source still has exemplars.
     pub(crate) fn has_exemplars(&self, source: usize, place: u32) -> bool {
         self.left.get(source).is_some_and(|left| left.contains(&place))
     }

@@ -1,4 +1,5 @@
-//! What a merge reads: the series and exemplars of one tenant in one generation, in the order they are stored in.
+//! Cursors over the input of a compaction: one tenant's series and exemplars in each source generation, in
+//! storage order.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BinaryHeap, VecDeque};
@@ -18,10 +19,10 @@ use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, Section};
 use crate::window::source::StoredValue;
 
-/// Blocks of timestamps that a source keeps.
+/// Maximum number of timestamp blocks that a source keeps loaded between series.
 const MAX_TIMES: usize = 64;
 
-/// Labels in the order of [`by_name`].
+/// Labels that are ordered by [`cmp_by_name`].
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct ByName(pub(crate) Labels);
 
@@ -37,7 +38,7 @@ impl PartialOrd for ByName {
     }
 }
 
-/// The series of a source.
+/// A cursor over the series of one source generation.
 struct Series<'a> {
     disk: GenerationReader<'a>,
     count: u32,
@@ -52,7 +53,7 @@ impl<'a> Series<'a> {
         Ok(Self { disk, count, next: 0, index: None, blocks: Blocks::default() })
     }
 
-    /// The labels of the next series; `None` at the end.
+    /// Returns the labels of the next series, or `None` at the end.
     fn labels(&mut self) -> Result<Option<Labels>, Error> {
         if self.next >= self.count {
             return Ok(None);
@@ -61,7 +62,7 @@ impl<'a> Series<'a> {
         series_in(block, at)?.labels().map(Some)
     }
 
-    /// The block of the index with the next series.
+    /// Returns the index block that contains the next series, and the slot of the series in it.
     fn open(&mut self) -> Result<(&StoredValue<'a>, usize), Error> {
         let number = self.next / SERIES_PER_INDEX_BLOCK;
         let block = match self.index.take() {
@@ -72,7 +73,8 @@ impl<'a> Series<'a> {
         Ok((block, (self.next % SERIES_PER_INDEX_BLOCK) as usize))
     }
 
-    /// Appends the samples of the next series, which is then over, but for those that `hidden` says.
+    /// Adds the samples of the next series to `merger` and advances the cursor. Skips the time ranges that
+    /// `deleted_ranges` returns for the series fingerprint.
     fn take(
         &mut self,
         labels: &Labels,
@@ -97,31 +99,32 @@ impl<'a> Series<'a> {
     }
 }
 
-/// What was taken of a series.
+/// Numbers of samples read and deleted for one series.
 #[derive(Default)]
 struct Taken {
     samples: usize,
     deleted: usize,
-    /// Whether anything of it may have been deleted.
+    /// Whether any tombstone matches the series.
     is_hidden: bool,
 }
 
-/// The series of several sources, in their order; each comes once with its samples of all sources.
+/// A k-way merge of the series of several generations. Yields each series once, in storage order, with its
+/// samples from all sources.
 pub(crate) struct MergedSeries<'a> {
     sources: Vec<Series<'a>>,
     heads: BinaryHeap<Reverse<(ByName, usize)>>,
-    /// For each source the new place of each of its series so far.
+    /// For each source, the new position of every series read so far.
     pub(crate) places: Vec<Vec<u32>>,
-    /// Samples that were there more than once.
+    /// Number of samples dropped because of a duplicate timestamp.
     pub(crate) repeated: u64,
-    /// Samples that were deleted.
+    /// Number of samples dropped because of a tombstone.
     pub(crate) deleted: u64,
     hidden: Hidden,
     count: u32,
 }
 
 impl<'a> MergedSeries<'a> {
-    /// `disks` in the order of the log, as `hidden` has them.
+    /// `readers` must be in WAL order, and in the same order as the sources of `filter`.
     pub(crate) fn new(disks: Vec<GenerationReader<'a>>, hidden: Hidden) -> Result<Self, Error> {
         let sources = disks.into_iter().map(Series::new).collect::<Result<Vec<_>, _>>()?;
         let places = sources.iter().map(|_| Vec::new()).collect();
@@ -138,8 +141,8 @@ impl<'a> MergedSeries<'a> {
         Ok(())
     }
 
-    /// The next series with its samples of all sources: of those for one time the one of the earliest source. Series of
-    /// which deletes have left nothing do not come.
+    /// Returns the next series with its samples. For a duplicate timestamp, the earliest source wins. Skips
+    /// series whose samples and exemplars are all deleted.
     pub(crate) fn next(&mut self) -> Result<Option<(Labels, Points)>, Error> {
         while let Some(Reverse((ByName(labels), first))) = self.heads.pop() {
             let mut all = Pieces::default();
@@ -181,7 +184,7 @@ impl<'a> MergedSeries<'a> {
     }
 }
 
-/// The exemplars of a source under the new places of its series, in their order.
+/// A cursor over the exemplars of one source generation, grouped by the new positions of their series.
 pub(crate) struct Exemplars<'a> {
     cursor: Cursor<'a>,
     block: VecDeque<(u32, Vec<Exemplar>)>,
@@ -201,7 +204,7 @@ impl<'a> Exemplars<'a> {
         Ok(Self { cursor, block: VecDeque::new(), places, hidden })
     }
 
-    /// The place of the next series that has exemplars; `None` at the end.
+    /// Returns the new position of the next series that has exemplars, or `None` at the end.
     pub(crate) fn place(&mut self) -> Result<Option<u32>, Error> {
         while self.block.is_empty() {
             let Some((_, block)) = self.cursor.item() else {
@@ -222,7 +225,7 @@ impl<'a> Exemplars<'a> {
         place.map(Some).ok_or_else(|| Error::corrupt("exemplars are of a series that is not there"))
     }
 
-    /// The exemplars of that series.
+    /// Returns the exemplars of the series that [`Self::peek_position`] returned, and advances the cursor.
     pub(crate) fn take(&mut self) -> Vec<Exemplar> {
         self.block.pop_front().map(|(_, exemplars)| exemplars).unwrap_or_default()
     }

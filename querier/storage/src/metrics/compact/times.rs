@@ -1,4 +1,4 @@
-//! Columns of timestamps that the series of a merged generation share.
+//! Deduplicates the timestamp columns that the series of a compacted generation share.
 
 use std::collections::HashMap;
 
@@ -7,8 +7,8 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use crate::Error;
 use crate::block::times::{self, LONG_COLUMNS_PER_BLOCK};
 
-/// The distinct columns of timestamps of a tenant, numbered in the order of first use. They are told apart by 128 bits
-/// under the seed of this process, since all of them may be more than fits.
+/// Numbers a tenant's distinct timestamp columns in order of first use. The uncompressed columns may not fit
+/// in memory, so they are identified by a 128-bit hash with a per-process seed.
 pub(super) struct LongTimes {
     numbers: HashMap<u128, u32>,
     seed: u64,
@@ -22,7 +22,7 @@ impl LongTimes {
         Self { numbers: HashMap::new(), seed, bytes: Vec::new(), open: Vec::new(), blocks: Vec::new() }
     }
 
-    /// The number of a column.
+    /// Returns the number of a column, and adds the column if it is new.
     pub(super) fn number(&mut self, column: &[i64]) -> Result<u32, Error> {
         self.bytes.clear();
         column.iter().for_each(|time| self.bytes.extend_from_slice(&time.to_le_bytes()));
@@ -43,7 +43,7 @@ impl LongTimes {
         Ok(())
     }
 
-    /// The blocks in order.
+    /// Returns the encoded blocks in order.
     pub(super) fn finish(mut self) -> Result<Vec<Vec<u8>>, Error> {
         if !self.open.is_empty() {
             self.close()?;

@@ -1,15 +1,15 @@
-//! Ranges of time in which samples of a series are deleted.
+//! The time ranges in which the samples of a series are deleted.
 
 use std::ops::Range;
 
 use smallvec::SmallVec;
 
-/// Ranges in milliseconds, both ends included: ascending, and with times between them.
+/// Inclusive ranges in milliseconds. They are sorted, and neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ranges(SmallVec<[(i64, i64); 2]>);
 
 impl Ranges {
-    /// What any of the ranges has.
+    /// Creates the union of `ranges`.
     pub(crate) fn new(ranges: impl IntoIterator<Item = (i64, i64)>) -> Self {
         let mut all: SmallVec<[(i64, i64); 2]> =
             ranges.into_iter().filter(|(from, until)| from <= until).collect();
@@ -28,17 +28,17 @@ impl Ranges {
         self.0.is_empty()
     }
 
-    /// Whether a time is in any of them.
+    /// Returns whether any range contains the timestamp.
     pub(crate) fn contains(&self, t_ms: i64) -> bool {
         self.0.iter().any(|(from, until)| (*from..=*until).contains(&t_ms))
     }
 
-    /// Whether all times between two are in them, both included.
+    /// Returns whether all of `[from_ms, until_ms]` is deleted.
     pub(crate) fn cover(&self, from_ms: i64, until_ms: i64) -> bool {
         self.0.iter().any(|(from, until)| *from <= from_ms && until_ms <= *until)
     }
 
-    /// The runs of ascending times that are in none of them, by place.
+    /// Returns the index ranges of the timestamps that are not deleted. `t_ms` must be sorted.
     pub(crate) fn kept<'a>(&'a self, t_ms: &'a [i64]) -> impl Iterator<Item = Range<usize>> + 'a {
         let gaps = self.0.iter().map(move |(from, until)| {
             (t_ms.partition_point(|t| t < from), t_ms.partition_point(|t| t <= until))

@@ -9,8 +9,9 @@ use crate::store_core::StoreCore;
 use crate::window::keys;
 
 impl Shard {
-    /// Returns whether a tombstone may still hide data. All older data is on disk after the WAL base has passed the
-    /// tombstone. From then on, it is needed until it has been applied to every generation in its time range.
+    /// Returns whether a tombstone may still hide data. All older data is on disk after the WAL base has
+    /// passed the tombstone. From then on, it is needed until it has been applied to every generation in its
+    /// time range.
     ///
     /// The `lost` generations also count, because restoring a file can bring them back.
     fn needs(&self, tombstone: &Tombstone, window_len_ms: i64, lost: &[(i64, ManifestEntry)]) -> bool {
@@ -27,8 +28,8 @@ impl Shard {
     }
 }
 
-/// Removes tombstones that hide nothing, and pins whose time range is sampled or past retention. Running readers already
-/// hold their own references.
+/// Removes tombstones that hide nothing, and pins whose time range is sampled or past retention. Running
+/// readers already hold their own references.
 pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Error> {
     let _no_flush = core.locks.flush();
     let _in_order = core.rows.lock();
@@ -46,7 +47,8 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
             };
             let first_ms = shard.first_window();
             for one in shard.tombstones.iter().filter(|one| !needed(one)) {
-                // Keep the last sampling tombstone while older traces may exist: it records where sampling resumes.
+                // Keep the last sampling tombstone while older traces may exist: it records where sampling
+                // resumes.
                 let has_older = first_ms.is_some_and(|first_ms| first_ms <= one.deletion.end_ms);
                 match has_older && shard.tombstones.is_last_sample(one) {
                     false => retired.push(one.seq),

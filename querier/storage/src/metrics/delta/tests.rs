@@ -1,3 +1,5 @@
+//! Tests for the conversion of delta samples to cumulative totals.
+
 use tricord_model::BucketSpan;
 
 use super::*;
@@ -66,7 +68,7 @@ fn a_total_that_goes_on_says_that_it_has_rested() {
         assert!(rested.iter().all(|sample| *sample == point(985, sample.t_ms, 1.0)), "{samples:?}");
         rested.iter().map(|sample| sample.t_ms - 1000).collect::<Vec<_>>()
     };
-    // Periods may last longer than they should.
+    // A period that runs slightly long causes no padding.
     assert_eq!((after(15, 15), after(29, 15)), (vec![], vec![]));
     assert_eq!((after(30, 15), after(50, 15)), (vec![15], vec![20, 35]));
     assert_eq!(after(100_000, 15), [99_955, 99_970, 99_985]);
@@ -84,7 +86,7 @@ fn histograms_add_up_in_the_coarser_resolution() {
             ..FloatHistogram::default()
         }))
     };
-    // Buckets 1 and 2 of schema 1 are bucket 1 of schema 0, 3 and 4 its bucket 2.
+    // Buckets 1 and 2 of schema 1 map to bucket 1 of schema 0. Buckets 3 and 4 map to bucket 2.
     let sum = sum(&histogram(1, 1, &[1.0, 2.0, 4.0]), &histogram(0, 2, &[8.0])).unwrap();
     assert_eq!(sum, histogram(0, 1, &[3.0, 12.0]));
 }

@@ -1,13 +1,13 @@
-//! A time in four bytes, for what each series in memory has.
+//! A four-byte timestamp, which keeps the per-series state in the head small.
 
 use std::num::NonZeroU32;
 
-/// A time rounded up to a whole second from 1970 on, so that nothing seems older than it is.
+/// Seconds since the Unix epoch, rounded up so that a series never appears older than it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Second(NonZeroU32);
 
 impl Second {
-    /// Later than anything, as is all that four bytes cannot hold.
+    /// The latest possible time. Times that do not fit in four bytes saturate to this value.
     pub(super) const NEVER: Self = Self(NonZeroU32::MAX);
 
     #[inline]

@@ -1,24 +1,25 @@
-//! What is known of each series in memory beside its labels and samples.
+//! The per-series state in the head, other than label strings and samples.
 
 use tricord_model::Epoch;
 
 use super::second::Second;
 use crate::metrics::label_sets::LabelSet;
 
-/// A series in memory.
+/// A series in the head.
 #[derive(Clone, Debug)]
 pub(crate) struct Series {
-    /// Its id in the shard.
+    /// The series ID, which is unique within the shard.
     pub(crate) id: u32,
-    /// Whose it is.
+    /// The tenant's number in the registry.
     pub(crate) tenant: u32,
-    /// Its labels, among those of its tenant.
+    /// Reference into the tenant's label set pool.
     pub(crate) labels: LabelSet,
     /// The fingerprint of the labels.
     pub(crate) fingerprint: u128,
-    /// The epoch under which its labels were last in the log.
+    /// The latest epoch in which the labels were written to the WAL.
     pub(crate) announced: Epoch,
-    /// Its flags, and above them how many parts in memory hold samples of it.
+    /// The low three bits are [`SeriesFlag`]s. The remaining bits count the memtables that hold samples of
+    /// the series.
     state: u32,
     used: Option<Second>,
     left: Second,
@@ -26,18 +27,18 @@ pub(crate) struct Series {
 
 const _: () = assert!(size_of::<Option<Series>>() == 48, "there are millions of them");
 
-/// What may be true of a series.
+/// A state bit of a [`HeadSeries`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Flag {
-    /// It is forgotten, but for the parts that hold samples of it.
+    /// The series is evicted, and stays in memory only for the memtables that hold its samples.
     Evicted = 1,
-    /// It was read from its row, which need not be written again then.
+    /// The series was loaded from its state row, so the row does not need to be written again.
     HasRow = 2,
-    /// Its row is still to be written.
+    /// The state row of the series has not been written yet.
     AwaitsRow = 4,
 }
 
-/// What a part adds to the state.
+/// The amount that each memtable adds to `HeadSeries::state`.
 const PART: u32 = 8;
 
 impl Series {
@@ -55,38 +56,39 @@ impl Series {
         self.state = self.state & !(flag as u32) | if is_so { flag as u32 } else { 0 };
     }
 
-    /// How many parts in memory hold samples of it.
+    /// Returns the number of memtables that hold samples of the series.
     #[inline]
     pub(crate) fn parts(&self) -> u32 {
         self.state / PART
     }
 
-    /// One more part holds samples of it.
+    /// Records that one more memtable holds samples of the series.
     #[inline]
     pub(crate) fn hold(&mut self) {
         self.state += PART;
     }
 
-    /// A part of a window has let go of it.
+    /// Records that a memtable of the given window no longer holds samples of the series.
     pub(super) fn release(&mut self, window_ms: i64) {
         let window = Second::of(window_ms);
         self.left = if self.left == Second::NEVER { window } else { self.left.max(window) };
         self.state = self.state.checked_sub(PART).unwrap_or(self.state);
     }
 
-    /// The newest window, by its start, that has let go of it since its samples are written out or deleted; `i64::MAX` while
-    /// none has.
+    /// Returns the start of the newest window that released the series after a flush or delete, or `i64::MAX`
+    /// if none has.
     pub(crate) fn left_ms(&self) -> i64 {
         self.left.ms()
     }
 
-    /// Notes that it is written to.
+    /// Sets the time of the last write.
     #[inline]
     pub(crate) fn use_at(&mut self, now_ms: i64) {
         self.used = Some(Second::of(now_ms));
     }
 
-    /// When it was last written, by the clock of the primary and only there; `i64::MIN` where that is not known.
+    /// Returns the wall-clock time of the last write, or `i64::MIN` if it is unknown. Only the primary tracks
+    /// this time.
     pub(crate) fn used_ms(&self) -> i64 {
         self.used.map_or(i64::MIN, Second::ms)
     }

@@ -1,4 +1,4 @@
-//! Series come, are forgotten and leave.
+//! Tests for inserting, evicting and removing series.
 
 use std::collections::HashMap;
 
@@ -22,11 +22,12 @@ fn what_is_forgotten_stays_so_until_a_later_epoch_introduces_it() {
     let mut encoded = Vec::new();
     labels(1).encode(&mut tricord_model::codec::Writer::new(&mut encoded));
     registry.insert(5, tenant, &labels(1), fingerprint, Epoch(3));
-    // Validated: an entry that introduces it, then one that forgets it, then one that gives it another id.
+    // The primary validates three entries: they introduce the series, evict it, and introduce it under a new
+    // ID.
     registry.retire(5, Epoch(3));
     assert_eq!(registry.find(tenant, fingerprint, 0), None);
     let slot = registry.insert(6, tenant, &labels(1), fingerprint, Epoch(3));
-    // Applied.
+    // The entries are then applied.
     assert!(registry.insert_encoded(5, tenant, &encoded, Epoch(3), 0).unwrap().is_some());
     assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
     let first = registry.slot(5, 0).unwrap();
@@ -36,19 +37,20 @@ fn what_is_forgotten_stays_so_until_a_later_epoch_introduces_it() {
     assert!(registry.get(5).is_some());
     registry.release(5, 0);
     assert!(registry.get(5).is_none());
-    // What forgets 6 is cut.
+    // The entry that evicts series 6 is truncated.
     registry.retire(6, Epoch(3));
     assert_eq!(registry.insert_encoded(6, tenant, &encoded, Epoch(4), 0).unwrap(), slot);
     assert_eq!(registry.find(tenant, fingerprint, u32::MAX), slot);
 }
 
 proptest! {
-    /// Against a plain map, over any order of what happens to series.
+    /// Compares the registry with plain maps over random operations.
     #[test]
     fn series_are_found_whatever_came_and_went(steps in prop::collection::vec((0u32..12, 0u8..5), 0..120)) {
         let mut registry = Registry::default();
         let tenant = registry.tenant(&Tenant::default());
-        // By fingerprint what is not forgotten; by id what is in memory, with its parts.
+        // `active` maps each series that is not evicted to its ID. `in_memory` maps IDs to the series, its
+        // memtable count and whether it is evicted.
         let mut known: HashMap<u32, u32> = HashMap::new();
         let mut held: HashMap<u32, (u32, u32, bool)> = HashMap::new();
         let mut guess = 0;
@@ -105,7 +107,7 @@ proptest! {
     }
 }
 
-/// Looked for one after the other, in a list, they would take many minutes.
+/// With a linear search, this test would take many minutes.
 #[test]
 fn each_of_very_many_tenants_is_found() {
     let mut registry = Registry::default();

@@ -1,6 +1,8 @@
-//! The floats of a block's series that are kept as [`radix`] has it: decimal numbers whose steps are noise, which zstd
-//! cannot shorten as well. A series that moves with an earlier one of its block, as the buckets of a histogram do, is kept
-//! as what it has more than that one, its base.
+//! Dense columns, which store decimal values in the [`radix`] encoding. It beats zstd when the steps between
+//! values are noisy.
+//!
+//! A series that correlates with an earlier series in its block, as histogram buckets do, is stored as the
+//! difference from that series, its *base*.
 
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -12,15 +14,15 @@ use crate::Error;
 use crate::block::floats::{self, POWERS};
 use crate::block::radix::{self, Encoded};
 
-/// Shorter series are not worth it.
+/// Dense encoding is not worthwhile for shorter series.
 const MIN_SAMPLES: usize = 32;
-/// So many series before one are tried for its base, by so many steps.
+/// Number of preceding dense series that are considered as a base.
 const BASES_TRIED: usize = 16;
+/// Number of steps that are sampled to rate a base candidate.
 const STEPS_TRIED: usize = 48;
-/// About what a zstd frame takes for itself.
 const FRAME_BYTES: usize = 10;
 
-/// A series that later ones may have for their base.
+/// A series that later series can use as their base.
 struct Earlier {
     times: u32,
     integers: Vec<i64>,
@@ -31,18 +33,20 @@ struct Earlier {
 pub(super) struct DenseBuilder {
     earlier: Vec<Earlier>,
     digits: Vec<u8>,
-    /// Samples of series with a base: they take room when they are read, however little they take here.
+    /// Number of samples in series with a base. They use memory when decoded, however small their encoding
+    /// is.
     based: usize,
     trial: Option<zstd::bulk::Compressor<'static>>,
 }
 
 impl DenseBuilder {
-    /// What the columns count for in the size of their block.
+    /// Returns the amount that the dense columns contribute to the block's size limit.
     pub(super) fn size(&self) -> usize {
         self.digits.len().max(self.based)
     }
 
-    /// Takes floats where that is shorter than `plain` is under zstd; answers what stands for them in the block's body.
+    /// Adds the values as a dense column if that is smaller than `plain` after zstd compression. Returns the
+    /// column header for the block body, or `None` if the column was not added.
     pub(super) fn push(&mut self, times: u32, values: &[f64], plain: &[u8]) -> Option<Vec<u8>> {
         if values.len() < MIN_SAMPLES || plain.len() < values.len() / 8 + FRAME_BYTES {
             return None;
@@ -50,7 +54,7 @@ impl DenseBuilder {
         let (values, stales) = floats::without_stales(values);
         let (scale, integers) = floats::decimals(&values)?;
         let alone = radix::encode(&integers)?;
-        // Reading its base is worth half a bit for each sample.
+        // A base makes reads slower, so it must save at least half a bit per sample.
         let based =
             self.on_base(times, &integers).filter(|(_, based)| based.len() + values.len() / 16 < alone.len());
         let (back, encoded) = based.unwrap_or((0, alone));
@@ -71,7 +75,8 @@ impl DenseBuilder {
         Some(head)
     }
 
-    /// Integers less those of the likeliest base, and how many dense series before them that is.
+    /// Encodes the differences from the most promising base. Also returns how many dense series back that
+    /// base is.
     fn on_base(&self, times: u32, integers: &[i64]) -> Option<(u8, Encoded)> {
         let spread = |less: &dyn Fn(usize) -> i64| {
             let places = (1..integers.len()).step_by(integers.len().div_ceil(STEPS_TRIED));
@@ -88,7 +93,7 @@ impl DenseBuilder {
         Some((back, radix::encode(&more)?))
     }
 
-    /// The digits of all columns; the builder is empty afterwards.
+    /// Returns the digits of all columns and resets the builder.
     pub(super) fn finish(&mut self) -> Vec<u8> {
         self.earlier.clear();
         self.based = 0;
@@ -96,18 +101,18 @@ impl DenseBuilder {
     }
 }
 
-/// From the least to the greatest.
+/// Returns the difference between the largest and the smallest integer.
 fn distance(integers: impl Iterator<Item = i64>) -> u64 {
     let (least, most) =
         integers.fold((i64::MAX, i64::MIN), |(least, most), one| (least.min(one), most.max(one)));
     most.abs_diff(least)
 }
 
-/// The dense columns of a block that is being read.
+/// The dense columns of a decompressed block.
 #[derive(Default)]
 pub(super) struct Dense {
     columns: Vec<Column>,
-    /// The digits of all columns, then their heads.
+    /// The digits of all columns, followed by their radix headers.
     bytes: Vec<u8>,
     digits_len: usize,
 }
@@ -119,11 +124,12 @@ struct Column {
     stales: Vec<usize>,
     head: Range<usize>,
     digits: Range<usize>,
-    /// Of one with a base, once it was read: bases have bases themselves, and would be read over and over.
+    /// For a column with a base, the cached result of adding the base. Bases form chains, which would
+    /// otherwise be decoded repeatedly.
     summed: OnceLock<Summed>,
 }
 
-/// Integers as their distances from the first.
+/// The integers of a column, stored as offsets from the first one.
 struct Summed {
     first: i64,
     distances: Vec<i32>,
@@ -138,7 +144,7 @@ impl Dense {
         Self { columns: Vec::new(), bytes: digits.to_vec(), digits_len: digits.len() }
     }
 
-    /// Reads what stands for the next column in the body; answers its number.
+    /// Parses the header of the next column and returns the column's index.
     pub(super) fn push(&mut self, head: &[u8]) -> Result<usize, Error> {
         let (input, number) = (&mut Reader::new(head), self.columns.len());
         let power = *POWERS.get(usize::from(input.u8()?)).ok_or_else(malformed)?;
@@ -157,7 +163,8 @@ impl Dense {
         self.columns.last().map_or(0, |last| last.digits.end)
     }
 
-    /// Checks that all columns together have the digits that are there, and as many samples as their bases.
+    /// Verifies that the columns account for all digits, and that each column has as many samples as its
+    /// base.
     pub(super) fn finish(mut self) -> Result<Self, Error> {
         self.bytes.shrink_to_fit();
         let fits = |column: &Column| column.base.is_none_or(|base| self.columns[base].count == column.count);
@@ -165,13 +172,14 @@ impl Dense {
         if is_whole && self.columns.iter().all(fits) { Ok(self) } else { Err(malformed()) }
     }
 
-    /// The memory that it takes once all of it was read.
+    /// Returns the memory usage in bytes after all columns have been decoded.
     pub(super) fn memory(&self) -> usize {
         let summed = self.columns.iter().filter(|column| column.base.is_some()).map(|column| column.count);
         self.bytes.len() + size_of_val(&*self.columns) + summed.sum::<usize>() * size_of::<i32>()
     }
 
-    /// Appends some floats of a column, which must have `count`.
+    /// Appends the floats in `range` of column `number` to `out`. Fails unless the column has `count`
+    /// samples.
     pub(super) fn append(
         &self,
         (number, count): (usize, usize),
@@ -185,7 +193,7 @@ impl Dense {
         }
         let start = into.len();
         match self.summed(column, room)? {
-            // Exact, as the sum is an integer that a float has.
+            // The sum is exact, because it is an integer that an `f64` can represent.
             Some(&Summed { first, ref distances }) => {
                 into.extend(
                     distances[places.clone()].iter().map(move |more| first as f64 + f64::from(*more)),
@@ -206,6 +214,7 @@ impl Dense {
         Ok(())
     }
 
+    /// Decodes the stored integers of a column, without adding its base.
     fn own<'r>(
         &self,
         column: &Column,
@@ -216,7 +225,7 @@ impl Dense {
         radix::decode(bytes, column.count, places, room)
     }
 
-    /// The integers of a column that has a base.
+    /// Returns the integers of a column with its base added, or `None` if it has no base.
     fn summed<'c>(&self, column: &'c Column, room: &mut Vec<i64>) -> Result<Option<&'c Summed>, Error> {
         let (Some(base), None) = (column.base, column.summed.get()) else { return Ok(column.summed.get()) };
         let base = &self.columns[base];
@@ -234,7 +243,8 @@ impl Dense {
 }
 
 impl Summed {
-    /// Distances may wrap around on the way: those of the sum fit.
+    /// Adds `integers` element by element. Intermediate offsets may wrap, but the final offsets fit in an
+    /// `i32`.
     fn add(&mut self, mut integers: impl Iterator<Item = i64>) {
         let first = integers.next().unwrap_or(0);
         self.first = self.first.wrapping_add(first);

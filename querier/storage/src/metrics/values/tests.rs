@@ -1,4 +1,4 @@
-//! Blocks of values are written and read in parts.
+//! Tests for encoding value blocks and decoding sample ranges.
 
 use tricord_model::{Sample, Value};
 
@@ -62,7 +62,7 @@ fn any_part_of_a_long_series_is_read_alone() {
     let mixed = example(100);
     let mut all = vec![floats, odd, mixed];
     all.extend(buckets(700));
-    // Dense columns with all that may come beside them.
+    // Combine dense columns with stale markers, start timestamps, resets, decimals and histograms.
     all[4].floats[699] = tricord_model::STALE_NAN;
     all[5].start_ms = (0..700).map(starts).collect();
     all[6].floats[300..].iter_mut().for_each(|value| *value -= 5000.0);
@@ -73,7 +73,8 @@ fn any_part_of_a_long_series_is_read_alone() {
     assert!(parts_come_back(BlockBuilder::dense(), &all) < sliced);
 }
 
-/// The buckets of a classic histogram, each of which counts up to 40 more than the one before.
+/// Returns the cumulative buckets of a classic histogram. Per sample, each bucket grows by up to 40 more than
+/// the previous bucket.
 fn buckets(samples: i64) -> Vec<Points> {
     let mut below = vec![0.0; samples as usize];
     let bucket = |seed: u64| {
@@ -102,7 +103,7 @@ fn what_repeats_is_left_to_zstd() {
     );
 }
 
-/// Answers the length of the block.
+/// Verifies range reads and truncation detection. Returns the size of the block in bytes.
 fn parts_come_back(mut builder: BlockBuilder, all: &[Points]) -> usize {
     all.iter().for_each(|points| builder.push(0, points));
     let bytes = builder.finish().unwrap();

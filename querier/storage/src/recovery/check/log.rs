@@ -1,4 +1,4 @@
-//! Looking at the log: every record's checksum, every entry's payload, and that no entry is missing.
+//! Verifies the WAL: the checksum of every record, the payload of every entry, and that no entry is missing.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +12,17 @@ use crate::wal::files::{Files, RealFiles};
 use crate::wal::segment::{self, MAGIC, Segment};
 use crate::wal::{self, Kind, Record, record};
 
-/// The entries of a shard that were met.
+/// The range of a shard's entries that the scan has seen.
 #[derive(Default)]
 struct Met {
-    /// The last one before them.
+    /// The sequence number before the first entry.
     base: Seq,
     last: Seq,
     any: bool,
 }
 
 impl Check<'_> {
-    /// Looks at the log; it must go on from where the shards' rows say.
+    /// Verifies the WAL. Each shard's entries must continue from the base in its state rows.
     pub(super) fn log(&mut self, bases: &Bases) -> Result<(), Error> {
         let dir = wal::directory(self.dir);
         let segments = match segment::list(&RealFiles, &dir) {
@@ -54,7 +54,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Whether each shard's entries go on from its base and reach what is known.
+    /// Verifies that each shard's entries continue from its base and reach the last entry that the ledger
+    /// records.
     fn ends(&mut self, place: &str, shards: &BTreeMap<ShardId, Met>, bases: &Bases) {
         for (shard, base) in bases {
             let met = shards.get(shard).filter(|met| met.any);
@@ -80,7 +81,7 @@ impl Check<'_> {
         });
     }
 
-    /// Looks at a segment; answers how many of its bytes read as records.
+    /// Verifies a segment and returns the offset at which its records end.
     fn segment(
         &mut self,
         segment: &Segment,
@@ -158,7 +159,8 @@ impl Check<'_> {
     }
 }
 
-/// How far away the next whole record is, and whether what is before it had been synced.
+/// Returns the offset of the next valid record, and whether any later record proves that the preceding bytes
+/// were synced.
 fn next_record(bytes: &[u8]) -> Option<(usize, bool)> {
     let mut found = None;
     for at in 1..bytes.len() {
@@ -175,10 +177,10 @@ fn next_record(bytes: &[u8]) -> Option<(usize, bool)> {
     found
 }
 
-/// Reads all of an entry.
+/// Decodes the entire payload of a WAL entry to verify it.
 ///
 /// # Errors
-/// [`Error::Corrupt`] where it is malformed.
+/// [`Error::Corrupt`] if the payload is malformed.
 pub fn read_entry(payload: &[u8]) -> Result<(), Error> {
     let mut payload = PayloadReader::new(payload)?;
     let mut samples = Vec::new();

@@ -1,4 +1,4 @@
-//! Looking at the shards' rows.
+//! Verifies the state rows of all shards.
 
 use std::collections::BTreeMap;
 
@@ -13,19 +13,20 @@ use crate::shard::state::RowsHealth;
 use crate::shard::state::{StoredShard, checked, id_of, read_delta, stored_shards};
 use crate::window::keys::{self, Row};
 
-/// Reads a row's key and value.
+/// Decodes the key and value of a row.
 type ReadRow<'r> = &'r dyn Fn(&[u8], &[u8]) -> Result<(), Error>;
 
-/// The entry up to which each shard needs nothing of the log.
+/// The WAL base of each shard: the entry up to which replay skips the WAL.
 pub(super) type Bases = BTreeMap<ShardId, Seq>;
 
 impl Check<'_> {
-    /// Looks at all rows; answers the bases of those that count.
+    /// Verifies all state rows. Returns the bases of the shards that are not void and have a readable meta
+    /// row.
     pub(super) fn rows(&mut self, rocks: &Rocks) -> Result<Bases, Error> {
         let mut bases = Bases::new();
         let health = RowsHealth::default();
         let shards = match stored_shards(rocks, self.manifest_copy.shards.keys().copied(), &health) {
-            // Without a manifest copy nothing says which shards there were.
+            // Without a ledger, there is no other record of which shards exist.
             Err(error) if error.is_damage() => {
                 let place = rocks.path().display().to_string();
                 let lost = "which shards there are: the node does not start";

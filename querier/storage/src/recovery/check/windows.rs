@@ -1,5 +1,5 @@
-//! Looking at the windows: that those are there which must be, that every block decodes, and that index, blocks and
-//! manifest entries say the same.
+//! Verifies the generations: that none is missing, that every block decodes, and that the index, blocks and
+//! manifest entries are consistent.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
@@ -32,7 +32,7 @@ impl ShardGeneration {
     }
 }
 
-/// What to do about a file of RocksDB's first level.
+/// The remedy for a corrupt level 0 file.
 const START: &str = "start the node: it goes on without the file and says what is lost, which is mostly nothing or little; \
                      then stop it and look again";
 
@@ -78,8 +78,9 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Opens every file, and reads what reading its pairs one after the other passes over. Answers whether windows can be
-    /// read: not while a file of the first level is broken, which only a start takes out of RocksDB's list.
+    /// Opens every SST file with a point read, which covers the parts of a file that a scan skips. Returns
+    /// whether the generations can be read. They cannot while a level 0 file is broken, because only a
+    /// startup removes it from RocksDB's file list.
     fn files(&mut self, rocks: &Rocks) -> Result<bool, Error> {
         let mut can_read = true;
         for family in keys::FAMILIES {
@@ -104,7 +105,7 @@ impl Check<'_> {
                 } else if error.contains(&name) || !error.contains(".sst") {
                     ("what is in the file; windows that need it are named below", REPLACE)
                 } else {
-                    // It cannot be read because of another one, which is named by itself.
+                    // The read failed because of another file, which gets its own finding.
                     continue;
                 };
                 self.find(&path.display().to_string(), error, lost, advice);
@@ -138,7 +139,7 @@ impl Check<'_> {
     }
 }
 
-/// Whether everything of a shard's generation is there and can be read.
+/// Returns whether a shard's generation is complete and readable.
 pub(crate) fn is_whole(
     rocks: &Rocks,
     window_len_ms: i64,
@@ -150,7 +151,7 @@ pub(crate) fn is_whole(
     found.and_then(|found| compare(found, &listed)).is_ok()
 }
 
-/// The tenants that have something, in the index or among the blocks.
+/// Returns the tenants that have index or data keys in a generation.
 fn tenants(rocks: &Rocks, part: ShardGeneration) -> Result<BTreeSet<Tenant>, Error> {
     let prefix = keys::shard(part.listed.generation(part.window_ms), part.shard);
     let mut tenants = BTreeSet::new();
@@ -172,7 +173,7 @@ fn tenants(rocks: &Rocks, part: ShardGeneration) -> Result<BTreeSet<Tenant>, Err
     Ok(tenants)
 }
 
-/// Refuses a generation that has other numbers of records than its manifest entry says.
+/// Fails if the record counts of a generation differ from its manifest entry.
 fn compare(found: Records, listed: &ManifestEntry) -> Result<(), Error> {
     if found == listed.records {
         return Ok(());
@@ -180,7 +181,7 @@ fn compare(found: Records, listed: &ManifestEntry) -> Result<(), Error> {
     Err(Error::corrupt(format!("it has {found}, and its manifest entry says {}", listed.records)))
 }
 
-/// What a generation has of a tenant.
+/// One tenant's data in a generation that is being checked.
 pub(crate) struct StoredTenant<'a> {
     pub(crate) window_ms: i64,
     pub(crate) listed: ManifestEntry,
@@ -209,14 +210,14 @@ impl<'a> StoredTenant<'a> {
         )
     }
 
-    /// The time that the generation goes over, in milliseconds.
+    /// Returns the time range of the generation in milliseconds.
     pub(crate) fn range(&self) -> std::ops::Range<i64> {
         let len_ms = self.window_len_ms.saturating_mul(i64::from(self.listed.windows));
         self.window_ms..self.window_ms.saturating_add(len_ms)
     }
 }
 
-/// Reads everything of a generation.
+/// Reads and verifies an entire generation, and returns its record counts.
 fn read(
     rocks: &Rocks,
     window_len_ms: i64,

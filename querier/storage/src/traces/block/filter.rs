@@ -1,8 +1,8 @@
-//! Whether a block may have a text as an attribute, so that looking for an order or a user opens few of them.
+//! Per-block Bloom filter on attributes, so that a search for a value such as an order ID opens few blocks.
 //!
-//! A Bloom filter over keys with their texts, of spans and of resources: twenty bits and ten places for each, so that about one
-//! in ten thousand blocks is opened for nothing. It is empty where it says nothing, as a message that is kept whole is in no
-//! column.
+//! The filter contains the key-value pairs of span and resource attributes. With 20 bits and 10 probes per
+//! entry, the false positive rate is about 1 in 10,000. An empty filter matches everything. It is written if
+//! a block has a span that is stored verbatim, because the attributes of that span are not in any column.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -15,27 +15,29 @@ use super::super::rollup::Detail;
 
 const BITS: usize = 20;
 const PLACES: u64 = 10;
-/// Fields of `AnyValue`.
+/// Field number of `AnyValue.string_value`.
 const STRING_VALUE: u32 = 1;
 
-/// What is wanted of blocks: texts that some attributes must be, whichever of the span or of its resource they are.
+/// Describes what a query needs from span blocks, so that the reader can skip blocks or read smaller data
+/// instead.
 #[derive(Clone, Debug, Default)]
 pub struct Wanted {
     texts: Vec<[u64; 2]>,
     only_failed: bool,
     rollups: Option<Detail>,
-    /// In nanoseconds; shared with whoever visits.
+    /// Minimum start time in nanoseconds. Shared between clones, so that a visitor can raise it during a
+    /// scan.
     since_ns: Arc<AtomicU64>,
 }
 
 impl Wanted {
-    /// All of these keys with their texts.
+    /// Creates a predicate that requires all of the key-value pairs, each as a span or resource attribute.
     pub fn new<'a>(texts: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let texts = texts.into_iter().map(|(key, text)| [hash(key, Some(text)), hash(key, None)]).collect();
         Self { texts, ..Self::default() }
     }
 
-    /// From now on traces are wanted that start at some time or later, so that blocks of earlier spans are left out.
+    /// Skips subsequent blocks whose spans all start before `start_ns`. The bound never decreases.
     pub fn only_since(&self, start_ns: u64) {
         self.since_ns.fetch_max(start_ns, Ordering::Relaxed);
     }
@@ -44,47 +46,47 @@ impl Wanted {
         self.since_ns.load(Ordering::Relaxed)
     }
 
-    /// The same, or roll-ups where they tell enough.
+    /// Allows the reader to return roll-ups instead of spans if they have the given resolution.
     #[must_use]
     pub fn or_rollups(self, detail: Option<Detail>) -> Self {
         Self { rollups: detail, ..self }
     }
 
-    /// The same, where spans that have not failed are of no use: parts need not have them, nor all spans of a trace.
+    /// Sets whether the query needs only error spans. If so, batches may omit other spans and contain
+    /// incomplete traces.
     #[must_use]
     pub fn only_failed(self, only_failed: bool) -> Self {
         Self { only_failed, ..self }
     }
 
-    /// Whether failed spans are all that is wanted.
+    /// Returns whether the query needs only error spans.
     pub(crate) fn is_of_failed(&self) -> bool {
         self.only_failed
     }
 
-    /// What roll-ups must tell, if they are as good.
+    /// Returns the resolution at which roll-ups can replace spans, if the query allows that.
     pub(crate) fn rollups(&self) -> Option<&Detail> {
         self.rollups.as_ref()
     }
 
-    /// Whether blocks without some text are left out.
+    /// Returns whether the predicate requires any attributes.
     pub(crate) fn has_texts(&self) -> bool {
         !self.texts.is_empty()
     }
 
-    /// Whether a block with this filter may have them all.
+    /// Returns whether a block with this Bloom filter may contain all required attributes.
     pub(crate) fn may_be_in(&self, filter: &[u8]) -> bool {
         let has = |hash: u64| places(hash, filter.len()).all(|at| filter[at / 8] >> (at % 8) & 1 == 1);
         filter.is_empty() || self.texts.iter().all(|either| either.iter().any(|hash| has(*hash)))
     }
 }
 
-/// Of an attribute with a text, or with another value: a list may hold any text.
+/// Hashes an attribute. `None` hashes only the key, for a value such as an array that may contain any string.
 fn hash(key: &str, text: Option<&str>) -> u64 {
     let key = xxh3_64(key.as_bytes());
     text.map_or(key, |text| hash_text(key, text))
 }
 
-/// `key` is the hash of the key.
 fn hash_text(key: u64, text: &str) -> u64 {
     xxh3_64_with_seed(text.as_bytes(), key)
 }
@@ -97,7 +99,7 @@ fn places(hash: u64, bytes: usize) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Takes the attributes of a block.
+/// Builds the Bloom filter of a block.
 #[derive(Debug, Default)]
 pub(super) struct Builder {
     hashes: HashSet<u64, foldhash::fast::RandomState>,
@@ -109,13 +111,13 @@ impl Builder {
         self.hashes.insert(hash(key, text));
     }
 
-    /// An attribute with some texts.
+    /// Adds several string values for one key.
     pub(super) fn add_texts(&mut self, key: &str, texts: &[&str]) {
         let key = xxh3_64(key.as_bytes());
         self.hashes.extend(texts.iter().map(|text| hash_text(key, text)));
     }
 
-    /// The attributes of a resource.
+    /// Adds the attributes of an encoded OTLP resource.
     pub(super) fn add_resource(&mut self, resource: &[u8]) {
         for attribute in protobuf::messages(resource, 1) {
             let (key, value) = (protobuf::text(attribute, 1), protobuf::bytes(attribute, 2));
@@ -124,7 +126,7 @@ impl Builder {
         }
     }
 
-    /// There is something that nobody looks into.
+    /// Makes the filter match everything, because the block has attributes that were not added.
     pub(super) fn give_up(&mut self) {
         self.says_nothing = true;
     }

@@ -1,8 +1,11 @@
-//! A span's message as texts with names, and back.
+//! Converts between an OTLP span message and named string columns.
 //!
-//! Each attribute becomes a text whose name is a letter for its type and its key; fields have capital letters. What is
-//! between attributes and status (events, links, counts of what was dropped) stays as it is. Clients write fields in the
-//! order of their numbers; a message that would not come back byte by byte is kept whole.
+//! An attribute's column name is a lowercase type letter followed by its key. Span fields use a single
+//! uppercase letter. The fields between the attributes and the status (events, links and dropped counts) are
+//! kept as raw bytes, called the remainder.
+//!
+//! Clients normally write fields in field number order. A message that would not round-trip byte for byte is
+//! stored verbatim.
 
 use std::fmt::Write as _;
 use std::ops::Range;
@@ -15,7 +18,7 @@ use tricord_model::protobuf::{Fields, Wire, bytes, number, short_pair, text};
 
 use column::{BOOL, CODE, FLAGS, FLOAT, INT, KIND, MESSAGE, NAME, OTHER, STATE, TEXT};
 
-/// Names of a block's columns.
+/// Column names and attribute type prefixes in a span block.
 pub mod column {
     /// `trace_state`
     pub const STATE: &str = "T";
@@ -23,25 +26,25 @@ pub mod column {
     pub const NAME: &str = "N";
     /// `kind`, as its number
     pub const KIND: &str = "K";
-    /// `status.code`, as its number; there where the status is, if an empty one
+    /// `status.code`, as its number. Present whenever the span has a status, even an empty one.
     pub const CODE: &str = "C";
     /// `status.message`
     pub const MESSAGE: &str = "M";
     /// `flags`
     pub const FLAGS: &str = "F";
-    /// What the names of attributes begin with: texts.
+    /// Prefix for string attributes.
     pub const TEXT: u8 = b's';
-    /// Whole numbers.
+    /// Prefix for integer attributes.
     pub const INT: u8 = b'i';
-    /// Other numbers.
+    /// Prefix for floating-point attributes.
     pub const FLOAT: u8 = b'd';
-    /// Truth values, as 0 and 1.
+    /// Prefix for boolean attributes, stored as 0 or 1.
     pub const BOOL: u8 = b'b';
-    /// Any other type: the whole `KeyValue` in hex.
+    /// Prefix for attributes of any other type, stored as the hex-encoded `KeyValue`.
     pub const OTHER: u8 = b'x';
 }
 
-/// A text of a span, or where one lies that was made of something else.
+/// A column value: a string borrowed from the span, or the range of a formatted value in a scratch buffer.
 #[derive(Clone, Debug)]
 pub(super) enum Text<'a> {
     There(&'a str),
@@ -49,7 +52,7 @@ pub(super) enum Text<'a> {
 }
 
 impl Text<'_> {
-    /// The text itself; `made` is where those lie that were made.
+    /// Returns the value. `scratch` is the buffer that holds the formatted values.
     pub(super) fn shown<'t>(&'t self, made: &'t str) -> &'t str {
         match self {
             Self::There(text) => text,
@@ -58,35 +61,36 @@ impl Text<'_> {
     }
 }
 
-/// The name of a text: a letter, and a key where it is an attribute.
+/// A column's letter and its attribute key. The key is empty for span fields.
 pub(super) type Name<'a> = (u8, &'a str);
 
-/// A span's message in parts.
+/// A span message split into column values and raw bytes.
 #[derive(Debug, Default)]
 pub(super) struct Parts<'a> {
-    /// Names with their texts.
+    /// Column names and values, in message order.
     pub(super) pairs: Vec<(Name<'a>, Text<'a>)>,
-    /// Fields between attributes and status.
+    /// The raw fields between the attributes and the status.
     pub(super) rest: &'a [u8],
     pub(super) parent: &'a [u8],
-    /// Whether [`join`] gives the same message again. Each field stands in its place, and all together are as long as it writes
-    /// them: so each is in its shortest form, and there is nothing else.
+    /// Whether [`reassemble`] reproduces the message exactly. This holds if the fields are in order and their
+    /// re-encoded lengths add up to the message length, which rules out overlong encodings and unknown
+    /// fields.
     pub(super) is_exact: bool,
 }
 
-/// Most kinds and codes.
+/// Avoids formatting single digits, which covers most span kinds and status codes.
 const DIGITS: [&str; 10] = ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"];
 
 fn push_number(number: impl Integer, made: &mut String) {
     made.push_str(Buffer::new().format(number));
 }
 
-/// How long a field with a length is.
+/// Returns the encoded size of a length-delimited field with a one-byte tag and `len` bytes of content.
 fn field_len(len: usize) -> usize {
     1 + Writer::bytes_len(len)
 }
 
-/// Cuts a span's message into parts; texts that are made go behind `made`.
+/// Splits a span message into `parts`, and appends formatted values to `scratch`.
 pub(super) fn split<'a>(record: &'a SpanRecord, parts: &mut Parts<'a>, made: &mut String) {
     parts.pairs.clear();
     (parts.rest, parts.parent) = (&[], &[]);
@@ -98,7 +102,8 @@ pub(super) fn split<'a>(record: &'a SpanRecord, parts: &mut Parts<'a>, made: &mu
         push_number(number, made);
         Text::Made(start..made.len())
     };
-    // The place of the last field, all fields as bits, and how long they are when they are written again.
+    // `last_rank` checks the field order, `seen_fields` is a bit set of ranks, and `len` is the re-encoded
+    // length.
     let (mut place, mut seen, mut len, mut is_exact) = (0, 0u32, 0, true);
     let (mut fields, whole) = (Fields(&record.span), &record.span[..]);
     let mut rest: Option<Range<usize>> = None;
@@ -151,7 +156,7 @@ pub(super) fn split<'a>(record: &'a SpanRecord, parts: &mut Parts<'a>, made: &mu
             }
             15 => {
                 let (status, message) = (wire.bytes(), text(wire.bytes(), 2));
-                // A number of fixed length would be written as another one.
+                // A fixed-width status code would be re-encoded as a varint.
                 let is_plain = |(field, wire)| field != 3 || matches!(wire, Wire::Varint(_));
                 is_exact &= matches!(wire, Wire::Bytes(_)) && Fields(status).all(is_plain);
                 let mut status_len = 0;
@@ -172,7 +177,7 @@ pub(super) fn split<'a>(record: &'a SpanRecord, parts: &mut Parts<'a>, made: &mu
             }
             _ => 0,
         };
-        // Attributes may follow each other, and so may what is kept as it is.
+        // Attributes may repeat. So may the fields of the remainder, which share rank 10.
         let own = if (10..=14).contains(&field) { 10 } else { field };
         is_exact &= own > place || (own == place && matches!(own, 9 | 10));
         (place, seen) = (own, seen | 1 << own.min(31));
@@ -183,7 +188,7 @@ pub(super) fn split<'a>(record: &'a SpanRecord, parts: &mut Parts<'a>, made: &mu
     parts.rest = rest.map_or(&[], |rest| &whole[rest]);
 }
 
-/// An attribute, and how long it is when it is written again.
+/// Returns an attribute's column name and value, and its re-encoded length.
 fn attribute<'a>(key_value: &'a [u8], made: &mut String) -> ((Name<'a>, Text<'a>), usize) {
     let (key, value) = match short_pair(key_value) {
         Some((key, value)) => (std::str::from_utf8(key).unwrap_or_default(), value),
@@ -207,7 +212,7 @@ fn attribute<'a>(key_value: &'a [u8], made: &mut String) -> ((Name<'a>, Text<'a>
             (INT, 1 + Writer::u64_len(number))
         }
         Some((4, Wire::Fixed64(bits))) if f64::from_bits(bits).is_finite() => {
-            // Writing to a text cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(made, "{:?}", f64::from_bits(bits));
             (FLOAT, 9)
         }
@@ -223,7 +228,8 @@ fn attribute<'a>(key_value: &'a [u8], made: &mut String) -> ((Name<'a>, Text<'a>
     (((kind, key), Text::Made(start..made.len())), len)
 }
 
-/// How long an attribute is when it is written again; less than it is where the value comes before the key.
+/// Returns an attribute's re-encoded length, or 0 if its value precedes its key, so that the round-trip check
+/// fails.
 fn attribute_len(key_value: &[u8], key: &str, value_len: usize) -> usize {
     let value_len = field_len(value_len);
     match key.is_empty() {
@@ -233,7 +239,7 @@ fn attribute_len(key_value: &[u8], key: &str, value_len: usize) -> usize {
     }
 }
 
-/// What a span has beside its texts.
+/// The parts of a span that are not stored in string columns.
 pub(super) struct Fixed<'a> {
     pub(super) trace_id: &'a [u8; 16],
     pub(super) span_id: &'a [u8; 8],
@@ -243,7 +249,6 @@ pub(super) struct Fixed<'a> {
     pub(super) rest: &'a [u8],
 }
 
-/// The key of a protobuf field.
 fn key(field: u64, wire: u64, out: &mut Writer<'_>) {
     out.u64(field << 3 | wire);
 }
@@ -253,7 +258,7 @@ fn length_delimited(field: u64, bytes: &[u8], out: &mut Writer<'_>) {
     out.bytes(bytes);
 }
 
-/// Puts a message together again.
+/// Encodes a span message from its parts. The inverse of [`decompose`].
 pub(super) fn join<'a>(
     fixed: &Fixed<'_>,
     pairs: impl Iterator<Item = (Name<'a>, &'a str)> + Clone,
@@ -309,12 +314,12 @@ pub(super) fn join<'a>(
     }
 }
 
-/// A `KeyValue` behind its length.
+/// Writes a length-prefixed `KeyValue`.
 fn join_attribute(kind: u8, name: &str, text: &str, out: &mut Writer<'_>) {
     if kind == OTHER {
         return out.bytes(&unhex(text));
     }
-    // The longest number has ten bytes.
+    // One tag byte and a varint of at most ten bytes.
     let mut value = [0; 11];
     let value: &[u8] = match kind {
         INT | BOOL => {
@@ -353,7 +358,7 @@ fn join_attribute(kind: u8, name: &str, text: &str, out: &mut Writer<'_>) {
     }
 }
 
-/// Bytes of hex digits.
+/// Decodes a hex string without validating it.
 pub(super) fn unhex(text: &str) -> Vec<u8> {
     let digit = |byte: u8| (byte & 0xf) + if byte > b'9' { 9 } else { 0 };
     text.as_bytes().chunks_exact(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()

@@ -1,4 +1,4 @@
-//! The messages of a block: what all of them have under a name becomes a column.
+//! Splits the span messages of a block into one column per field or attribute.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -13,17 +13,17 @@ use super::message::{self, Name, Parts, Text, column};
 use crate::columns::frame_builder::FrameBuilder;
 use crate::columns::metadata;
 
-/// The code of a span's status that says it has failed.
+/// The OTLP status code for errors.
 const FAILED: u64 = 2;
-/// A span mostly has fewer texts.
+/// Preallocation estimate. Most spans have fewer column values.
 const TEXTS: usize = 16;
 
-/// Messages in the order of their spans.
+/// The decomposed spans of a block, in input order.
 #[derive(Default)]
 pub(super) struct Messages<'a> {
     all: Vec<Message<'a>>,
     names: Names<'a>,
-    /// Texts by the numbers of their names.
+    /// The column values of all rows, each with the ID of its column name.
     texts: Vec<(u32, Text<'a>)>,
     made: String,
 }
@@ -31,7 +31,7 @@ pub(super) struct Messages<'a> {
 struct Message<'a> {
     texts: Range<usize>,
     parent: &'a [u8],
-    /// What it has beside texts, or all of it.
+    /// The fields that are not in columns, or the entire message if it is stored verbatim.
     rest: &'a [u8],
     is_whole: bool,
     has_failed: bool,
@@ -52,7 +52,8 @@ impl<'a> Messages<'a> {
     fn push(&mut self, span: &'a SpanRecord, parts: &mut Parts<'a>) {
         message::split(span, parts, &mut self.made);
         let is_plain = parts.parent.is_empty() || parts.parent.len() == 8;
-        // Without texts it would be taken for a whole one.
+        // Readers treat a row with a remainder but no column values as verbatim, so it must be stored that
+        // way.
         let is_whole = !parts.is_exact || !is_plain || (parts.pairs.is_empty() && !parts.rest.is_empty());
         let start = self.texts.len();
         let mut has_failed = false;
@@ -74,17 +75,18 @@ impl<'a> Messages<'a> {
         });
     }
 
-    /// The parent that a span names; empty where it is a root.
+    /// Returns a span's parent ID, which is empty for a root span.
     pub(super) fn parent(&self, of: u32) -> &'a [u8] {
         self.all[of as usize].parent
     }
 
-    /// The spans that have failed.
+    /// Returns the indexes of the spans with error status.
     pub(super) fn failed(&self) -> Vec<u32> {
         (0..).zip(&self.all).filter(|(_, message)| message.has_failed).map(|(at, _)| at).collect()
     }
 
-    /// Appends them in some order.
+    /// Appends the remainders and columns to `out` in the given row order, and adds the attributes to
+    /// `filter`.
     pub(super) fn write(&self, order: &[u32], filter: &mut Builder, out: &mut Vec<u8>) {
         let rows = || order.iter().map(|at| &self.all[*at as usize]);
         if rows().any(|message| message.is_whole) {
@@ -108,12 +110,13 @@ impl<'a> Messages<'a> {
     }
 }
 
-/// Names by their numbers.
+/// Assigns IDs to column names.
 #[derive(Default)]
 struct Names<'a> {
     all: Vec<Name<'a>>,
     numbers: HashMap<Name<'a>, u32, RandomState>,
-    /// Which name came last after each: mostly it does so again.
+    /// For each name, the name that last followed it. Spans mostly repeat the same order, so this avoids a
+    /// hash lookup.
     next: Vec<u32>,
     last: usize,
 }

@@ -1,4 +1,4 @@
-//! Reading a block of spans: whole spans, or single columns.
+//! Decodes a span block into complete spans or individual columns.
 
 use std::cell::OnceCell;
 use std::ops::Range;
@@ -17,29 +17,29 @@ use crate::block::integers::unfold;
 use crate::columns::byte_planes::Planes;
 use crate::columns::metadata::{Metadata, Texts, Values};
 
-/// A block whose texts are inflated as they are asked for.
+/// An open span block. Columns are decompressed on first use.
 pub struct SpanBlock<'a> {
     cut: Cut,
-    /// Each with its rows.
+    /// The ID and row range of each trace.
     traces: Vec<(TraceId, Range<usize>)>,
-    /// How many each of them stands for; none where all stand for themselves.
+    /// The sampling weight of each trace. Empty if all weights are 1.
     counts: Vec<u32>,
     heads: Vec<SpanHead>,
     contexts: Vec<SpanContext>,
-    /// The earliest and the latest start.
+    /// The earliest and latest start time, in nanoseconds.
     starts: (u64, u64),
     rest: Rests<'a>,
     texts: Metadata<'a>,
 }
 
-/// What messages have beside texts; most queries do without.
+/// The span fields that are not in columns. Decompressed on first use, because most queries do not need them.
 struct Rests<'a> {
     frame: Frame<'a>,
     rows: usize,
     open: OnceCell<Rest>,
 }
 
-/// The bytes of all rows, and where those of each end.
+/// The concatenated remainders of all rows, and the end offset of each.
 struct Rest {
     bytes: Vec<u8>,
     ends: Vec<u32>,
@@ -75,22 +75,22 @@ impl Rests<'_> {
     }
 }
 
-/// What a span of a block has beside its message.
+/// The IDs, times and context of a span in a block.
 #[derive(Clone, Copy, Debug)]
 pub struct SpanHead {
-    /// Its id.
+    /// The span ID.
     pub id: [u8; 8],
-    /// That of its parent, as it was sent.
+    /// The parent span ID as the client sent it.
     pub parent: Option<[u8; 8]>,
-    /// When it began, in nanoseconds.
+    /// Start time in nanoseconds.
     pub start_ns: u64,
-    /// When it ended, in nanoseconds.
+    /// End time in nanoseconds.
     pub end_ns: u64,
-    /// The place of its context.
+    /// Index into [`SpanBlock::contexts`].
     pub context: u32,
 }
 
-/// Who spans of a block come from.
+/// A resource and instrumentation scope that spans in a block share.
 #[derive(Clone, Debug)]
 pub struct SpanContext {
     /// `opentelemetry.proto.resource.v1.Resource`
@@ -107,13 +107,13 @@ fn corrupt() -> Error {
     Error::corrupt("a block of spans is malformed")
 }
 
-/// What stands before the frames of a block.
+/// The fields that precede the frames of a block.
 struct Opened<'a> {
     cut: Cut,
     counts: &'a [u8],
 }
 
-/// Also answers what follows.
+/// Returns the preamble and a reader positioned at the first frame.
 fn opened(block: &[u8]) -> Result<(Opened<'_>, Reader<'_>), Error> {
     let mut input = Reader::new(block.get(BOUNDS_BYTES..).ok_or_else(corrupt)?);
     let version = input.u8()?;
@@ -123,7 +123,8 @@ fn opened(block: &[u8]) -> Result<(Opened<'_>, Reader<'_>), Error> {
     input.raw(8)?;
     let cut = input.u8()?;
     let cut = Cut { before: cut & 1 == 1, behind: cut & 2 == 2 };
-    // The filter lies by itself. Where it is here, an older build has made it in another way.
+    // Skip the inline Bloom filter. Only older versions wrote one, in an incompatible format. It now has its
+    // own key.
     input.bytes()?;
     let counts = if version == SAMPLED { input.bytes()? } else { &[] };
     Ok((Opened { cut, counts }, input))
@@ -150,10 +151,11 @@ impl<'a> SpanBlock<'a> {
         Ok(Self { cut, traces, counts, heads, contexts, starts: (min_ns, max_ns), rest, texts })
     }
 
-    /// Appends the spans of some rows. Going on is cheap, going back is not.
+    /// Appends the spans in `rows` to `out`. Reading ranges in ascending order is much cheaper than seeking
+    /// backward.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when they are damaged.
+    /// [`Error::Corrupt`] if the block is corrupt.
     pub fn spans(&mut self, rows: Range<usize>, to: &mut Vec<SpanRecord>) -> Result<(), Error> {
         self.texts.enter(rows.clone());
         let (names, mut values) = (self.texts.names(|_| true), Values::default());
@@ -200,82 +202,82 @@ impl<'a> SpanBlock<'a> {
         Ok(())
     }
 
-    /// How many spans there are.
+    /// Returns the number of spans.
     #[must_use]
     pub fn rows(&self) -> usize {
         self.heads.len()
     }
 
-    /// The traces, each with its rows.
+    /// Returns the ID and row range of each trace.
     #[must_use]
     pub fn traces(&self) -> &[(TraceId, Range<usize>)] {
         &self.traces
     }
 
-    /// How many traces each one stands for, itself included, where sampling has left others out; else nothing.
+    /// Returns the sampling weight of each trace: the number of traces that it represents, including itself.
+    /// Returns `None` if all weights are 1.
     #[must_use]
     pub fn counts(&self) -> Option<&[u32]> {
         (!self.counts.is_empty()).then_some(&self.counts)
     }
 
-    /// Where it is cut.
     pub(super) fn cut(&self) -> Cut {
         self.cut
     }
 
-    /// Those of its traces that may go on in its neighbours: the first and the last.
+    /// Returns the first and the last trace, each only if it may extend into the adjacent block.
     pub(crate) fn cut_traces(&self) -> [Option<TraceId>; 2] {
         let ends = [self.traces.first(), self.traces.last()];
         let is_cut = [self.cut.before, self.cut.behind];
         [0, 1].map(|end| ends[end].filter(|_| is_cut[end]).map(|(id, _)| *id))
     }
 
-    /// What spans have beside their messages.
+    /// Returns the header of each span, in row order.
     #[must_use]
     pub fn heads(&self) -> &[SpanHead] {
         &self.heads
     }
 
-    /// Who spans come from.
+    /// Returns the distinct resources and scopes of the spans.
     #[must_use]
     pub fn contexts(&self) -> &[SpanContext] {
         &self.contexts
     }
 
-    /// The texts of a column: a field by one of the names in [`column`](super::column), or an attribute by the letter of
-    /// its type and its key.
+    /// Returns the values of a column. `name` is a field name from [`column`](super::column), or a type
+    /// prefix followed by an attribute key.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when they are damaged.
+    /// [`Error::Corrupt`] if the column is corrupt.
     pub fn column(&mut self, name: &str) -> Result<Option<Texts>, Error> {
         self.texts.column(name, self.heads.len())
     }
 
-    /// What a span's message has beside texts, ids and times: events, links, and counts of what was dropped. Of one that is
-    /// kept whole it is all.
+    /// Returns the encoded fields of a span that are not in its header or columns: events, links and dropped
+    /// counts. For a span that is stored verbatim, returns the entire message.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when it is damaged.
+    /// [`Error::Corrupt`] if the block is corrupt.
     pub fn rest(&self, row: usize) -> Result<&[u8], Error> {
         self.rest.of(row)
     }
 
-    /// The earliest and the latest start of its spans, in nanoseconds.
+    /// Returns the earliest and latest span start time, in nanoseconds.
     #[must_use]
     pub fn starts(&self) -> (u64, u64) {
         self.starts
     }
 
-    /// The names of the columns that some rows have.
+    /// Returns the names of the columns that have a value in any of `rows`.
     #[must_use]
     pub fn names(&self, rows: impl Iterator<Item = usize>) -> Vec<&str> {
         self.texts.names_of(rows)
     }
 
-    /// The rows whose messages are kept whole: no column has anything of them.
+    /// Returns the rows whose messages are stored verbatim. These rows have no column values.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when they are damaged.
+    /// [`Error::Corrupt`] if the block is corrupt.
     pub fn whole(&self) -> Result<Vec<usize>, Error> {
         let mut whole = Vec::new();
         if self.texts.may_be_bare() {
@@ -289,7 +291,7 @@ impl<'a> SpanBlock<'a> {
     }
 }
 
-/// Who the spans of a block come from, of which nothing else is read.
+/// Decodes only the resources and scopes of a block.
 pub(crate) fn contexts(block: &[u8]) -> Result<Vec<SpanContext>, Error> {
     let (_, mut input) = opened(block)?;
     Frame::skip(&mut input)?;
@@ -333,7 +335,8 @@ fn read_heads(content: &[u8], ids: &[u8], contexts: usize) -> Result<Heads, Erro
         return Err(corrupt());
     }
     let mut heads: Vec<SpanHead> = Vec::with_capacity(rows);
-    // In units until all are known.
+    // Times stay in multiples of `unit` until all rows are decoded, because a start is relative to its
+    // parent's start.
     for row in 0..rows {
         let id = ids.raw(8)?.try_into().map_err(|_| corrupt())?;
         let above = match parents[row] {

@@ -1,4 +1,4 @@
-//! What sampling leaves of blocks.
+//! Applies sampling decisions to span blocks.
 
 use std::collections::HashMap;
 
@@ -10,23 +10,23 @@ use super::super::{Sampling, spans};
 use super::{Cut, Encoded, SpanBlock, encode_sampled};
 use crate::Error;
 
-/// Spans that are left of some blocks that follow each other.
+/// Collects the spans that sampling retains from consecutive blocks.
 #[derive(Default)]
 pub(crate) struct Left {
-    /// By trace, in the order in which these were met.
+    /// The spans of each trace, in order of first appearance.
     traces: Vec<(TraceId, Vec<SpanRecord>)>,
     places: HashMap<TraceId, u32, RandomState>,
-    /// How many each trace stands for.
+    /// The sampling weight of each trace.
     counts: HashMap<TraceId, u32, RandomState>,
     cut: Cut,
-    /// About how many bytes they take.
+    /// Approximate uncompressed size of the retained spans.
     pub(crate) bytes: usize,
-    /// How many spans the blocks had beside them.
+    /// The number of spans that sampling dropped.
     pub(crate) left_out: u64,
 }
 
 impl Left {
-    /// Adds a block behind those before it.
+    /// Adds the retained spans of the next block.
     pub(crate) fn add(&mut self, block: &[u8], sampling: &Sampling) -> Result<(), Error> {
         let (spans, cut, before) = match spans::is_older(block) {
             true => (spans::decode(block)?, Cut::MAYBE, HashMap::default()),
@@ -55,7 +55,7 @@ impl Left {
             });
             self.traces[place as usize].1.push(span);
         }
-        // Only a trace that is left can go on.
+        // A boundary flag stays set only if the trace at that boundary was retained.
         let id = |end: Option<&(TraceId, Vec<SpanRecord>)>| end.map(|(id, _)| *id);
         if is_first {
             self.cut.before = cut.before && ends[0].is_some() && id(self.traces.first()) == ends[0];
@@ -64,33 +64,34 @@ impl Left {
         Ok(())
     }
 
-    /// Whether nothing is left.
+    /// Returns whether no spans were retained.
     pub(crate) fn is_empty(&self) -> bool {
         self.traces.is_empty()
     }
 
-    /// The trace that goes on in the next block, if any may.
+    /// Returns the trace that may continue in the next block.
     pub(crate) fn goes_on(&self) -> Option<TraceId> {
         self.traces.last().filter(|_| self.cut.behind).map(|(id, _)| *id)
     }
 
-    /// Takes note whether the first trace began in the block before, which goes on with this one.
+    /// Records and returns whether the first trace is `previous_trace`, the trace that continues from the
+    /// previous block.
     pub(crate) fn set_begun(&mut self, before: Option<TraceId>) -> bool {
         self.cut.before = before.is_some() && self.ids().next() == before;
         self.cut.before
     }
 
-    /// The traces.
+    /// Returns the IDs of the retained traces.
     pub(crate) fn ids(&self) -> impl Iterator<Item = TraceId> {
         self.traces.iter().map(|(id, _)| *id)
     }
 
-    /// The block of these spans, and how many were there twice.
+    /// Encodes the retained spans as one block. Also returns the number of duplicates removed.
     pub(crate) fn encode(&mut self) -> Result<(Encoded, u64), Error> {
         let (mut all, mut twice) = (Vec::new(), 0);
         for (_, spans) in &mut self.traces {
             let before = spans.len();
-            // What lay in two places lies in one now.
+            // Combining blocks may have brought duplicates together. Sorting removes them.
             sort_spans(spans);
             twice += (before - spans.len()) as u64;
             all.append(spans);
@@ -100,7 +101,8 @@ impl Left {
     }
 }
 
-/// A block without what sampling leaves out, where each trace says how many it stands for; nothing where no trace is left.
+/// Re-encodes a block with only the retained traces and their weights. Returns `None` if sampling drops all
+/// traces.
 pub(crate) fn sampled(block: &[u8], sampling: &Sampling) -> Result<Option<Vec<u8>>, Error> {
     let mut left = Left::default();
     left.add(block, sampling)?;

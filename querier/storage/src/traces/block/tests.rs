@@ -1,3 +1,5 @@
+//! Round-trip and corruption tests for span blocks.
+
 use bytes::Bytes;
 use proptest::prelude::*;
 use tricord_model::codec::Writer;
@@ -5,7 +7,7 @@ use tricord_model::{SpanRecord, TraceId};
 
 use super::{Cut, SpanBlock, encode};
 
-/// A message of fields with a length, in this order.
+/// Encodes length-delimited protobuf fields in the given order.
 fn message(fields: &[(u64, &[u8])]) -> Vec<u8> {
     let mut out = Vec::new();
     for (number, bytes) in fields {
@@ -24,7 +26,7 @@ fn attribute(key: &str, value: &[u8]) -> Vec<u8> {
     message(&[(1, key.as_bytes()), (2, value)])
 }
 
-/// A span as clients write it, with whatever stands behind its attributes.
+/// Builds a canonically encoded span, with `trailing_fields` after its attributes.
 fn record(
     trace: u8,
     id: u8,
@@ -59,7 +61,7 @@ fn record(
     }
 }
 
-/// Writes a block and reads it again, all at once and trace by trace.
+/// Encodes and decodes a block, and checks that decoding trace by trace gives the same result.
 fn read_again(spans: &[SpanRecord]) -> Vec<SpanRecord> {
     let block = encode(spans, Cut::default()).unwrap().block;
     let mut opened = SpanBlock::read(&block).unwrap();
@@ -99,17 +101,17 @@ fn spans_come_back_byte_by_byte() {
     let event = message(&[(11, &message(&[(2, b"exception")]))]);
     let status = message(&[(15, &[&message(&[(2, b"broken")])[..], &[3 << 3, 2]].concat())]);
     let flags = [&[0x85, 1][..], &1u32.to_le_bytes()].concat();
-    let odd = [10 << 3, 0x83, 0]; // a number in more bytes than it needs
+    let odd = [10 << 3, 0x83, 0]; // an overlong varint
     let spans = vec![
         record(1, 1, None, T, &attributes, &[]),
         record(1, 2, Some(1), T + 5_000, &attributes[..3], &[event.clone(), status.clone(), flags].concat()),
         record(1, 3, Some(2), T + 1_000, &[], &message(&[(15, &[])])),
         record(1, 4, Some(9), T - 3_000, &attributes[2..], &event),
-        // Two that are each other's parents, and one that is its own.
+        // Two spans that are each other's parent, and a span that is its own parent.
         record(2, 5, Some(6), T, &[], &[]),
         record(2, 6, Some(5), T, &[], &status),
         record(2, 7, Some(7), T, &attributes[..1], &odd),
-        // Client and server with one id.
+        // A client span and a server span that share an ID.
         record(3, 8, None, T + 123, &[], &[]),
         record(3, 8, Some(8), T + 1, &[], &[]),
         SpanRecord { span: Bytes::from_static(b"\xff"), ..record(4, 9, None, 0, &[], &[]) },
@@ -130,7 +132,7 @@ fn traces_lie_from_their_roots_down() {
     assert_eq!(ids, [5, 1, 2, 4, 3]);
 }
 
-/// Fields as clients write them, and in forms that nobody should choose.
+/// Returns encoded span fields, both canonical and unusual.
 fn fields() -> Vec<Vec<u8>> {
     let time = |field: u8, time: u64| [&[field << 3 | 1][..], &time.to_le_bytes()].concat();
     let value = |value: &[u8]| message(&[(9, &attribute("a", value))]);
@@ -206,7 +208,7 @@ proptest! {
             .into_iter()
             .map(|(is_sorted, mut of)| {
                 if is_sorted {
-                    // Mostly as clients do.
+                    // Resemble a real client: include the required fields and sort.
                     of.extend([0, 1, 12, 13]);
                     of.sort_unstable();
                     of.dedup();

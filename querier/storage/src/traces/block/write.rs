@@ -1,20 +1,29 @@
-//! Making a block of spans.
+//! Encodes span blocks.
 //!
-//! Layout behind the bounds, which are the earliest and the latest start as in older blocks (eight bytes each, little
-//! endian): version `2`; the latest end (eight bytes); whether its first trace
-//! began in the block before (1) and its last one goes on in the next (2); a byte `0`; in
-//! version `3`, behind their length, how many traces each one stands for; frames of
+//! A block starts with a preamble:
 //!
-//! 1. heads: count of traces, each with its rows; the power of 1,000 that all times are multiples of (a byte); the earliest
-//!    start; then columns of numbers in planes, each behind its width: parents, starts, durations, contexts;
-//! 2. ids: of traces, of spans, and of parents that are not in the block;
-//! 3. contexts: count, and each resource and scope with the addresses of their schemas;
-//! 4. what messages have beside texts: lengths of each, then the bytes;
+//! - the earliest and latest start time, as in version 1 (eight bytes each, little-endian);
+//! - the version byte, `2` or `3`;
+//! - the latest end time (eight bytes);
+//! - boundary flags: 1 if the first trace starts in the previous block, 2 if the last trace continues in the
+//!   next;
+//! - a zero byte, where older versions stored the Bloom filter;
+//! - in version `3` only, the sampling weight of each trace, as length-prefixed varints.
 //!
-//! and the texts, in the layout of [`metadata`](crate::columns::metadata).
+//! Four frames follow:
 //!
-//! A parent is 0 for a root, 1 for one that is not in the block, else one more than how many rows before it is. A start
-//! counts from that of the parent, else from the earliest one (zigzag). A row without texts is a message that is kept whole.
+//! 1. Headers: the trace count and each trace's row count, the power of 1,000 that divides all times (one
+//!    byte), and the earliest start. Then four integer columns, each as a width and byte planes: parents,
+//!    starts, durations and contexts.
+//! 2. IDs: trace IDs, span IDs, and the IDs of parents that are not in the block.
+//! 3. Contexts: each resource and scope with their schema URLs.
+//! 4. Remainders, the fields that are not in columns: their lengths, then their bytes.
+//!
+//! The string columns come last, in the layout of [`metadata`](crate::columns::metadata).
+//!
+//! A parent is encoded as 0 for a root, 1 if it is not in the block, and otherwise as its distance in rows
+//! plus one. A start is a zigzag delta from the parent's start, or from the earliest start if there is no
+//! parent row. A row without column values holds a verbatim message in its remainder.
 
 use std::borrow::Borrow;
 use std::collections::HashMap;
@@ -33,26 +42,27 @@ use crate::columns::frame_builder::{FrameBuilder, byte_width};
 
 type FastMap<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
 
-/// No parent.
+/// Parent code of a root span.
 pub(super) const ROOT: u64 = 0;
-/// A parent that is not in the block.
+/// Parent code of a span whose parent has no earlier row in the block.
 pub(super) const LOST: u64 = 1;
 
-/// A block, and the filter that lies by itself: so whoever looks for a text reads little else.
+/// An encoded span block and its Bloom filter. The filter is stored separately, so that a search can skip the
+/// block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Encoded {
     pub(crate) block: Vec<u8>,
     pub(crate) filter: Vec<u8>,
-    /// Which of the spans have failed, by their places among those that were given; of a trace they stand together.
+    /// Input indexes of the spans with error status. The spans of a trace are adjacent.
     pub(crate) failed: Vec<u32>,
 }
 
-/// Spans as a block. Those of a trace must stand together.
+/// Encodes spans as a block. The spans of each trace must be adjacent.
 pub(crate) fn encode<S: Borrow<SpanRecord>>(spans: &[S], cut: Cut) -> Result<Encoded, Error> {
     encode_sampled(spans, cut, &|_| 1)
 }
 
-/// The same, where each trace stands for so many.
+/// Like [`encode`], but also stores the sampling weight of each trace.
 pub(crate) fn encode_sampled<S: Borrow<SpanRecord>>(
     spans: &[S],
     cut: Cut,
@@ -79,7 +89,7 @@ pub(crate) fn encode_sampled<S: Borrow<SpanRecord>>(
     let (mut texts, mut filter) = (Vec::new(), Builder::default());
     messages.write(&order, &mut filter, &mut texts);
     let (contexts, places) = contexts(&rows, &mut filter);
-    // Older builds have the filter here.
+    // Older versions stored the Bloom filter here.
     Writer::new(&mut block).bytes(&[]);
     if is_sampled {
         let mut bytes = Vec::new();
@@ -93,7 +103,8 @@ pub(crate) fn encode_sampled<S: Borrow<SpanRecord>>(
     Ok(Encoded { block, filter: filter.finish(), failed: messages.failed() })
 }
 
-/// The spans of each trace from the roots down, siblings by their start; and where each one's parent is, in the same order.
+/// Orders each trace depth-first, with siblings by start time. Returns the input index and the parent row of
+/// each output row.
 fn tree_order(spans: &[&SpanRecord], messages: &Messages<'_>) -> (Vec<u32>, Vec<Option<u32>>) {
     let (mut order, mut parents) = (Vec::with_capacity(spans.len()), Vec::with_capacity(spans.len()));
     let mut first = 0;
@@ -113,7 +124,7 @@ fn tree_order(spans: &[&SpanRecord], messages: &Messages<'_>) -> (Vec<u32>, Vec<
                 None => tops.push(at),
             }
         }
-        // The last one is taken first.
+        // Sort in descending order, because the traversal pops from a stack.
         let latest_first = |list: &mut SmallVec<[u32; 4]>| {
             list.sort_unstable_by_key(|at| {
                 let span = trace[*at as usize];
@@ -136,14 +147,14 @@ fn tree_order(spans: &[&SpanRecord], messages: &Messages<'_>) -> (Vec<u32>, Vec<
             }
         };
         tops.iter().rev().for_each(|top| place(*top, &mut order, &mut parents));
-        // What is left are circles, which somebody made.
+        // Any remaining spans have cyclic parent references.
         (0..trace.len() as u32).for_each(|at| place(at, &mut order, &mut parents));
         first += trace.len() as u32;
     }
     (order, parents)
 }
 
-/// Distinct resources and scopes, encoded, and which one each row has.
+/// Encodes the distinct resources and scopes. Also returns the context index of each row.
 fn contexts(rows: &[&SpanRecord], filter: &mut Builder) -> (Vec<u8>, Vec<u64>) {
     let contexts = SpanContexts::of(rows.iter().copied());
     let mut content = Vec::new();
@@ -158,7 +169,7 @@ fn contexts(rows: &[&SpanRecord], filter: &mut Builder) -> (Vec<u8>, Vec<u64>) {
     (content, contexts.places)
 }
 
-/// Where the parent of each row is, and the one that it names.
+/// The parent row and the parent ID of each row.
 type Parents<'a> = (&'a [Option<u32>], &'a [&'a [u8]]);
 
 fn heads(rows: &[&SpanRecord], (parents, named): Parents<'_>, contexts: &[u64], min: u64) -> FrameBuilder {
@@ -195,7 +206,7 @@ fn heads(rows: &[&SpanRecord], (parents, named): Parents<'_>, contexts: &[u64], 
     content
 }
 
-/// The highest power of 1,000, up to milliseconds, that all times are multiples of.
+/// Returns the highest power of 1,000 that divides all times, up to 2 (milliseconds).
 fn unit(rows: &[&SpanRecord]) -> u32 {
     let mut power = 2;
     for row in rows {
@@ -216,7 +227,7 @@ fn ids(rows: &[&SpanRecord], (parents, named): Parents<'_>, out: &mut Vec<u8>) {
     }
     rows.iter().for_each(|row| content.extend_from_slice(&row.span_id));
     for (id, _) in named.iter().zip(parents).filter(|(id, parent)| parent.is_none() && !id.is_empty()) {
-        // Ids of another length are in messages that are kept whole.
+        // A span whose parent ID is not eight bytes long is stored verbatim, so zeros suffice here.
         content.extend_from_slice(&<[u8; 8]>::try_from(*id).unwrap_or_default());
     }
     frame::write(LEVEL, &content, out);

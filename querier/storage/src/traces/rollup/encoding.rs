@@ -1,15 +1,17 @@
-//! Roll-ups on disk.
+//! The on-disk encoding of roll-ups.
 //!
-//! Layout: version `2`; the length of cells in seconds; whether there are names (a byte); then for some services at a time their
-//! names (count, texts) and a frame of
+//! A roll-up starts with the version `2`, the cell length in seconds, and a byte that indicates whether it
+//! has span names. Each batch of services then has a list of service names (count, strings) and a frame with:
 //!
-//! 1. the length of cells and whether there are names, again; the end of the earliest cell; count of texts, and these;
-//! 2. count of groups, each: service and name (their places among the texts), kind, status, whether they are roots (a byte), the
-//!    power of two of their duration (a byte), how many cells there are;
-//! 3. for each group the distances of its cells, in cells: the first from the earliest one, the others from the one before;
-//! 4. for each group the spans of its cells less one.
+//! 1. the cell length and the names byte again, the end of the earliest cell, and a string table (count,
+//!    strings);
+//! 2. the group count, and for each group: service and name (string table indexes), kind, status, root flag
+//!    (one byte), duration bucket (one byte) and cell count;
+//! 3. for each group, the deltas between its cells in units of the cell length, starting from the earliest
+//!    cell;
+//! 4. for each group, the span count of each cell minus one.
 //!
-//! Version `1` is followed by a single frame, which has all services.
+//! Version `1` has a single frame with all services directly after the version byte.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -22,15 +24,17 @@ use crate::Error;
 
 const VERSION: u8 = 2;
 const IN_ONE_FRAME: u8 = 1;
-/// The zstd level: they are written once and read often.
+/// Compression level for roll-ups, which are written once and read often.
 const LEVEL: i32 = 3;
 
-/// A frame is closed when it has so many cells: whoever asks for one service reads little of others.
+/// A frame ends at the next service boundary after this many cells, so that a query for one service decodes
+/// little else.
 const CELLS_PER_FRAME: usize = 1 << 10;
-/// Parts of shorter ones are not worth tables of their own.
+/// A smaller frame is compressed in one piece, because separate entropy tables for its sections would not pay
+/// off.
 const MIN_CUT: usize = 4 << 10;
 
-/// A roll-up as it is stored.
+/// Encodes a roll-up for storage.
 pub(super) fn encode(rollup: &Rollup) -> Vec<u8> {
     let mut groups: Vec<&Group> = rollup.groups.iter().collect();
     groups.sort_unstable_by(|a, b| (&a.of, a.power).cmp(&(&b.of, b.power)));
@@ -101,7 +105,7 @@ fn corrupt() -> Error {
     Error::corrupt("a roll-up of spans is malformed")
 }
 
-/// Reads the version, and what follows it.
+/// Returns the version and a reader positioned after it.
 fn open(stored: &[u8]) -> Result<(u8, Reader<'_>), Error> {
     let mut input = Reader::new(stored);
     match input.u8()? {
@@ -110,7 +114,7 @@ fn open(stored: &[u8]) -> Result<(u8, Reader<'_>), Error> {
     }
 }
 
-/// The length of cells, and whether there are names.
+/// Reads the cell length and whether the roll-up has span names.
 fn detail(input: &mut Reader<'_>) -> Result<(u64, bool), Error> {
     let cell_s = input.u64()?;
     match input.u8()? {
@@ -119,7 +123,7 @@ fn detail(input: &mut Reader<'_>) -> Result<(u64, bool), Error> {
     }
 }
 
-/// Whether a stored roll-up tells what is asked.
+/// Returns whether a stored roll-up has enough detail for `resolution`.
 pub(super) fn tells(stored: &[u8], asked: &Detail) -> Result<bool, Error> {
     let (version, mut input) = open(stored)?;
     let content;
@@ -130,10 +134,10 @@ pub(super) fn tells(stored: &[u8], asked: &Detail) -> Result<bool, Error> {
     Ok(asked.is_told_by(detail(&mut input)?))
 }
 
-/// Reads a stored roll-up, or what it has of one service.
+/// Decodes a stored roll-up. If `service` is set, skips other services, except in version 1.
 ///
 /// # Errors
-/// [`Error::Corrupt`] when it is damaged.
+/// [`Error::Corrupt`] if the roll-up is corrupt.
 pub(super) fn decode(stored: &[u8], service: Option<&str>) -> Result<Rollup, Error> {
     let (version, mut input) = open(stored)?;
     if version == IN_ONE_FRAME {
@@ -173,7 +177,7 @@ fn read(content: &[u8]) -> Result<Rollup, Error> {
         let (service, name) = (text(input.u64()?)?, text(input.u64()?)?);
         let (kind, status, is_root) = (input.u64()?, input.u64()?, input.u8()? != 0);
         let (power, cells) = (input.u8()?, input.count(2)?);
-        // Each has two bytes at least, so all of them together cannot take more than there is.
+        // Each cell takes at least two bytes, which limits the allocation for a corrupt count.
         room = room.checked_sub(cells).ok_or_else(corrupt)?;
         let of = Alike { service, name, kind, status, is_root };
         groups.push(Group { of, power, cells: vec![(0, 0); cells] });

@@ -1,4 +1,4 @@
-//! Several roll-ups as one, and one in less detail.
+//! Merges roll-ups and reduces their resolution.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -8,8 +8,8 @@ use foldhash::quality::RandomState;
 use super::{Alike, Group, Rollup};
 
 impl Rollup {
-    /// What several have together, in cells of so many seconds, with names or without; that of one service alone where it is
-    /// named. Their cells must not be longer.
+    /// Sums roll-ups into cells of `cell_s` seconds, with or without span names. If `service` is set, keeps
+    /// only that service. No input may have cells longer than `cell_s`.
     pub(crate) fn joined<'r>(
         all: impl IntoIterator<Item = &'r Self>,
         (cell_s, has_names): (u64, bool),

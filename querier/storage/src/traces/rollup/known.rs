@@ -1,4 +1,4 @@
-//! Spans that generations of a window have already: they are in a roll-up, and must not count again.
+//! Finds the spans that a window's generations already contain, so that roll-ups do not count them twice.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::AtomicU64;
@@ -14,10 +14,11 @@ use crate::window::cache::ReadCache;
 use crate::window::disk::GenerationReader;
 use crate::window::flush::Job;
 
-/// Where traces that go on have more bytes than this on disk, spans are read instead of roll-ups.
+/// If the stored spans of the traces exceed this size, deduplication is abandoned and queries read spans
+/// instead of roll-ups.
 const MAX_BYTES: usize = 64 << 20;
 
-/// Spans of some traces, as generations have them.
+/// The stored spans of a set of traces.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
     spans: HashMap<(TraceId, [u8; 8]), Vec<SpanRecord>, RandomState>,
@@ -26,15 +27,15 @@ pub(crate) struct Known {
 }
 
 impl Known {
-    /// Whether a span is there.
+    /// Returns whether an identical span is already stored.
     pub(crate) fn has(&self, span: &SpanRecord) -> bool {
         self.spans.get(&(span.trace_id, span.span_id)).is_some_and(|known| known.contains(span))
     }
 
-    /// Reads what generations have of some traces; nothing where that is too much.
+    /// Reads the stored spans of the given traces. Returns `None` if they exceed [`MAX_EXISTING_BYTES`].
     ///
     /// # Errors
-    /// [`Error::Corrupt`] when it is damaged.
+    /// [`Error::Corrupt`] if stored data is corrupt.
     pub(crate) fn read(
         disks: &[GenerationReader<'_>],
         ids: &BTreeSet<TraceId>,
@@ -55,7 +56,8 @@ impl Known {
         Ok(Some(known))
     }
 
-    /// What earlier generations have of the traces of each tenant with spans, as far as it can have a roll-up.
+    /// Reads the stored spans of a flush job's traces, by tenant. Omits the tenants for which no roll-up can
+    /// be written.
     pub(crate) fn of_job(core: &StoreCore, job: &Job) -> BTreeMap<Tenant, Self> {
         let numbers: BTreeSet<&u32> =
             job.memtables.iter().flat_map(|memtable| memtable.tables.traces.spans.keys()).collect();
@@ -63,20 +65,22 @@ impl Known {
         tenants.filter_map(|tenant| Some((tenant.clone(), Self::before(core, job, tenant)?))).collect()
     }
 
-    /// What earlier generations of its window have of a job's traces; nothing where one of them has no roll-up, so that
-    /// another one would be of no use.
+    /// Reads the spans that the window's earlier generations have for a tenant's traces in the job. Returns
+    /// `None` if one of the generations has no roll-up, because queries could then not use a new roll-up
+    /// either.
     fn before(core: &StoreCore, job: &Job, tenant: &Tenant) -> Option<Self> {
         let (cache, bytes) = (ReadCache::new(0, 0), AtomicU64::new(0));
         let mut disks = Vec::new();
         for of in &job.before {
             let disk = GenerationReader::new(core.read_context(), &cache, *of, job.shard, tenant, &bytes);
             let place = of.1.is_merged.then(|| (job.window_ms - of.0) / job.window_len_ms.max(1));
-            // What is damaged is told where it is read for its own sake.
+            // Corruption only disables the roll-up here. The queries that need the data report it.
             let rollup = disk.rollup(place.map(|place| place as u16), FINEST).ok()??;
             if rollup.groups.is_empty() {
                 continue;
             }
-            // Of two retention classes one goes before the other, with all that it alone has counted.
+            // Retention classes expire at different times, so a span counted only in another class could lose
+            // its count.
             if job.classes.get(tenant) != Some(&of.1.class) {
                 return None;
             }

@@ -1,3 +1,5 @@
+//! Tests for building, merging and encoding span roll-ups.
+
 use bytes::Bytes;
 use proptest::prelude::*;
 use tricord_model::codec::Writer;
@@ -6,7 +8,7 @@ use tricord_model::{SpanRecord, TraceId};
 use super::encoding::{decode, encode};
 use super::*;
 
-/// A span as clients write it.
+/// Builds a canonically encoded root span.
 fn span(service: &str, name: &str, kind: u64, status: u64, start_ns: u64, duration_ns: u64) -> SpanRecord {
     let field = |number: u64, bytes: &[u8]| {
         let mut out = Vec::new();
@@ -49,7 +51,7 @@ fn a_span_belongs_to_the_second_at_whose_end_or_before_which_it_began() {
     assert_eq!(rollup.groups[0].of, of);
 }
 
-/// Spans of a shop: eight services with twenty operations each, of which some are rare.
+/// Generates spans for eight services with 20 operations each, some of which are rare.
 fn shop(spans: u64) -> Vec<SpanRecord> {
     let mut random = 1u64;
     let mut below = |end: u64| {
@@ -77,7 +79,7 @@ fn spans(rollup: &Rollup) -> u64 {
 
 #[test]
 fn levels_are_as_fine_as_their_room_allows() {
-    // Per shard and half an hour: some 5 and some 50 a second.
+    // About 5 and 50 spans per second in one shard for 30 minutes.
     for (count_of, details) in [
         (10_000, [Some((1, false)), Some((15, true)), Some((60, false))]),
         (90_000, [Some((1, true)), Some((15, true)), Some((60, false))]),

@@ -51,7 +51,7 @@ fn damage_in_an_older_segment_is_no_torn_tail() {
 #[test]
 fn a_segment_that_a_full_disk_has_torn_stays_the_last() {
     let files = LossyFiles::default();
-    // The first entry fills the segment, which waits for its sync when the second one fails.
+    // The first entry fills the segment, which has not been synced yet when the second append fails.
     let opened = Opened::open(config(FsyncMode::Interval(500), 1_000), Arc::new(files.clone())).unwrap();
     let log = opened.start(Box::new(RecordingApplier::default())).unwrap();
     let large = |seq| Entry { payload: vec![7; 2_000].into(), ..entry(0, seq) };

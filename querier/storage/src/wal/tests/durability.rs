@@ -100,7 +100,8 @@ fn a_cut_outlives_the_first_of_the_entries_that_it_undoes() {
     log.append_and_wait(vec![entry(0, 2), entry(1, 10)]).unwrap();
     log.control(Kind::Cut, ShardId(0), Position { seq: Seq(0), epoch: Epoch(2) }).unwrap();
     log.append_and_wait(vec![Entry { epoch: Epoch(2), ..entry(0, 1) }]).unwrap();
-    // The truncated entry 1 no longer pins a segment. The truncated entry 2 is in a segment that shard 1 needs.
+    // The truncated entry 1 no longer pins a segment. The truncated entry 2 is in a segment that shard 1
+    // needs.
     let done = |shard| Some(Seq(if shard == ShardId(1) { 9 } else { 0 }));
     assert!(log.trim(0, &done, &|_| None).unwrap().removed > 0);
     drop(log);

@@ -1,4 +1,4 @@
-//! Writing the files of a merge, shard by shard and tenant by tenant.
+//! Writes the output files of a compaction, shard by shard and tenant by tenant.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -13,36 +13,36 @@ use crate::window::cache::ReadCache;
 use crate::window::flush::encode_manifest_entry;
 use crate::window::keys::{self, Generation};
 
-/// The files of a merge, complete but not part of the database.
+/// The files of a compaction, complete but not yet ingested.
 pub(super) struct Built<'a> {
     pub(super) index: Files<'a>,
     pub(super) data: Files<'a>,
-    /// The new manifest entry of each part of the plan.
+    /// The new manifest entry for each shard of the plan.
     pub(super) manifest: Vec<ManifestEntry>,
     pub(super) duplicates: u64,
     pub(super) deleted: u64,
 }
 
-/// Puts the files of a merge together.
+/// Writes the output generation of a compaction.
 pub(crate) struct Builder<'a, 'p> {
     pub(crate) core: &'a StoreCore,
     /// Whether dense columns may be written.
     pub(crate) writes_dense: &'a AtomicBool,
     pub(crate) plan: &'a Plan,
-    /// The generation that is written.
+    /// The generation being written.
     pub(crate) of: Generation,
     pub(crate) index: Files<'a>,
     pub(crate) data: Files<'a>,
-    /// What is read is read once.
+    /// A disabled cache, because compaction reads everything only once.
     pub(crate) cache: ReadCache,
     /// Stored bytes read so far.
     pub(crate) bytes: AtomicU64,
     pub(crate) pace: Pace<'p>,
-    /// Samples that were there more than once.
+    /// The number of duplicate samples dropped.
     pub(crate) duplicates: u64,
-    /// Samples that are left out since they were deleted.
+    /// The number of samples dropped by deletes.
     pub(crate) deleted: u64,
-    /// Spans of a shard that are left out by sampling.
+    /// The number of spans that sampling dropped in the current shard.
     pub(crate) left_out_spans: u64,
 }
 
@@ -73,7 +73,7 @@ impl<'a, 'p> Builder<'a, 'p> {
         })
     }
 
-    /// Writes everything; the manifest entries, which make it count, into a file of their own.
+    /// Writes all data, and then the manifest entries that commit it, which go into a separate file.
     pub(super) fn build(mut self) -> Result<Built<'a>, Error> {
         let mut manifest = Vec::new();
         for part in &self.plan.parts {
@@ -111,7 +111,7 @@ impl<'a, 'p> Builder<'a, 'p> {
         Ok(Built { index, data, manifest, duplicates, deleted })
     }
 
-    /// For each window the highest of the generations that go in.
+    /// Returns the highest source generation number for each window.
     fn replaced(&self, part: &ShardSources) -> Vec<u32> {
         let mut replaced = vec![0; usize::from(self.plan.windows)];
         for (window_ms, listed) in &part.sources {
@@ -122,7 +122,8 @@ impl<'a, 'p> Builder<'a, 'p> {
         replaced
     }
 
-    /// Tells what was written since the last call, and waits for as long as it takes.
+    /// Reports the bytes written since the last call to `throttle_fn`, which may sleep or cancel the
+    /// compaction.
     pub(crate) fn paced(index: &mut Files<'_>, data: &mut Files<'_>, pace: Pace<'_>) -> Result<(), Error> {
         let bytes = index.take_put() + data.take_put();
         if bytes == 0 || pace(bytes) { Ok(()) } else { Err(Error::Cancelled) }

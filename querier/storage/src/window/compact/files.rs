@@ -1,4 +1,4 @@
-//! Writing a merged generation: files of bounded size.
+//! Splits the output of a compaction into SST files of limited size.
 
 use std::path::PathBuf;
 
@@ -6,20 +6,21 @@ use tricord_rocks::{Rocks, SortedFile};
 
 use crate::Error;
 
-/// Pairs of about so many bytes go into one file, and are in memory until it is written.
+/// Approximate size of the keys and values in one file. They are buffered in memory until the file is
+/// written.
 const FILE_BYTES: u64 = 64 << 20;
 
-/// The files of one family. Those that are not ingested are removed.
+/// Writes the SST files for one column family. Files that were not ingested are removed on drop.
 pub(crate) struct Files<'a> {
     rocks: &'a Rocks,
     family: &'static str,
-    /// Where files lie, without the ending that tells them apart.
+    /// The common path prefix of the files.
     stem: PathBuf,
     open: Option<SortedFile>,
-    /// Bytes in the open file.
+    /// Bytes buffered for the current file.
     held: u64,
     paths: Vec<PathBuf>,
-    /// Bytes put since they were last asked for.
+    /// Bytes added since the last call to `take_unreported_bytes`.
     put: u64,
     written: u64,
 }
@@ -48,12 +49,12 @@ impl<'a> Files<'a> {
         Ok(())
     }
 
-    /// Begins another file where this one is large: all keys to come must be behind those so far.
+    /// Finishes the current file if it is full. All subsequent keys must sort after the keys added so far.
     pub(crate) fn split(&mut self) -> Result<(), Error> {
         if self.held >= FILE_BYTES { self.close() } else { Ok(()) }
     }
 
-    /// Writes the open file.
+    /// Writes the current file to disk.
     pub(crate) fn close(&mut self) -> Result<(), Error> {
         self.held = 0;
         if let Some(file) = self.open.take() {
@@ -62,12 +63,12 @@ impl<'a> Files<'a> {
         Ok(())
     }
 
-    /// Bytes put since the last call.
+    /// Returns the bytes added since the last call.
     pub(crate) fn take_put(&mut self) -> u64 {
         std::mem::take(&mut self.put)
     }
 
-    /// Makes all files part of the database at once; answers their bytes.
+    /// Ingests all files into RocksDB atomically, and returns their total size in bytes.
     pub(crate) fn ingest(mut self) -> Result<u64, Error> {
         self.close()?;
         if !self.paths.is_empty() {

@@ -39,7 +39,8 @@ impl ObsoleteGenerations {
         self.waiting.lock().push_back(Batch { guard, parts });
     }
 
-    /// Removes the oldest batch if it has no readers. Order matters: a reader can read any batch replaced after it started.
+    /// Removes the oldest batch if it has no readers. Order matters: a reader can read any batch replaced
+    /// after it started.
     pub(super) fn pop(&self) -> Option<Vec<(Generation, Arc<ShardHandle>)>> {
         let mut waiting = self.waiting.lock();
         let is_free = waiting.front().is_some_and(|batch| Arc::strong_count(&batch.guard) == 1);
@@ -56,8 +57,8 @@ pub(super) fn used_generations(core: &StoreCore) -> HashSet<Generation> {
     used
 }
 
-/// Deletes the shards' data in the given generations, as whole files if a generation is not in `used`. Manifest entries are
-/// deleted first, because startup removes an index that has no manifest entry.
+/// Deletes the shards' data in the given generations, as whole files if a generation is not in `used`.
+/// Manifest entries are deleted first, because startup removes an index that has no manifest entry.
 pub(crate) fn remove_parts(
     core: &StoreCore,
     parts: &BTreeMap<Generation, Vec<ShardId>>,

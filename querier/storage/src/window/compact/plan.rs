@@ -24,7 +24,8 @@ const LATE_PART: u64 = 8;
 /// The window start and manifest entry of each source generation, in WAL order.
 pub(super) type Sources = Vec<(i64, ManifestEntry)>;
 
-/// Class, start time and window count of each compaction that found corruption. It is not retried until a restart.
+/// Class, start time and window count of each compaction that found corruption. It is not retried until a
+/// restart.
 pub(super) type CorruptRanges = Mutex<HashSet<(u8, i64, u16)>>;
 
 /// The input of a compaction from one shard.
@@ -85,8 +86,8 @@ impl Plan {
     }
 }
 
-/// Returns the compactions that are due, longest first, then oldest first. If `forced`, returns every possible compaction,
-/// but a range that has not ended is compacted only at the shortest length.
+/// Returns the compactions that are due, longest first, then oldest first. If `forced`, returns every
+/// possible compaction, but a range that has not ended is compacted only at the shortest length.
 pub(super) fn merge_plans(core: &StoreCore, corrupt: &CorruptRanges, now_ms: i64, forced: bool) -> Vec<Plan> {
     let mut plans = Vec::new();
     // Skip shorter compactions within the range of a longer one.
@@ -97,7 +98,8 @@ pub(super) fn merge_plans(core: &StoreCore, corrupt: &CorruptRanges, now_ms: i64
         let span_ms = core.config.window_ms.saturating_mul(i64::from(windows));
         let is_last = nth + 1 == lengths.len();
         for ((class, start_ms), parts) in by_span(core, windows, span_ms) {
-            // Retention drops whole generations, so their length must be small relative to the retention period.
+            // Retention drops whole generations, so their length must be small relative to the retention
+            // period.
             if core.classes.keep_ms(class).is_some_and(|keep_ms| span_ms > keep_ms / 4) {
                 continue;
             }
@@ -116,8 +118,8 @@ pub(super) fn merge_plans(core: &StoreCore, corrupt: &CorruptRanges, now_ms: i64
     plans
 }
 
-/// Groups generations by retention class and range of `windows` windows. A shard is included if it has several generations
-/// in the range and none that is longer.
+/// Groups generations by retention class and range of `windows` windows. A shard is included if it has
+/// several generations in the range and none that is longer.
 fn by_span(core: &StoreCore, windows: u16, span_ms: i64) -> BTreeMap<(u8, i64), Vec<ShardSources>> {
     let mut spans: BTreeMap<(u8, i64), Vec<ShardSources>> = BTreeMap::new();
     for handle in core.handles() {
@@ -132,7 +134,8 @@ fn by_span(core: &StoreCore, windows: u16, span_ms: i64) -> BTreeMap<(u8, i64), 
                 for listed in manifest {
                     let of = of_shard.entry((listed.class, start_ms));
                     let (sources, fits) = of.or_insert_with(|| (Vec::new(), true));
-                    // Until the WAL base has passed a generation, a replay needs each window's own manifest entry.
+                    // Until the WAL base has passed a generation, a replay needs each window's own manifest
+                    // entry.
                     *fits &= listed.windows <= windows && listed.through <= shard.base.seq;
                     sources.push((*window_ms, *listed));
                 }

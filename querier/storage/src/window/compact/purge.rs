@@ -1,5 +1,5 @@
-//! Plans purges: compactions that rewrite generations without deleted data and without log records that a retention
-//! rule has expired.
+//! Plans purges: compactions that rewrite generations without deleted data and without log records that a
+//! retention rule has expired.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use crate::window::disk::GenerationReader;
 use crate::window::flush::{MAX_WINDOWS, decode_manifest_entry, encode_manifest_entry};
 use crate::window::keys;
 
-/// Returns the generations to rewrite. If tombstones match no data, marks them as applied in the manifest entries instead.
+/// Returns the generations to rewrite. If tombstones match no data, marks them as applied in the manifest
+/// entries instead.
 pub(super) fn clean_plans(core: &StoreCore, now_ms: i64) -> Result<Vec<Plan>, Error> {
     let mut plans: BTreeMap<(u8, i64, u16), Vec<ShardSources>> = BTreeMap::new();
     for handle in core.handles() {
@@ -44,8 +45,8 @@ pub(super) fn clean_plans(core: &StoreCore, now_ms: i64) -> Result<Vec<Plan>, Er
     Ok(plans.into_iter().map(plan).collect())
 }
 
-/// Returns the generations of a shard that tombstones or log retention rules may affect, grouped by retention class, start
-/// time and window count.
+/// Returns the generations of a shard that tombstones or log retention rules may affect, grouped by retention
+/// class, start time and window count.
 fn to_clean(core: &StoreCore, handle: &Arc<ShardHandle>) -> Vec<((u8, i64, u16), ShardSources)> {
     let shard = handle.state.read();
     let base = shard.base.seq;

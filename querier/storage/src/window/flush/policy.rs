@@ -38,7 +38,8 @@ pub(super) fn windows_to_seal(core: &StoreCore, now_ms: i64) -> HashSet<(ShardId
     chosen
 }
 
-/// Chooses the oldest windows while memory is short.
+/// If memory usage is above the high watermark, chooses the oldest windows until it would fall below the low
+/// watermark.
 fn make_room(
     core: &StoreCore,
     open: &BTreeMap<i64, Vec<(ShardId, usize)>>,

@@ -1,4 +1,5 @@
-//! The two files of a generation: an index, and data with the manifest entries that make it count.
+//! Writes the two SST files of a flushed generation: the index, and the data with the manifest entries that
+//! commit it.
 
 use std::path::{Path, PathBuf};
 
@@ -17,14 +18,14 @@ pub(crate) struct Writer {
     data: (SortedFile, PathBuf),
 }
 
-/// The files of a generation, complete but not part of the database.
+/// The files of a generation, complete but not yet ingested.
 pub(super) struct Written {
     index: Option<PathBuf>,
     data: PathBuf,
     bytes: u64,
 }
 
-/// Makes files part of the database: all indexes at once, then all data at once; answers their bytes.
+/// Ingests all index files atomically, and then all data files atomically. Returns their total size in bytes.
 pub(super) fn ingest(rocks: &Rocks, files: Vec<Written>) -> Result<u64, Error> {
     let (mut indexes, mut data, mut bytes) = (Vec::new(), Vec::new(), 0);
     for file in files {
@@ -40,7 +41,7 @@ pub(super) fn ingest(rocks: &Rocks, files: Vec<Written>) -> Result<u64, Error> {
 }
 
 impl Writer {
-    /// Begins both files in a directory beside the database.
+    /// Creates both files in the staging directory `dir`.
     pub(super) fn begin(rocks: &Rocks, dir: &Path, of: Generation) -> Result<Self, Error> {
         std::fs::create_dir_all(dir).map_err(|error| Error::io("make directory", dir, &error))?;
         let file = |family: &str| -> Result<(SortedFile, PathBuf), Error> {
@@ -50,7 +51,7 @@ impl Writer {
         Ok(Self { of, index: file(keys::INDEX)?, data: file(keys::DATA)? })
     }
 
-    /// Adds what a shard's memtables have for the class; answers its manifest entry.
+    /// Adds a shard's data for this writer's retention class, and returns its manifest entry.
     pub(super) fn write(&mut self, job: &Job) -> Result<ManifestEntry, Error> {
         let mut listed = ManifestEntry::written_out(self.of, job.through);
         for (signal, stored) in SIGNALS {
@@ -61,17 +62,17 @@ impl Writer {
         Ok(listed)
     }
 
-    /// Adds a pair to the index; the order does not matter.
+    /// Adds a key-value pair to the index file. Keys may be added in any order.
     pub(crate) fn put_index(&mut self, key: Vec<u8>, value: Vec<u8>) {
         self.index.0.put(key, value);
     }
 
-    /// Adds a pair to the data; the order does not matter.
+    /// Adds a key-value pair to the data file. Keys may be added in any order.
     pub(crate) fn put_data(&mut self, key: Vec<u8>, value: Vec<u8>) {
         self.data.0.put(key, value);
     }
 
-    /// Closes both files.
+    /// Writes both files to disk. An empty index file is skipped.
     pub(super) fn close(self) -> Result<Written, Error> {
         let Self { index: (index, index_path), data: (data, data_path), .. } = self;
         let mut written = Written { index: None, data: data_path, bytes: 0 };

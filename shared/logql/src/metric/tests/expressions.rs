@@ -1,4 +1,4 @@
-//! Expressions over a few lines, beyond what the recorded answers have.
+//! Tests metric expressions that the recorded Loki responses do not cover.
 
 use tricord_model::Labels;
 use tricord_series::StepGrid;
@@ -10,7 +10,7 @@ use crate::pipeline::{Pipeline, Record};
 
 const SECOND: i64 = 1_000_000_000;
 
-/// Lines with their times in seconds.
+/// Log lines with their timestamps in seconds.
 const LINES: [(i64, &str); 8] = [
     (1, "a=x b=1 n=4"),
     (2, "a=x b=2 n=6"),
@@ -35,7 +35,8 @@ fn folded(part: &Part, steps: StepGrid) -> Result<Folded, EvalError> {
     Ok(folder.finish())
 }
 
-/// A query's series, one a line, with their values by seconds. `$` stands for the selector with a parser.
+/// Runs a query and formats each series on one line, with points as `value@seconds`. In the query, `$`
+/// expands to a selector with a `logfmt` parser.
 fn ask(query: &str, steps: StepGrid) -> String {
     let query = query.replace('$', "{app=\"shop\"} | logfmt | drop app");
     let Expr::Metric(expr) = parse(&query).unwrap() else { panic!("{query} has no numbers") };
@@ -110,7 +111,7 @@ fn operators_find_partners_at_each_step() {
     let by = |labels: &str| format!("sum by ({labels}) (count_over_time($ | a != \"\" [10s]))");
     let (a, ab, b) = (&by("a"), &by("a, b"), &by("b"));
     check(&format!("{a} + on (a) {a}"), &["{a=x} 4@10 2@20", "{a=y} 2@10 2@30", "{a=z} 4@20"]);
-    // Two series match one at 10 only, but that is enough.
+    // The match is only ambiguous at 10 seconds, but that fails the entire query.
     check(&format!("{ab} / on (a) {a}"), &["no match"]);
     check(
         &format!("{ab} / ignoring (b) group_left {a}"),
@@ -130,7 +131,7 @@ fn sets_take_samples_whole() {
     check(&format!("{all} and {x}"), &["{a=x} 2@10 1@20"]);
     check(&format!("{x} or {all} * 10"), &["{a=x} 2@10 1@20", "{a=y} 10@10 10@30", "{a=z} 20@20"]);
     check(&format!("{x} or on () {all}"), &["{a=x} 2@10 1@20", "{a=y} 1@30"]);
-    // One series of both sides, as they never meet.
+    // The two sides merge into one series, because they never have samples at the same time.
     check(&format!("sum({x}) or vector(0)"), &["{} 2@10 1@20 0@30"]);
 }
 

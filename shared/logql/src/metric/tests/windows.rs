@@ -1,4 +1,5 @@
-//! Windows against their definition, however the lines are dealt out; and what no recorded answer shows.
+//! Compares range aggregations with a naive implementation, sharded and unsharded, and tests pushdown and the
+//! encoding of partial results.
 
 use proptest::prelude::*;
 use tricord_model::Matcher;
@@ -9,7 +10,7 @@ use super::super::*;
 use crate::ast::*;
 use crate::pipeline::LineLabels;
 
-/// A line without labels: time, order and number.
+/// A line without labels: its timestamp, order and value.
 type Line = (i64, u64, f64);
 
 fn range(op: RangeOp, range_ns: i64, offset_ns: i64) -> RangeAggregation {
@@ -28,7 +29,8 @@ fn range(op: RangeOp, range_ns: i64, offset_ns: i64) -> RangeAggregation {
     }
 }
 
-/// What shards send: the lines dealt out, folded, encoded and decoded again.
+/// Distributes the lines over `count` shards, and returns each shard's partial result after an encoding round
+/// trip.
 fn shards(part: &Part, steps: StepGrid, lines: &[Line], count: usize) -> Vec<Folded> {
     let fold = |shard: usize| {
         let mut folder = Folder::new(part, steps);
@@ -62,7 +64,7 @@ fn points(expr: &MetricExpr, steps: StepGrid, folded: Folded) -> Vec<(i64, u64)>
     series.into_iter().flat_map(|one| one.points).map(|(time, value)| (time, value.to_bits())).collect()
 }
 
-/// A function's value over the lines of one window, as its name says.
+/// Computes `op` over the lines of one window, directly from its definition.
 fn defined(op: RangeOp, lines: &[Line], seconds: f64) -> f64 {
     let values: Vec<f64> = lines.iter().map(|(.., value)| *value).collect();
     let count = values.len() as f64;
@@ -189,7 +191,7 @@ fn a_long_range_does_not_multiply_the_work() {
     }
     let bytes = folder.bytes();
     let folded = folder.finish();
-    // A bucket a minute (the first second has its own), not one for each of the 60 windows a line is in.
+    // There is one bucket per minute, plus one for the first second, although each line is in 60 windows.
     assert_eq!(folded.series[0].buckets.len(), 1441);
     assert!(bytes >= folded.bytes() && bytes < 60_000, "{bytes} bytes");
     let counts = points(&expr, steps, folded);
@@ -206,7 +208,8 @@ fn series_that_the_outer_aggregation_removes_are_not_kept() {
     };
     assert_eq!(groups(VectorOp::Sum, RangeOp::Rate), by("x"));
     assert_eq!(groups(VectorOp::Max, RangeOp::Max), by("x"));
-    // Averages of series are no averages of lines, and neither is a maximum of sums.
+    // An average of per-series averages is not the average of the lines, and a maximum of sums needs the
+    // individual series.
     assert_eq!(groups(VectorOp::Avg, RangeOp::Avg), None);
     assert_eq!(groups(VectorOp::Max, RangeOp::Sum), None);
     assert_eq!(groups(VectorOp::Count, RangeOp::Count), None);

@@ -1,4 +1,4 @@
-//! The parser `json` with paths, as in `json city="user.address.city", first="items[0]"`.
+//! The `json` parser stage with explicit paths, as in `json city="user.address.city", first="items[0]"`.
 
 use smallvec::SmallVec;
 
@@ -7,30 +7,30 @@ use super::{Value, after_block, after_space, text, value};
 use crate::ast::Extraction;
 use crate::parser::path::{self, PathStep};
 
-/// A label, and where its value is.
+/// A label and the JSON path of its value.
 #[derive(Clone, Debug)]
 struct Field {
     label: String,
     path: Vec<PathStep>,
 }
 
-/// The fields that are asked for; keeps its buffers from line to line.
+/// Extracts the requested paths from each line. It reuses its buffers between lines.
 #[derive(Clone, Debug)]
 pub(in crate::pipeline) struct Paths {
     fields: Vec<Field>,
-    /// Which of them have been found in this line.
+    /// For each field, whether it was found in the current line.
     found: Vec<bool>,
     text: String,
 }
 
-/// Places in the list of fields.
+/// Indexes into `JsonPathParser::fields`.
 type Chosen = SmallVec<[usize; 8]>;
 
-/// Why reading ends before the line does.
+/// The reason why scanning stopped.
 enum Stop {
-    /// Nothing is left to find, or the line is broken where nothing is looked for.
+    /// All fields were found, the input ended, or the line is malformed outside the requested values.
     Done,
-    /// A value that is looked for is broken.
+    /// A requested value is malformed.
     Broken(&'static str),
 }
 
@@ -41,12 +41,13 @@ impl Paths {
         Ok(Self { found: vec![false; fields.len()], fields, text: String::new() })
     }
 
-    /// Whether a field of an object, by its key, is or leads to one that is asked for.
+    /// Returns whether any requested path starts with `key`.
     pub(in crate::pipeline) fn begin_with(&self, key: &str) -> bool {
         self.fields.iter().any(|field| matches!(field.path.first(), Some(PathStep::Key(name)) if name == key))
     }
 
-    /// Sets all labels, those that are missing to the empty text. An error has no words where the line is no JSON at all.
+    /// Sets a label for every requested path, with an empty value if the path is missing. If the line is not
+    /// JSON at all, fails with an empty message and sets no labels.
     pub(in crate::pipeline) fn read(
         &mut self,
         line: &str,
@@ -71,7 +72,8 @@ impl Paths {
         result
     }
 
-    /// Reads one document after the other: fields are found behind the end of the first, too.
+    /// Scans concatenated JSON documents, because fields after the end of the first document must also be
+    /// found.
     fn documents(&mut self, line: &str, all: &[usize], labels: &mut LineLabels) -> Stop {
         let mut at = 0;
         while let Some(byte) = line.as_bytes().get(at) {
@@ -89,8 +91,9 @@ impl Paths {
         Stop::Done
     }
 
-    /// Reads an object from behind its bracket to behind the other one. `fields` are those whose first `depth` steps lead
-    /// here. What is malformed between the fields is passed over.
+    /// Scans an object from just after its opening brace, and returns the offset after its closing brace.
+    /// `fields` are the fields whose first `depth` path steps lead to this object. Malformed input between
+    /// the members is skipped.
     fn object(
         &mut self,
         line: &str,
@@ -123,7 +126,7 @@ impl Paths {
         }
     }
 
-    /// As [`Paths::object`], for an array.
+    /// Like [`Self::scan_object`], but for an array.
     fn array(
         &mut self,
         line: &str,
@@ -147,14 +150,15 @@ impl Paths {
                     let is_here = |field: &&usize| self.fields[**field].path[depth] == PathStep::Index(index);
                     let here: Chosen = fields.iter().filter(is_here).copied().collect();
                     let end = self.enter(line, at, &here, depth + 1, labels)?;
-                    // A word that is no value is passed over, whatever it begins with.
+                    // Always advance, so that an invalid token is skipped.
                     at = end.max(at + 1);
                 }
             }
         }
     }
 
-    /// Takes the value of fields that end here, and goes on into it for the others.
+    /// Sets the labels of the fields whose path ends at this value, and descends into the value for the other
+    /// fields. Returns the offset after the value.
     fn enter(
         &mut self,
         line: &str,

@@ -1,4 +1,4 @@
-//! Tests of the scanner of JSON.
+//! Tests of the JSON scanner.
 
 use super::super::labels::{LineLabels, Wanted};
 use super::*;

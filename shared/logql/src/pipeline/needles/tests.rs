@@ -1,4 +1,4 @@
-//! Tests of what storage may look for.
+//! Tests for needle extraction.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Answers questions over streams in memory, in the form in which the answers are recorded.
+//! Executes queries over in-memory streams and formats the results like the recorded responses.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use tricord_series::StepGrid;
 use super::data::{BASE_NS, Stream};
 use super::params::Params;
 
-/// A status and a message.
+/// An HTTP status and an error message.
 type Refused = (u64, String);
 
 fn refused(error: impl ToString) -> Refused {
@@ -29,7 +29,7 @@ impl From<EvalError> for Failure {
 
 pub(crate) struct Failure(pub(crate) Refused);
 
-/// The answer to a case.
+/// Executes the request of a recorded case and returns the response.
 pub(crate) fn answer(streams: &[Stream], case: &Value) -> Value {
     let result = if case["kind"] == "instant" { instant(streams, case) } else { range(streams, case) };
     result.unwrap_or_else(|(status, error)| json!({"status": status, "error": error}))
@@ -90,7 +90,7 @@ fn object(labels: &[(String, String)]) -> Value {
     labels.iter().map(|(name, value)| (name.clone(), json!(value))).collect::<Map<_, _>>().into()
 }
 
-/// A number as the answers compare: NaN and infinities are words.
+/// Converts a number to JSON for comparison. NaN and infinities become strings.
 pub(crate) fn plain(number: f64) -> Value {
     if number.is_finite() { json!(number) } else { json!(number.to_string()) }
 }
@@ -99,7 +99,8 @@ fn point((time_ns, value): (i64, f64)) -> Value {
     json!([(time_ns - BASE_NS) as f64 / 1e9, plain(value)])
 }
 
-/// Evaluates a metric query as a cluster does: each shard folds its streams and sends bytes.
+/// Evaluates a metric query as a cluster does: each shard aggregates its streams, and the encoded partials
+/// are merged.
 pub(crate) fn evaluate(
     streams: &[Stream],
     expr: &MetricExpr,
@@ -108,11 +109,11 @@ pub(crate) fn evaluate(
 ) -> Result<metric::Value, Failure> {
     let mut parts = Vec::new();
     for part in metric::parts(expr) {
-        // Shards are asked in LogQL, and must read what was meant.
+        // Queries are sent to shards as LogQL text, so the printed form must round-trip.
         let text = Expr::Metric(MetricExpr::Range(part.range.clone())).to_string();
         assert_eq!(parse(&text), Ok(Expr::Metric(MetricExpr::Range(part.range.clone()))), "{text}");
         let mut merged = Folded::default();
-        // In another order than that of the streams.
+        // Merge in reverse order to check that the result does not depend on the order.
         for shard in (0..shards).rev() {
             let own = streams.iter().skip(shard).step_by(shards);
             let folded = fold(own, &part, steps)?;
@@ -149,7 +150,8 @@ fn fold<'s>(
     Ok(folder.finish())
 }
 
-/// The labels of a stream in an answer, and what each of its lines has besides.
+/// Returns the stream labels for the response and, with `by_category`, the per-entry metadata and parsed
+/// labels.
 fn labels_of(labels: &LineLabels, by_category: bool) -> (Value, Option<Value>) {
     let of = |wanted: &[Category]| -> Map<String, Value> {
         let kept = labels.iter().filter(|(.., category)| wanted.contains(category));

@@ -1,10 +1,11 @@
-//! Whether two answers are equal, where only what LogQL promises counts.
+//! Compares responses, ignoring everything that LogQL does not guarantee.
 
 use serde_json::{Map, Value, json};
 
 use super::answer::plain;
 
-/// Whether an answer is as recorded: of errors the status counts, of numbers the first nine digits.
+/// Returns whether a response matches the recording. Errors are compared by status, and numbers with a
+/// relative tolerance of 1e-9.
 pub(crate) fn equal(case: &Value, got: &Value) -> bool {
     let want = &case["answer"];
     if want["status"] != got["status"] || want["status"] != 200 {
@@ -19,7 +20,7 @@ pub(crate) fn equal(case: &Value, got: &Value) -> bool {
     same(&want, &got)
 }
 
-/// An answer with sets in a fixed order, numbers as numbers, and without the words of an error.
+/// Normalizes a response: sorts unordered results, parses numeric strings and masks error details.
 pub(crate) fn comparable(answer: &Value, case: &Value) -> Value {
     let mut answer = answer.clone();
     if let Some(result) = answer["result"].as_array_mut() {
@@ -53,7 +54,7 @@ fn entry(one: &mut Value) {
     }
 }
 
-/// The details of an error are in the words of one implementation.
+/// The text of `__error_details__` depends on the implementation.
 fn blank(labels: &mut Value) {
     if let Some(details) = labels.get_mut("__error_details__") {
         *details = json!("…");
@@ -81,7 +82,8 @@ fn same(a: &Value, b: &Value) -> bool {
     }
 }
 
-/// The entries before the last time that the limit let through, and how many lie on it: which of them is anyone's choice.
+/// Returns the entries before the last timestamp within the limit, and the number of entries at that
+/// timestamp. It is unspecified which of those tied entries are returned.
 fn split_tie(answer: &Value, forward: bool) -> (Vec<String>, usize) {
     let streams = answer["result"].as_array().unwrap().iter();
     let entries: Vec<(i64, String)> = streams

@@ -1,4 +1,4 @@
-//! The recorded data as a store would have it: streams with their entries in order.
+//! Loads the recorded data as storage would return it: streams with sorted entries.
 
 use std::path::{Path, PathBuf};
 
@@ -8,10 +8,10 @@ use tricord_model::{Labels, Matcher};
 
 use super::level::detect;
 
-/// Midnight UTC of some day, from which the recorded times count.
+/// An arbitrary midnight UTC. Recorded timestamps are offsets from it.
 pub(crate) const BASE_NS: i64 = 20_517 * 86_400 * 1_000_000_000;
 
-/// What names a service where no label says so, in this order.
+/// Labels from which `service_name` is derived, in order of precedence.
 const SERVICES: [&str; 14] = [
     "service_name",
     "service",
@@ -40,7 +40,7 @@ pub(crate) struct Entry {
 #[derive(Clone, Debug)]
 pub(crate) struct Stream {
     pub(crate) labels: Labels,
-    /// By time, then as they arrived.
+    /// Sorted by timestamp, then by arrival order.
     pub(crate) entries: Vec<Entry>,
 }
 
@@ -49,7 +49,7 @@ impl Entry {
         borrowed(&self.metadata).collect()
     }
 
-    /// The entry as storage gives it.
+    /// Returns the entry as pipeline input.
     pub(crate) fn record<'a>(&'a self, metadata: &'a [(&'a str, &'a str)]) -> Record<'a> {
         Record { time_ns: self.time_ns, line: &self.line, metadata }
     }
@@ -70,7 +70,7 @@ fn lines(name: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// The questions that queries over lines answer.
+/// Loads the range and instant query cases.
 pub(crate) fn cases() -> Vec<Value> {
     let mut cases = lines("cases.jsonl");
     cases.retain(|case| case["kind"] == "range" || case["kind"] == "instant");
@@ -90,7 +90,7 @@ fn borrowed(pairs: &[(String, String)]) -> impl Iterator<Item = (&str, &str)> {
     pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()))
 }
 
-/// The streams of the data file, with the labels that ingest gives them.
+/// Loads the streams in the data file and adds the labels that ingestion would add.
 pub(crate) fn streams() -> Vec<Stream> {
     lines("data.jsonl").iter().map(stream).collect()
 }
@@ -110,7 +110,7 @@ fn stream(sent: &Value) -> Stream {
         metadata.push(("detected_level".to_owned(), level));
         metadata.sort_unstable();
         let entry = Entry { time_ns: BASE_NS + value[0].as_i64().unwrap(), line, metadata };
-        // What is sent again is stored once.
+        // Duplicate entries are stored once.
         if !entries.contains(&entry) {
             entries.push(entry);
         }
@@ -119,7 +119,8 @@ fn stream(sent: &Value) -> Stream {
     Stream { labels: Labels::from_pairs(borrowed(&labels)), entries }
 }
 
-/// The streams that a recorded answer shows whole: what became of a request over OTLP, whose rules are not LogQL's.
+/// Rebuilds streams from recorded responses that contain them in full. Used for OTLP data, whose translation
+/// is not part of LogQL.
 pub(crate) fn streams_of_answers(cases: &[Value], ids: &[&str]) -> Vec<Stream> {
     let answers = cases.iter().filter(|case| ids.contains(&case["id"].as_str().unwrap()));
     let shown = answers.flat_map(|case| case["answer"]["result"].as_array().unwrap());

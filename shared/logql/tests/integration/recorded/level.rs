@@ -1,10 +1,9 @@
-//! The level that ingest finds for a line, as far as the recorded data needs it.
+//! A simplified version of the ingester's log level detection that is sufficient for the recorded data.
 
 use serde_json::Value;
 
 const KEYS: [&str; 5] = ["level", "severity", "lvl", "severity_text", "log.level"];
 
-/// A level's usual name.
 fn normal(text: &str) -> Option<&'static str> {
     Some(match text.to_ascii_lowercase().as_str() {
         "trace" | "trc" => "trace",
@@ -22,7 +21,7 @@ fn is_key(name: &str) -> bool {
     KEYS.iter().any(|key| name.eq_ignore_ascii_case(key))
 }
 
-/// The first level key of an object, or of those in it.
+/// Searches a JSON object for a log level field, descending into at most `depth` nested objects.
 fn of_json(value: &Value, depth: usize) -> Option<&'static str> {
     let fields = value.as_object()?;
     let own = fields.iter().filter(|(name, _)| is_key(name));
@@ -36,7 +35,7 @@ fn of_logfmt(line: &str) -> Option<&'static str> {
     pairs.filter(|(name, _)| is_key(name)).find_map(|(_, value)| normal(value.trim_matches('"')))
 }
 
-/// The first whole word that names a level.
+/// Returns the level named by the first word that is a level name.
 fn of_words(line: &str) -> Option<&'static str> {
     let words = line.split(|c: char| c.is_whitespace() || "[](){}\",;=".contains(c));
     let names = ["trace", "debug", "info", "warn", "warning", "error", "err", "critical", "fatal"];
@@ -44,7 +43,7 @@ fn of_words(line: &str) -> Option<&'static str> {
     words.map(|word| word.strip_suffix(':').unwrap_or(word)).find(is_name).and_then(normal)
 }
 
-/// The level of a line: by a label of its stream, by its metadata, by its text.
+/// Detects the level of a line from its stream labels, its metadata or its text, in that order.
 pub(crate) fn detect<'a>(labels: impl IntoIterator<Item = (&'a str, &'a str)>, line: &str) -> String {
     if let Some((_, value)) = labels.into_iter().find(|(name, value)| is_key(name) && !value.is_empty()) {
         return normal(value).map_or_else(|| value.to_owned(), str::to_owned);

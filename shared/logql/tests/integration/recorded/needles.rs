@@ -1,4 +1,5 @@
-//! Texts by which whole blocks are passed over: every line that a recorded query finds has them.
+//! Checks that skipping blocks by needle is safe: every line that a recorded query matches satisfies the
+//! query's needles.
 
 use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::metric;
@@ -7,7 +8,6 @@ use tricord_logql::pipeline::{Needs, Pipeline, needles};
 
 use super::data::{Stream, cases, streams};
 
-/// The lines that a query reads.
 fn logs(query: &str) -> Vec<LogExpr> {
     match parse(query) {
         Ok(Expr::Log(log)) => vec![log],
@@ -16,7 +16,7 @@ fn logs(query: &str) -> Vec<LogExpr> {
     }
 }
 
-/// Checks the lines that pass, and says how many there are.
+/// Checks every needle against every matching line and returns the number of checks.
 fn check(log: &LogExpr, streams: &[Stream]) -> usize {
     let needles = needles(log);
     let mut pipeline = Pipeline::new(log, None, &Needs::All, 0).unwrap();

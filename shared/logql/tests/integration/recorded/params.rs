@@ -1,4 +1,4 @@
-//! The parameters of a question, read as the HTTP API reads them.
+//! Parses recorded request parameters the way the HTTP API does.
 
 use serde_json::Value;
 use tricord_series::StepGrid;
@@ -6,9 +6,9 @@ use tricord_series::StepGrid;
 use super::data::BASE_NS;
 
 const SECOND: i64 = 1_000_000_000;
-/// The latest time of a question that names none.
+/// The default end time of a query.
 const NOW_NS: i64 = BASE_NS + 86_400 * SECOND;
-/// The longest time that a question may span: 30 days and an hour.
+/// The maximum query time range: 30 days and one hour.
 const LONGEST_NS: i64 = (30 * 24 + 1) * 3600 * SECOND;
 
 pub(crate) struct Params {
@@ -29,7 +29,8 @@ fn text(value: &Value) -> Option<String> {
     }
 }
 
-/// A time: seconds with a fraction, up to ten digits of seconds, or nanoseconds.
+/// Parses a timestamp: fractional seconds, integer seconds (up to ten digits) or nanoseconds. A JSON number
+/// is an offset in seconds from `BASE_NS`.
 fn time(value: &Value, default: i64) -> Result<i64, String> {
     if let Some(offset) = value.as_f64() {
         return Ok(BASE_NS + (offset * 1000.0).round() as i64 * 1_000_000);
@@ -49,7 +50,7 @@ fn time(value: &Value, default: i64) -> Result<i64, String> {
     Ok(if text.len() <= 10 { number * SECOND } else { number })
 }
 
-/// Seconds, or a number with a unit, or several.
+/// Parses a number of seconds or a duration with units, such as `1h30m`.
 fn duration(text: &str) -> Result<i64, String> {
     if let Ok(seconds) = text.parse::<f64>() {
         return Ok((seconds * 1e9) as i64);
@@ -117,7 +118,7 @@ impl Params {
         })
     }
 
-    /// Whole steps since 1970, from the last one before the start to the first one behind the end.
+    /// Returns the step grid, with the start rounded down and the end rounded up to a multiple of the step.
     pub(crate) fn steps(&self) -> StepGrid {
         let up = |time: i64| -(-time).div_euclid(self.step_ns) * self.step_ns;
         StepGrid::from_range(

@@ -1,4 +1,4 @@
-//! Series made of spans that were counted before.
+//! Computes metrics from rollups, which are precomputed span counts.
 
 use std::collections::BTreeSet;
 
@@ -8,15 +8,17 @@ use crate::ast::{Attribute, Intrinsic};
 use crate::spans::{Spans, service_name};
 use crate::value::Value;
 
-/// What counts of spans must tell, beside service, kind, status, the power of two of their duration, and whether they are roots.
-/// Those that samplers left out count, too.
+/// The level of detail that rollups must have to serve a query.
+///
+/// Rollups always record the service, kind, status, power-of-two duration bucket and whether a span is a
+/// root. Their counts include sampling weights.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Counted {
-    /// All times that matter are multiples of this, in nanoseconds.
+    /// All step boundaries of the query are multiples of this interval, in nanoseconds.
     pub unit_ns: u64,
-    /// Whether names are asked.
+    /// Whether the query uses span names.
     pub names: bool,
-    /// The service that is asked, where it is a single one.
+    /// The service name, if the query is restricted to one service.
     pub service: Option<String>,
 }
 
@@ -28,7 +30,8 @@ fn common_divisor(mut a: u64, mut b: u64) -> u64 {
 }
 
 impl Fold {
-    /// What counts must tell so that they are as good as spans; nothing where the series ask for more.
+    /// Returns the requirements for rollups to give the same result as raw spans, or `None` if the query
+    /// needs data that rollups do not have.
     #[must_use]
     pub fn by_counts(&self) -> Option<Counted> {
         let is_duration = |attribute: &Attribute| *attribute == Attribute::Intrinsic(Intrinsic::Duration);
@@ -44,7 +47,7 @@ impl Fold {
         let told = [Intrinsic::Kind, Intrinsic::Status].map(Attribute::Intrinsic);
         let is_told = |of: &&Attribute| **of == name || **of == service || told.contains(of);
         let unit_ns = common_divisor(self.grid.step_ns.unsigned_abs(), self.grid.after_ns().unsigned_abs());
-        // Nothing but services has texts here.
+        // The service name is the only string attribute in rollups, so a required string must refer to it.
         let service = self.local.as_ref()?.texts().first().map(|(_, text)| (*text).to_owned());
         (is_all && asked.iter().all(is_told)).then(|| Counted {
             unit_ns,
@@ -53,8 +56,11 @@ impl Fold {
         })
     }
 
-    /// Adds spans that are alike and began between two multiples of [`Counted::unit_ns`]: the first one excluded, the second
-    /// one, at which they are counted, included. `power` is that of two up to which their durations go, if there is any.
+    /// Adds the rollup counts of spans that have the same attributes as `representative`.
+    ///
+    /// Each count covers an interval between multiples of [`RollupRequirements::unit_ns`], excluding the
+    /// start and including the end, and has the end as its timestamp. `bucket` is the power-of-two duration
+    /// bucket, if the spans have one.
     pub fn add_counted(
         &mut self,
         alike: &dyn Spans,

@@ -41,7 +41,8 @@ fn is_selected(pattern: &str, line: &str) -> bool {
     tests.iter().all(|test| test.passes(line))
 }
 
-/// Returns the patterns for two copies of each line, after checking that each pattern selects the lines it counts.
+/// Returns the patterns for two copies of each line, after checking that each pattern selects the lines it
+/// counts.
 fn mine<T: AsRef<str>>(lines: &[T]) -> Vec<String> {
     let mut miner = Miner::new(1_000_000_000);
     for (second, line) in (0_i64..).zip(lines) {
